@@ -54,6 +54,15 @@ def ballot_id(envelope: bytes) -> bytes:
     return hashlib.sha256(envelope).digest()[:COMMAND_ID_BYTES]
 
 
+def short_number(digest: bytes) -> str:
+    """Returns the first 64 bits of a hash, for people to compare: "7f3a-9c21-04be-88d1".
+
+    Of a `ballot_id`, this is the number of the ballot. With fewer digits, somebody could search for
+    another envelope with the same number.
+    """
+    return digest[:8].hex("-", -2)
+
+
 def ballot_text(key: str, replaces: bytes, id: bytes) -> bytes:
     """Returns what a voter signs. So nobody can bring an old choice back later."""
     return f"ballot-vote/1\n{key}\n{replaces.hex()}\n{id.hex()}".encode()

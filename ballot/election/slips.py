@@ -12,10 +12,17 @@ In a secret vote, the log has the choices on paper apart from those in envelopes
 
 from __future__ import annotations
 
+import hashlib
+from collections import Counter
+from collections.abc import Iterable
 from typing import Final, Literal, TypeAlias
 
+import msgspec
+
+from ballot.election.envelopes import short_number
 from ballot.election.messages import (
     CREDENTIAL_HASH_BYTES,
+    Choice,
     CountSlips,
     GiveSlips,
     RefusalReason,
@@ -39,6 +46,18 @@ NAMES: Final[dict[Kind, str]] = {
 def are_missing(slips: Slips) -> bool:
     """Returns whether members vote on paper, and nobody has counted their ballots yet."""
     return slips.out > 0 and not slips.counted_at
+
+
+def box_number(ballots: Iterable[tuple[int, Choice]]) -> str:
+    """Returns the number of a box: a short hash of its ballots, in whatever order they come.
+
+    Officers see it when they enter the ballots. The history shows it, too, so they notice if the
+    log has other ones.
+    """
+    totals = Counter[bytes]()
+    for number, choice in ballots:
+        totals[msgspec.msgpack.encode(choice)] += number
+    return short_number(hashlib.sha256(msgspec.msgpack.encode(sorted(totals.items()))).digest())
 
 
 def cast_fault(state: Election, voter: str, at: int) -> Fault | None:

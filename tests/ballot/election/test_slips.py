@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
@@ -21,7 +22,7 @@ from ballot.election.messages import (
 )
 from ballot.election.projections import Summary
 from ballot.election.rules import ballots_counted, scheduled
-from ballot.election.slips import ON_PAPER
+from ballot.election.slips import ON_PAPER, box_number
 from ballot.report.history import sentence
 from tests.ballot.election.test_candidates import CODES, Meeting
 from tests.ballot.samples import AT, chosen, ranked, refuse, spoilt
@@ -247,3 +248,11 @@ def test_an_envelope_of_a_member_on_paper_is_not_opened() -> None:
         vote.state.present.pop(code_hashes([code], "secret")[0].hex(), None)
         vote.cast(code, [1, 2, 0])
     assert len(vote.found("outer")[1]) == 7
+
+
+def test_the_number_of_a_box_depends_only_on_its_ballots():
+    yes, no = Choice("v", (("yes",),)), Choice("v", (("no",),))
+    number = box_number([(5, yes), (1, no)])
+    assert re.fullmatch("[0-9a-f]{4}(-[0-9a-f]{4}){3}", number)
+    assert number == box_number([(1, no), (2, yes), (3, yes)])
+    assert number != box_number([(1, yes), (5, no)])
