@@ -25,7 +25,7 @@ unexport PYTHONDONTWRITEBYTECODE
 help:
 	@echo 'make demo         run an election on real processes while some of them are killed'
 	@echo 'make test         check style, types and layers, then test every promise once'
-	@echo 'make test-long    all other tests: more faults, rare cases, etcd, a browser'
+	@echo 'make test-long    all other tests: more faults, rare cases, etcd, browsers'
 	@echo 'make test-lowest  run the unit tests with the lowest versions that pyproject.toml allows'
 	@echo 'make test-next    run make test with the Python of the next Debian; needs root and debootstrap'
 	@echo 'make docs         build the documentation: docs/_build/html/index.html'

@@ -1,18 +1,29 @@
-"""Chromium for tests of pages, and checks that hold for each page."""
+"""Chromium, Firefox and Node.js for tests of pages, and checks that hold for each page."""
 
 from __future__ import annotations
 
+import json
+import os
 import shutil
+import signal
+import subprocess
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from importlib import import_module
-from typing import TYPE_CHECKING
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from otp.testing import eventually
+
 if TYPE_CHECKING:
+    from marionette_driver.marionette import Marionette
     from playwright.sync_api import Browser, Page
 
+SECONDS_MAX = 60.0
 PHONE, DESKTOP = 360, 1280
 OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
@@ -49,6 +60,70 @@ def chromium() -> Iterator[Browser]:
         browser = driver.chromium.launch(executable_path=path, args=["--no-sandbox"])
         yield browser
         browser.close()
+
+
+FIREFOX_SETTINGS = {
+    "marionette.port": 0,  # Firefox chooses a free one, and writes it into the profile
+    "network.dns.disabled": True,  # so it reaches none of its maker's services
+    "dom.ipc.processPrelaunch.enabled": False,
+}
+
+
+@contextmanager
+def firefox() -> Iterator[Marionette]:
+    """Starts Firefox. Skips the test without it, or without marionette_driver.
+
+    Playwright cannot drive the Firefox of a distribution.
+    """
+    path = shutil.which("firefox-esr") or shutil.which("firefox")
+    if path is None:
+        pytest.skip("no Firefox on this machine")
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of telnetlib
+        marionette = pytest.importorskip("marionette_driver.marionette")
+    with TemporaryDirectory(ignore_cleanup_errors=True) as profile:
+        settings = (
+            f'user_pref("{name}", {json.dumps(value)});\n'
+            for name, value in FIREFOX_SETTINGS.items()
+        )
+        Path(profile, "user.js").write_text("".join(settings))
+        with subprocess.Popen(
+            [path, "--headless", "--marionette", "--no-remote", "--profile", profile],
+            env={**os.environ, "HOME": profile, "MOZ_CRASHREPORTER_DISABLE": "1"},
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        ) as process:
+            try:
+                port = eventually(
+                    lambda: int(Path(profile, "MarionetteActivePort").read_text()),
+                    within=SECONDS_MAX,
+                    ignoring=(FileNotFoundError, ValueError),
+                    what="the port of Firefox",
+                )
+                driver = marionette.Marionette(port=port, socket_timeout=SECONDS_MAX)
+                driver.start_session()
+                try:
+                    yield driver
+                finally:
+                    driver.cleanup()
+            finally:
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def in_node(script: str, expression: str) -> Any:
+    """Runs a script in Node.js, and returns the value of an expression, which may use `await`.
+
+    Skips the test without Node.js.
+    """
+    path = shutil.which("node")
+    if path is None:
+        pytest.skip("no Node.js on this machine")
+    program = f"{script}\n;(async () => console.log(JSON.stringify({expression})))()"
+    done = subprocess.run(
+        [path, "-"], input=program, capture_output=True, text=True, timeout=SECONDS_MAX, check=False
+    )
+    assert done.returncode == 0, done.stderr[-1000:]
+    return json.loads(done.stdout)
 
 
 def without_page_errors() -> suppress:

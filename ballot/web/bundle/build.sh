@@ -1,11 +1,11 @@
 #!/bin/sh
-# Writes ../templates/envelopes.js from envelopes.js and its two packages. It needs Node.js and npm.
+# Writes ../templates/envelopes.js from envelopes.js and its packages. It needs Node.js and npm.
 set -eu
 cd "$(dirname "$0")"
 npm install --silent --no-package-lock --no-audit --no-fund
 {
     echo '/*! Made by ballot/web/bundle/build.sh from ballot/web/bundle/envelopes.js, with these packages:'
-    for package in @hpke/core @noble/ed25519; do
+    for package in @hpke/common @hpke/core @noble/curves @noble/ed25519 @noble/hashes; do
         node -p "'$package ' + require('./node_modules/$package/package.json').version"
         cat "node_modules/$package/LICENSE"
     done
