@@ -15,7 +15,8 @@ Fault = Literal["server", "sender", "address", "mail", "later"]
 """Who has the fault.
 
 - server: it takes no mails now, whatever they are
-- sender: the server does not accept mails from this site, such as "relay access denied"
+- sender: the server does not accept mails from this site, such as "relay access denied", or no more
+  of them today
 - address: it will never work
 - mail: the server does not want this text. It will hardly change its mind
 - later: this mail can work later, such as for a full mailbox
@@ -25,45 +26,66 @@ _CODE = re.compile(r"\s*[45]\.(\d{1,3}\.\d{1,3})\b")
 _CODES: dict[str, Fault] = {
     "1.7": "sender",
     "1.8": "sender",
+    "1.90": "sender",  # the daily limit at Exchange
     "1.": "address",
     "2.2": "later",
     "2.3": "mail",
     "2.": "address",
     "3.4": "mail",
     "3.": "sender",
+    "4.5": "sender",  # congestion; the daily limit at Gmail
     "4.": "address",  # no route to its domain; at Exchange also an unknown address
     "5.": "sender",
     "6.": "mail",
 }
-"""The first one with which an enhanced code begins. Those with 7 are in `_WORDS`, or below."""
-_WORDS: dict[str, Fault] = {
-    r"quota|mailbox( is)? full|insufficient .*storage": "later",
-    (
-        r"relay|sender|\bhelo\b|\behlo\b|authenticat|log ?in|not (allowed|permitted) to send"
-        r"|client host|\bspf\b|\bdkim\b|\bdmarc\b|black ?list|block ?list|rate ?limit"
-        r"|client does not have permissions|too many (mails|messages)|(hourly|daily|sending) limit"
-    ): "sender",
-    (
-        r"(user|recipient|mailbox|address)\b.*\b(unknown|not found|unavailable|not exist)"
-        r"|(unknown|no such|invalid) (user|recipient|mailbox|address)|unrouteable address"
-    ): "address",
-}
-"""Words of servers that send no enhanced code, or one that can mean everything."""
+"""The first one with which an enhanced code begins. Those with 7 are in `fault_of`."""
+
+_NO_WORDS = re.compile(r"(?<!\S)\S*(?:@|://)\S*")
+"""Addresses and links. An answer about login@club.example says nothing about a login."""
+_BUSY = re.compile(r"gr[ae]y ?list|receiving (mail|too)|receive (limit|quota)")
+"""The receiver takes this mail later. Such answers can name a limit or the sender, too."""
+_LIMIT = re.compile(
+    r"(hour(ly)?|daily|day|monthly|send(ing)?|relay(ing)?|submission|outgoing|outbound|session)"
+    r"[ -]?(\w+ ){0,2}(limit|quota)|rate[ -]?limit|sending (rate|activity)|throttl"
+    r"|(mails?|messages?|recipients?|rcpts?) per (\d+ )?(minute|hour|day|month|session)"
+    r"|too (many|much) (e-?)?(mail|message)|(exceeded|reached|over) your\b.*\b(limit|quota)"
+    r"|storedrv\.submission.*quota"
+)
+"""The provider takes no more mails from this sender for a while. Each one has its own code."""
+_SENDER = re.compile(
+    r"relay|sender|\bhelo\b|\behlo\b|authenticat|log ?in|not (allowed|permitted) to send"
+    r"|client host|\bspf\b|\bdkim\b|\bdmarc\b|black ?list|block ?list"
+    r"|client does not have permissions"
+)
+_FULL = re.compile(r"quota|mailbox( is)? full|insufficient .*storage")
+_UNKNOWN = re.compile(
+    r"(user|recipient|mailbox|address|account)\b.*\b(unknown|not found|unavailable|not exist)"
+    r"|(unknown|no such|invalid) (user|recipient|mailbox|address)|unrouteable address"
+)
 
 
 def fault_of(command: Command, code: int, text: str) -> Fault:
-    """Returns who has the fault if a server refuses a command with this answer."""
+    """Returns who has the fault if a server refuses a command with this answer.
+
+    Words about the sender come before codes: providers use those of addresses for their limits.
+    """
     if code == 421:  # it closes the connection
         return "server"
+    words, detail = _words(text), _detail(text)
+    if _BUSY.search(words):
+        return "later"
+    # Such as "5.1.1 User unknown in relay recipient table".
+    is_unknown = is_certain(text) and names_address(text)
+    if _LIMIT.search(words) or (_SENDER.search(words) and not is_unknown):
+        return "sender"
     if code < 500:
         return "later"
-    detail = _detail(text)
-    for start, fault in _CODES.items():
-        if detail == start or (start.endswith(".") and detail.startswith(start)):
-            return fault
-    for words, fault in _WORDS.items():
-        if re.search(words, text, re.IGNORECASE):
-            return fault
+    if by_code := _fault_of_code(detail):
+        return by_code
+    if _FULL.search(words):
+        return "later"
+    if names_address(text):
+        return "address"
     if detail.startswith("7."):  # a policy: 7.1 after the message is mostly about its text
         return "mail" if command == "DATA" and detail in ("7.0", "7.1") else "sender"
     return "address" if command == "RCPT" else "mail"
@@ -72,13 +94,30 @@ def fault_of(command: Command, code: int, text: str) -> Fault:
 def is_certain(text: str) -> bool:
     """Returns whether an answer names the address as the fault, with an enhanced code."""
     detail = _detail(text)
-    return detail.startswith("1.") and detail not in ("1.7", "1.8")
+    return detail.startswith("1.") and _fault_of_code(detail) == "address"
+
+
+def names_address(text: str) -> bool:
+    """Returns whether an answer says in words that there is no such address."""
+    return _UNKNOWN.search(_words(text)) is not None
+
+
+def _fault_of_code(detail: str) -> Fault | None:
+    for start, fault in _CODES.items():
+        if detail == start or (start.endswith(".") and detail.startswith(start)):
+            return fault
+    return None
+
+
+def _words(text: str) -> str:
+    """Returns an answer in one line. Each of its lines can repeat the enhanced code."""
+    return " ".join(_CODE.sub(" ", _NO_WORDS.sub(" ", text)).casefold().split())
 
 
 def _detail(text: str) -> str:
     """Returns the enhanced code of an answer without its first digit, or nothing."""
     found = _CODE.match(text)
-    if found and found[1] == "1.0" and "sender address" in text.casefold():
+    if found and found[1].startswith("1.") and "sender address" in text.casefold():
         return "1.8"  # Postfix says 5.1.0 for an unknown sender
     return found[1] if found else ""
 

@@ -33,6 +33,8 @@ _ADDRESS = re.compile(rf"{_ATOM}(\.{_ATOM})*@{_ATOM}(\.{_ATOM})*\.[^\s@.,:;<>()\
 """A Mailbox of RFC 5321, without quotes and comments: programs read those in different ways."""
 _PLAIN_ADDRESS = re.compile(r"[\w+-]+(\.[\w+-]+)*@[\w-]+(\.[\w-]+)+", re.ASCII)
 """Most addresses. The other expression is slower."""
+_ENCODED_WORD = re.compile(r"=\?[^?]*\?[bq]\?", re.IGNORECASE)
+"""RFC 2047 forbids it in an address. Some programs decode it there, and get another address."""
 _WITH_NAME = re.compile(r"[^<>]*<([^<>]*)>")
 ADDRESS_CHARS_MAX = 254
 _TOTAL = frozenset({"total", "totals", "sum", "summe", "gesamt", "somme", "totale", "suma"})
@@ -155,7 +157,7 @@ def mail_address(text: str) -> str | None:
     if not _PLAIN_ADDRESS.fullmatch(text):
         named = _WITH_NAME.fullmatch(text)
         text = named[1].strip() if named else text
-        if not (_ADDRESS.fullmatch(text) and text.isprintable()):
+        if not (_ADDRESS.fullmatch(text) and text.isprintable()) or _ENCODED_WORD.search(text):
             return None
         try:
             ascii_domain(text)

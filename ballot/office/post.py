@@ -13,6 +13,8 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from email.errors import HeaderParseError
+from email.header import decode_header, make_header
 from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import formatdate, parseaddr
@@ -34,7 +36,8 @@ from ballot.office.database import (
     Vote,
     hash_text,
 )
-from ballot.office.mail_answers import Fault, common_words, fault_of, is_certain
+from ballot.office.mail_answers import Fault, common_words, fault_of, is_certain, names_address
+from ballot.office.mail_headers import address_header, text_header
 from ballot.office.mail_pace import Pace
 from ballot.office.mail_texts import (
     TO_NON_VOTERS,
@@ -50,7 +53,11 @@ MAILS_PER_HOUR = 200
 """Without a setting. Usual web hosters accept 250, and throw the rest away."""
 MAILS_PER_HOUR_MIN, MAILS_PER_HOUR_MAX = 10, 1_000_000
 TRIES_MAX = 16
-"""How often a mail is tried if the server refuses it for now: for 32 hours."""
+"""How often a mail is tried if the server refuses it for now: for 32 hours.
+
+An answer about the sender is no try, such as at a daily limit. That mail waits until it is outdated
+or its vote is deleted.
+"""
 RETRY_MS_FIRST, RETRY_MS_MAX = 60_000, 4 * 3_600_000
 """The pause before the next try of a mail. It doubles."""
 SERVER_SECONDS_FIRST, SERVER_SECONDS_MAX = 5.0, 900.0
@@ -166,6 +173,8 @@ def mail_server(environment: Mapping[str, str]) -> MailServer | None:
     if (parts.username is None) != (parts.password is None):
         raise OfficeError(URL_HELP)
     name, address = parseaddr(environment.get("MAIL_FROM", ""))
+    with suppress(HeaderParseError, LookupError, ValueError):  # else it is no encoded word
+        name = str(make_header(decode_header(name))) if name.isascii() else name
     if not (mail_address(address) == address and address.isascii() and name.isprintable()):
         raise OfficeError(FROM_HELP)
     per_hour = environment.get("MAILS_PER_HOUR", "").strip() or str(MAILS_PER_HOUR)
@@ -226,7 +235,7 @@ async def send_mails(
                 await rest(wait / 1000)
                 continue
             last = now()
-            tried = replace(mail, tries=mail.tries + 1, at=last, due=last + _pause_ms(mail.tries))
+            tried = replace(mail, tries=mail.tries + 1, at=last, due=last + _pause_ms(mail))
             try:
                 message = _message(tried, vote, members, server.sender, sites)
             except Exception as error:  # whatever is wrong with it, the others must leave
@@ -238,12 +247,17 @@ async def send_mails(
             try:
                 await smtp.open()
                 to = ascii_domain(mail.address)
-                _, answer = await smtp.send_message(message, recipients=[to])
+                _, answer = await smtp.send_message(
+                    message, sender=server.sender.addr_spec, recipients=[to]
+                )
             except (OSError, ValueError, NoAnswer, aiosmtplib.SMTPException) as error:
                 fault = _fault(error)
                 tried = replace(tried, answer=_words(error))
-                # If the server has taken others since the last try, it means this one.
-                is_sure = mail.tries > 0 and accepted_at > mail.at
+                if is_about_sender := fault == "sender":  # only the pause of this mail grows
+                    tried = replace(tried, tries=mail.tries)
+                # If the server has taken others since the last try, it means this one. But words
+                # that name no cause can be those of a limit, which was reached again.
+                is_sure = mail.tries > 0 and accepted_at > mail.at and names_address(tried.answer)
                 is_refused = fault in ("address", "mail") and not is_sure
                 if is_refused and (again := alike.add(tried, error)):
                     fault = "sender"
@@ -253,7 +267,7 @@ async def send_mails(
                 if fault == "server":  # this was no try
                     store.update_mail(replace(mail, answer=tried.answer))
                 else:
-                    is_last = tried.tries >= TRIES_OF[fault]
+                    is_last = tried.tries >= TRIES_OF[fault] and not is_about_sender
                     state: MailState = "refused" if is_last else "waiting"
                     store.update_mail(replace(tried, state=state))
                 if fault in ("server", "sender"):
@@ -318,9 +332,9 @@ def _next(store: Store, pace: Pace, now: int, *, is_turn_of_others: bool) -> Mai
     return first
 
 
-def _pause_ms(tries: int) -> int:
-    """Returns the pause after one more try."""
-    return min(RETRY_MS_FIRST << min(tries, TRIES_MAX), RETRY_MS_MAX)
+def _pause_ms(mail: Mail) -> int:
+    """Returns the pause after one more attempt: twice the last one."""
+    return min(max(2 * (mail.due - mail.at), RETRY_MS_FIRST), RETRY_MS_MAX)
 
 
 def _is_outdated(mail: Mail, vote: Vote, members: Sequence[Member]) -> bool:
@@ -346,19 +360,18 @@ def _message(
     # Not the text: it changes if voting is extended between two tries of the same mail.
     same = msgspec.json.encode([mail.id, mail.key, mail.address, mail.kind, mail.code])
     written = filled(mail, vote, members, sites)
+    name = sender.display_name
     if vote.is_of_guests:
-        of = f"{community_of(vote)}, guest of {sender.display_name or sender.domain}"
-        sender = Address(of, addr_spec=sender.addr_spec)
+        name = f"{community_of(vote)}, guest of {name or sender.domain}"
     message = EmailMessage()
-    message["From"] = sender
-    name, _, domain = ascii_domain(mail.address).rpartition("@")
-    message["To"] = Address(username=name, domain=domain)
-    message["Subject"] = written.subject
+    message["From"] = address_header("From", sender.addr_spec, name)
+    message["To"] = address_header("To", ascii_domain(mail.address))
+    message["Subject"] = text_header("Subject", written.subject)
     message["Date"] = formatdate(mail.at / 1000)
     message["Message-ID"] = f"<{hashlib.sha256(same).hexdigest()[:32]}@{sender.domain}>"
     message["Auto-Submitted"] = "auto-generated"  # so that nobody's holiday notice answers
     if (answers := mail_address(vote.contact)) and answers.isascii():
-        message["Reply-To"] = answers
+        message["Reply-To"] = address_header("Reply-To", answers)
     message.set_content(written.text, cte="quoted-printable")
     return message
 

@@ -12,7 +12,7 @@ import aiosmtplib
 import pytest
 from msgspec.structs import replace
 
-from ballot.office.database import OfficeError
+from ballot.office.database import DAY_MS, OfficeError
 from ballot.office.link_again import send_links
 from ballot.office.mail_texts import HIDDEN, filled, new_mails, sample_mail
 from ballot.office.post import TRIES_MAX, Connection, mail_server
@@ -29,6 +29,8 @@ from tests.ballot.office.mails import (
     serving,
     store_with,
 )
+
+LONG = pytest.mark.long
 
 
 def invite(store, kind="invitation"):
@@ -117,7 +119,7 @@ def test_what_the_server_refuses(tmp_path):
         1: ("refused", 1, "550 5.1.1 No such user"),
         2: ("sent", 3, "taken"),
         3: ("refused", TRIES_MAX, "452 4.2.2 Mailbox full"),
-        4: ("sent", 2, "taken"),
+        4: ("sent", 1, "taken"),
         5: ("sent", 1, "taken"),
         6: ("refused", 1, "this is not a mail address"),
     }
@@ -134,6 +136,67 @@ def test_a_fault_of_the_sender_marks_no_address_as_wrong(tmp_path, answer):
     mails = sent(store, inbox := Inbox(dict.fromkeys(addresses, until_repair)))
     assert {mail.state for mail in mails.values()} == {"sent"}
     assert sorted(inbox.addresses()) == addresses
+
+
+class Provider(Inbox):
+    """Takes four mails in 24 hours."""
+
+    def __init__(self, answer):
+        super().__init__()
+        self.answer, self.refused = answer, 0
+
+    async def handle_DATA(self, server, session, envelope):
+        if sum(self.clock.now() - at < DAY_MS for at in self.times) < 4:
+            return await super().handle_DATA(server, session, envelope)
+        self.refused += 1
+        return self.answer
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        "550 5.4.5 Daily user sending limit exceeded.",
+        pytest.param("454 Throttling failure: Daily message quota exceeded.", marks=LONG),
+        pytest.param("550 5.1.90 You've reached your daily limit", marks=LONG),
+    ],
+)
+def test_a_daily_limit_of_the_provider_only_delays_mails(tmp_path, answer):
+    store = store_with(tmp_path, *map(member, range(1, 10)))
+    invite(store)
+    mails = sent(store, inbox := Provider(answer), Clock(store, step=600))
+    assert {(mail.state, mail.tries) for mail in mails.values()} == {("sent", 1)}
+    assert len(inbox.mails) == 9 and inbox.times[-1] - START > 2 * DAY_MS
+    assert inbox.refused > 5 * TRIES_MAX / 2
+
+
+def test_a_limit_in_unknown_words_refuses_nobody_when_it_is_reached_again(tmp_path):
+    store = store_with(tmp_path, *map(member, range(1, 13)))
+    invite(store)
+    clock = Clock(store, seconds_max=30 * 3600, step=600)
+    mails = sent(store, Provider("550 5.2.0 Heute nicht mehr"), clock)
+    assert Counter(mail.state for mail in mails.values()) == {"sent": 8, "waiting": 4}
+
+
+def test_mails_that_wait_for_ever_keep_no_others_waiting(tmp_path):
+    store = store_with(tmp_path, *map(member, range(1, 8)))
+    invite(store)
+    answers = {f"{number}@lake.example": ["554 5.7.1 Relay access denied"] for number in (1, 2, 3)}
+    mails = sent(store, Inbox(answers), Clock(store, seconds_max=3600, step=60))
+    assert [mail.state for mail in mails.values()] == ["waiting"] * 3 + ["sent"] * 4
+
+
+def test_a_title_and_a_name_stay_text_in_the_headers(tmp_path):
+    title = "=?utf-8?q?Fair=0D=0ABcc:_eve@hill.example=0D=0A=0D=0AHello?="
+    store = store_with(tmp_path, member(1), member(2, email="=?utf-8?q?eve?=@lake.example"))
+    vote = store.vote(KEY)
+    sealed = {KEY: replace(vote.sealed[KEY], title=title)}
+    store.save(replace(vote, sealed=sealed, contact="=?utf-8?q?a=0D=0AX=3A?=@lake.example"))
+    invite(store)
+    mails = sent(store, inbox := Inbox())
+    (got,) = inbox.mails
+    assert got["subject"] == f"{title}: your link to vote"
+    assert (got["bcc"], got["reply-to"]) == (None, None) and got.get_content().startswith("Dear")
+    assert (mails[2].state, mails[2].answer) == ("refused", "this is not a mail address")
 
 
 def test_wrong_addresses_in_a_row_are_final_if_the_server_names_them(tmp_path):
@@ -352,6 +415,8 @@ def test_the_server_is_in_the_environment():
     assert server.per_hour == 200
     more = {"SMTP_URL": "smtps://mail.example", "MAILS_PER_HOUR": "5000", **FROM}
     assert mail_server(more).per_hour == 5000
+    encoded = {**more, "MAIL_FROM": "=?utf-8?q?Caf=C3=A9?= <vote@lake.example>"}
+    assert mail_server(encoded).sender.display_name == "Café"
 
 
 @pytest.mark.parametrize("number", ["0", "9", "many", "1,000", "-5", "1e3", "٣٠٠", "9" * 5000])
