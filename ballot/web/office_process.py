@@ -11,6 +11,7 @@ import asyncio
 import socket
 import sys
 import time
+from collections import Counter
 from collections.abc import Set
 from contextlib import suppress
 from pathlib import Path
@@ -23,6 +24,7 @@ from ballot.office.link_again import LinkRequests
 from ballot.report.html import Site
 from ballot.report.language import language, later, say, speaking
 from ballot.web.election_pages import message_page
+from ballot.web.guard import BODY_BYTES_MAX
 from ballot.web.lookup import NO_CACHE, html
 from ballot.web.passing import (
     Asked,
@@ -35,10 +37,13 @@ from ballot.web.passing import (
     connect,
     open_stream,
 )
+from ballot.web.streams import client_address
 from otp.web.hosting import Application, Message, Receive, Send
 
 REQUESTS_MAX = 50
 """Requests to the officers' pages at the same time. Others use the connections of the site, too."""
+VISITOR_REQUESTS_MAX = 30
+"""Of these, from one address. The other places stay free for officers."""
 START_SECONDS_MAX = 20.0
 """How long a request waits for the process while it starts. That takes a second of CPU time."""
 ANSWER_SECONDS_MAX = 300.0
@@ -66,7 +71,8 @@ class OfficeProcess:
         """Each message has the socket of one request. The second end stays open here, too, so that
         requests wait while no process reads them."""
         self._requests.setblocking(False)
-        self._running = 0
+        self._running = Counter[str]()
+        """The requests that have a place, by visitor."""
         self._votes: Set[str] = frozenset()
         self._links = set[asyncio.Task[None]]()
         self.link_requests = LinkRequests(lambda key: key in self._votes, self._ask_for_links)
@@ -165,15 +171,20 @@ class OfficeProcess:
         return both
 
     async def _answer(self, scope: Message, receive: Receive, send: Send) -> None:
-        if self._running >= REQUESTS_MAX:
+        if (first := await _first_piece(receive)) is None:
+            return
+        visitor, running = client_address(scope), self._running
+        if running.total() >= REQUESTS_MAX or running[visitor] >= VISITOR_REQUESTS_MAX:
             await self._problem(TOO_MANY)(scope, receive, send)
             return
-        self._running += 1
+        running[visitor] += 1
         try:
-            if not await self._forward(scope, receive, send):
+            if not await self._forward(scope, first, receive, send):
                 await self._problem(NO_ANSWER)(scope, receive, send)
         finally:
-            self._running -= 1
+            running[visitor] -= 1
+            if not running[visitor]:
+                del running[visitor]
 
     def _problem(self, text: str) -> Application:
         with speaking(language(self._settings.language)):
@@ -181,13 +192,13 @@ class OfficeProcess:
         answer: Any = html(page, 503, NO_CACHE)
         return cast(Application, answer.to_asgi_response(None, None))
 
-    async def _forward(self, scope: Message, receive: Receive, send: Send) -> bool:
+    async def _forward(self, scope: Message, first: Piece, receive: Receive, send: Send) -> bool:
         """Sends a request to the process, and its answer to the browser. False without one."""
         try:
             stream = await self._open()
         except (OSError, TimeoutError):
             return False
-        sending, started = asyncio.create_task(_send_request(scope, receive, stream)), False
+        sending, started = asyncio.create_task(_send_request(scope, first, receive, stream)), False
         try:
             while True:
                 async with asyncio.timeout(ANSWER_SECONDS_MAX):
@@ -213,11 +224,25 @@ class OfficeProcess:
             stream.close()
 
 
-async def _send_request(scope: Message, receive: Receive, stream: Stream) -> None:
+async def _first_piece(receive: Receive) -> Piece | None:
+    """Returns the whole body of a form, or the beginning of an upload. None if the browser is gone.
+
+    A request takes no place before that. Pages wait for more only if an officer sends it.
+    """
+    body = bytearray()
+    while (message := await receive())["type"] == "http.request":
+        body += message["body"]
+        if not message["more_body"] or len(body) > BODY_BYTES_MAX:
+            return Piece(bytes(body), message["more_body"])
+    return None
+
+
+async def _send_request(scope: Message, first: Piece, receive: Receive, stream: Stream) -> None:
     """Sends a request as it arrives. Closes the stream when the browser has gone."""
     fields = {name: scope.get(name) for name in Head.__struct_fields__}
     with suppress(OSError):  # the process has answered without the whole request, or has ended
         await stream.write(msgspec.convert(fields, Head))
+        await stream.write(first)
         while (message := await receive())["type"] == "http.request":
             await stream.write(Piece(message["body"], message["more_body"]))
         stream.close()

@@ -125,6 +125,55 @@ def test_without_the_process_officers_get_a_clear_answer(monkeypatch, limit, tex
     assert browser.start["status"] == 503 and text in browser.answer.decode()
 
 
+class Silent(Browser):
+    """Sends its body without the end."""
+
+    async def receive(self):
+        return {**await super().receive(), "more_body": True}
+
+
+def while_others_wait(others, address):
+    """Sends requests that never end, and then an officer's. Returns the status that she gets."""
+
+    async def page(scope, receive, send):
+        if scope["method"] == "POST":
+            await asyncio.Event().wait()
+        await refuse(scope, receive, send)
+
+    async def run():
+        office, officer = OfficeProcess(SETTINGS), Browser()
+        office._ready.set()
+        site = office.before(None)
+
+        async def handle(stream):
+            await serve_request(page, await stream.read(), stream)
+
+        with accept_streams(office._waiting, handle), office._requests, office._waiting:
+            tasks = [asyncio.create_task(site(POST, each.receive, each.send)) for each in others]
+            scope = {**POST, "method": "GET", "headers": [(b"x-forwarded-for", address)]}
+            async with asyncio.timeout(30):  # a task begins after all earlier ones
+                await asyncio.create_task(site(scope, officer.receive, officer.send))
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        assert not office._running
+        return officer.start["status"]
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize("sent", [b"", b"token=" * 10_000], ids=["nothing", "a part"])
+def test_forms_that_never_end_keep_no_officer_out(sent):
+    silent = [Silent(sent) for _ in range(2 * office_process.REQUESTS_MAX)]
+    assert while_others_wait(silent, b"127.0.0.1") == 303
+
+
+@pytest.mark.parametrize(("address", "status"), [(b"192.0.2.7", 303), (b"127.0.0.1", 503)])
+def test_one_visitor_cannot_take_all_places(address, status):
+    slow = [Browser() for _ in range(office_process.REQUESTS_MAX)]
+    assert while_others_wait(slow, address) == status
+
+
 def test_requests_for_links_reach_the_process_and_cost_the_ballot_page_nothing(monkeypatch):
     monkeypatch.setattr(link_again, "WAIT_SECONDS", 0)
     got = []
