@@ -33,6 +33,16 @@ if TYPE_CHECKING:
 FOLDER = "report/languages"
 MANY = 100
 """Parts of votes, such as 2.5, have the plural of this number."""
+WRITTEN_CHARS_MAX = 200
+"""Of the name of a language, with remarks in brackets."""
+COUNTRIES = {"cz": "cs", "dk": "da", "gb": "en", "gr": "el", "jp": "ja", "ua": "uk", "us": "en"}
+"""Codes of countries that people write for their language. No language has one of them: `se` is
+missing, since it is Northern Sami."""
+_TAG = re.compile(
+    r"([a-z]{2,3})(?:-[a-z]{4})?(?:-[a-z]{2}|-[0-9]{3})?(?:-[a-z0-9]{5,8}|-[0-9][a-z0-9]{3})*"
+    r"(?:\.utf-?8)?"
+)
+"""A language with its script, region and variants, as in RFC 5646, or the name of a locale."""
 
 
 class Language:
@@ -292,20 +302,29 @@ def _language(code: str) -> Language | None:
 
 
 def language_of(text: str) -> Language | None:
-    """Returns the language that a person has written: "PL", "pl-PL", "Polski" or "polaco"."""
-    wanted = " ".join(re.sub(r"\(.*\)", "", text).split()).casefold().replace("_", "-")
-    short = wanted.partition("-")[0] if re.fullmatch("[a-z]{2}-[a-z]{2}", wanted) else wanted
-    return languages().get(_names().get(wanted) or short)
+    """Returns the language that a person has written: "PL", "pl-PL", "pol", "Polski" or "polaco".
+
+    For a variant that this site lacks, such as "es-419", this is the language itself.
+    """
+    wanted = re.sub(r"\(.*\)", "", text[:WRITTEN_CHARS_MAX])
+    wanted = " ".join(wanted.split()).casefold().replace("_", "-")
+    if wanted not in _names() and (tag := _TAG.fullmatch(wanted)):
+        wanted = tag[1]
+    return languages().get(_names().get(wanted, wanted))
 
 
 @cache
 def _names() -> Mapping[str, str]:
-    """Returns the code of each language by its code and its name in each of them."""
+    """Returns the code of each language by its codes and its name in each of them."""
     if len(languages()) == 1:
         return {"english": "en"}
     from babel import Locale
+    from babel.core import get_global
 
-    found = {code.casefold(): code for code in languages()}
+    # The aliases have the codes with three letters, such as "deu" and "ger".
+    others = {**get_global("language_aliases"), **COUNTRIES}
+    found = {other: code for other, code in others.items() if code in languages()}
+    found |= {code.casefold(): code for code in languages()}
     for code in languages():
         locale = Locale.parse(code, sep="-")
         for reader in languages():

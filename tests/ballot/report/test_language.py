@@ -102,6 +102,16 @@ def test_a_closing_time(code, sentence):
         assert STAGES["open"].sentence(1_801_414_800_000, "Europe/Warsaw") == sentence
 
 
+def test_codes_with_regions_or_three_letters_and_those_of_countries():
+    written = {
+        **{"es-419": "es", "ger": "de", "DEU": "de", "cz": "cs", "cze": "cs", "UA": "uk"},
+        **{"uk": "uk", "ca-ES-valencia": "ca", "uk-Cyrl-UA": "uk", "de_DE.UTF-8": "de"},
+    }
+    assert {text: language_of(text).code for text in written} == written
+    unclear = ["se", "ch", "dk", "ger-eng", "de/en", "no", "(" * 100_000]
+    assert not any(map(language_of, unclear))
+
+
 @pytest.mark.parametrize("text", ["pl", "PL", "pl-PL", "pl_PL", " Polski ", "polish"])
 def test_people_write_a_language_as_they_like(text):
     assert language_of(text).code == "pl"
