@@ -16,6 +16,10 @@ EXPECTED = "a table whose first row names the columns, such as name,email"
 
 NAME, EMAIL = "name", "email"
 HIDDEN_SHOWN = 10
+COLUMNS_MAX = 1_000
+"""Several times more than membership programs export."""
+CELLS_MAX = 10_000_000
+"""Rows times columns: each person gets a cell for each heading, also if the line is shorter."""
 
 _NAME = re.compile(
     r"(?:(?:full|first|last|given|family|member|sur|fore|vor|nach|familien)[ _-]?)*names?"
@@ -45,6 +49,11 @@ _WEIGHT = re.compile(
 _NUMBER = re.compile("[0-9][0-9.,'\N{RIGHT SINGLE QUOTATION MARK}/ \xa0]*")
 _WEIGHTS_ALL_EQUAL = {"", "1"}
 _NAME_COLUMNS = "name the columns in the first line, such as name,email"
+_FEWER_COLUMNS = "delete the columns that a vote does not need"
+
+
+class _TooLarge(FileError):
+    """No other separator and no other sheet makes this a list that can be read."""
 
 
 class Person(NamedTuple):
@@ -115,6 +124,8 @@ def read_people(
             rows = [row for row in sheet.each(1, sys.maxsize) if any(row[2])]
             try:
                 found.append(_people(file, rows, by)._replace(hidden=sheet.hidden))
+            except _TooLarge:
+                raise
             except FileError as error:
                 problems.append(error)
             if sheet.name and found and len(found) + len(problems) > 1:
@@ -159,15 +170,23 @@ def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> 
         titles += 1
     line, _, first = rows[titles]
     start = titles + 1
-    if not _names_columns(first, [row for _, _, row in rows[start:]], by):
+    width = max(i + 1 for i, cell in enumerate(first) if cell)
+    if not _names_columns(first[:COLUMNS_MAX], [row for _, _, row in rows[start:]], by):
         if "@" in rows[0][1]:
             return _without_headings(file, rows)
-        raise FileError(file, line, f"expected {EXPECTED}")
-    width = max(i + 1 for i, cell in enumerate(first) if cell)
-    headings: list[str] = []
+        if width <= COLUMNS_MAX:
+            raise FileError(file, line, f"expected {EXPECTED}")
+    if width > COLUMNS_MAX:
+        text = f"has {width:,} columns, and the limit is {COLUMNS_MAX:,}"
+        raise _TooLarge(file, None, f"{text}; {_FEWER_COLUMNS}")
+    if (size := width * (len(rows) - start)) > CELLS_MAX:
+        text = f"has {size:,} cells, and the limit is {CELLS_MAX:,}"
+        raise _TooLarge(file, None, f"{text}; {_FEWER_COLUMNS}")
+    headings, taken = list[str](), set[str]()
     for number, cell in enumerate([*first, *[""] * width][:width], start=1):
         name = cell or f"column {number}"
-        headings.append(name if key(name) not in map(key, headings) else f"{name} {number}")
+        headings.append(name if key(name) not in taken else f"{name} {number}")
+        taken.add(key(headings[-1]))
     problems = Problems(file)
     people = []
     for line, _, row in rows[start:]:
@@ -217,9 +236,13 @@ def _name(text: str, has_commas: bool) -> str:
 def _names_columns(first: Sequence[str], others: Sequence[Sequence[str]], by: str) -> bool:
     """Returns whether a row has headings, and is no person."""
     for column, cell in enumerate(map(key, first)):
+        is_name = cell and (cell == key(by) or _NAME.fullmatch(cell))
+        is_email = "@" not in cell and _EMAIL.fullmatch(cell)
+        if not (is_name or is_email):
+            continue
         below = [row[column] for row in others if column < len(row) and row[column]]
-        if cell and (cell == key(by) or _NAME.fullmatch(cell)) and cell not in map(key, below):
+        if is_name and cell not in map(key, below):
             return True
-        if "@" not in cell and _EMAIL.fullmatch(cell) and any("@" in each for each in below):
+        if is_email and any("@" in each for each in below):
             return True
     return False

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import cast, get_args
 
 import msgspec
@@ -44,6 +45,10 @@ SCRYPT_COST = 1 << 15
 """Memory and time for one try of a passphrase: 32 MiB, and about 0.1 s."""
 TO_ALL: tuple[MailKind, ...] = ("invitation", "new link", "reminder", "result")
 """Mails that nobody should get twice."""
+USUAL_BYTES_MAX = 19_000_000
+"""A backup leaves out what it can to stay below this size, which the proxy of each site takes."""
+CONTENT_BYTES_MAX = 199_000_000
+"""A site does not restore a larger one."""
 
 
 class Backup(msgspec.Struct, frozen=True):
@@ -129,7 +134,28 @@ def backup_of(vote: Vote, members: Sequence[Member], mails: Iterable[Mail]) -> B
         replace(member, voted_at=0, ballots={}) if member.number in untold else member
         for member in members
     )
-    return Backup(vote, tuple(told), tuple(had))
+    return _smaller(Backup(vote, tuple(told), tuple(had)))
+
+
+def _smaller(backup: Backup) -> Backup:
+    """Returns a large backup without repeated mails, and with the ballots of fewer questions.
+
+    The ids of ballots only tell the other site that a ballot was replaced meanwhile. A browser
+    replaces those of all open questions together, so the first ones tell it, too.
+    """
+    bare = tuple(replace(member, ballots={}) for member in backup.members)
+    room = USUAL_BYTES_MAX - len(msgspec.json.encode(replace(backup, members=bare)))
+    if room < 0:
+        last = {(mail.member, mail.kind, mail.address, mail.text): mail for mail in backup.mails}
+        backup = replace(backup, mails=tuple(last.values()))
+    voters = [member.ballots for member in backup.members if member.ballots]
+    sizes = (len(key) + len(id) + len('"":"",') for each in voters for key, id in each.items())
+    kept = max(1, room // max(1, len(voters) * max(sizes, default=0)))
+    members = (
+        replace(member, ballots=dict(islice(member.ballots.items(), kept)))
+        for member in backup.members
+    )
+    return replace(backup, members=tuple(members))
 
 
 def passphrase_fault(passphrase: str) -> str | None:
@@ -154,13 +180,16 @@ def _runs() -> Iterator[str]:
 
 
 def locked(backup: Backup, passphrase: str) -> bytes:
-    """Returns the content of the file. Raises OfficeError for a weak passphrase."""
+    """Returns the content of the file. Raises OfficeError, such as for a weak passphrase."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     if fault := passphrase_fault(passphrase):
         raise OfficeError(fault)
     salt, nonce = os.urandom(SALT_BYTES), os.urandom(NONCE_BYTES)
     content = msgspec.json.encode(backup)
+    if len(content) > CONTENT_BYTES_MAX:
+        text = "This backup would have more than {n} MB, so no site could restore it."
+        raise OfficeError(say(text, n=CONTENT_BYTES_MAX // 1_000_000))
     return MAGIC + salt + nonce + AESGCM(_key(passphrase, salt)).encrypt(nonce, content, MAGIC)
 
 

@@ -15,7 +15,7 @@ import os
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
 
@@ -317,6 +317,8 @@ class Store:
         self.file = file
         self.problems: dict[str, str] = {}
         """What was set aside, and why: such as a mail that cannot be read."""
+        self._has_deleted = False
+        """Whether the write-ahead log beside the file can still have names that were deleted."""
         try:
             os.close(os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
             self._db = sqlite3.connect(file, isolation_level=None, check_same_thread=False)
@@ -371,6 +373,14 @@ class Store:
             if self._db.in_transaction:
                 self._db.execute("rollback")
             raise OfficeError(say("nothing was saved: {reason}", reason=error)) from None
+        if self._has_deleted:
+            self._empty_log()
+
+    def _empty_log(self) -> None:
+        """Empties the write-ahead log. If another program reads the file now, `forget` does it."""
+        self._has_deleted = False
+        with suppress(sqlite3.Error):  # the change itself is saved
+            self._db.execute("pragma wal_checkpoint(truncate)")
 
     # ------------------------------------------------------------ officers
 
@@ -475,6 +485,7 @@ class Store:
         with self.change():
             for table in ("votes", "members", "mails"):
                 self._db.execute(f"delete from {table} where key = ?", (key,))
+            self._has_deleted = True
 
     # ------------------------------------------------------------ members
 
@@ -498,7 +509,8 @@ class Store:
     def replace_members(self, key: str, members: Sequence[Member]) -> None:
         """Replaces the whole list."""
         with self.change():
-            self._db.execute("delete from members where key = ?", (key,))
+            deleted = self._db.execute("delete from members where key = ?", (key,))
+            self._has_deleted |= deleted.rowcount > 0
             self.save_members(key, members)
 
     # ------------------------------------------------------------ mails
@@ -607,8 +619,7 @@ class Store:
             self.delete(key)
         with self.change():
             self._db.execute("delete from sessions where until <= ?", (now,))
-        if old:
-            self._db.execute("pragma wal_checkpoint(truncate)")
+        self._empty_log()
         return old
 
 

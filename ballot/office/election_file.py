@@ -24,6 +24,8 @@ from ballot.files.local_time import BadTime, time_ms, zone_of
 from ballot.files.machine_zone import machine_zone
 from ballot.files.reading import FileError, read_text
 from ballot.files.voters import read_credentials
+from ballot.office.ballot_size import CANDIDATES_THAT_FIT, fits
+from ballot.report.language import say
 from ballot.requests import key_fault, question_key
 
 METHODS = textwrap.fill(f"methods: {', '.join(KIND_OF_METHOD)}", 98, subsequent_indent="  ")
@@ -73,6 +75,10 @@ QUESTIONS_MAX = 50
 
 class BadFile(ValueError):
     """An input file is wrong; the message has its name."""
+
+
+class TooLarge(BadFile):
+    """Members could not send a ballot with all questions. The message has whole sentences."""
 
 
 class _Texts(yaml.BaseLoader):
@@ -191,6 +197,13 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             if fault := definition_fault(definition) or words_fault(question.rules):
                 raise BadFile(f"question {number}: {fault}" if several else fault)
             found[question_key(self.key, number) if several else self.key] = definition
+        if not fits(found.values()):
+            text = (
+                "With {n} candidates in all, a ballot is too large to send. Move some questions to "
+                "another vote: {most} candidates fit."
+            )
+            number = sum(len(question.candidates) for question in self.questions)
+            raise TooLarge(say(text, n=number, most=CANDIDATES_THAT_FIT))
         return found
 
 

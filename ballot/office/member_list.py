@@ -12,6 +12,7 @@ from ballot.files.cells import key
 from ballot.files.people import EMAIL, NAME, People
 from ballot.files.reading import PROBLEMS_SHOWN
 from ballot.office.database import Member, OfficeError
+from ballot.office.paper import length_fault
 from ballot.report.language import say, say_count
 
 _NAME = re.compile(
@@ -90,7 +91,7 @@ def members_of(people: People, notes: list[str]) -> list[Member]:
         name = " ".join(" ".join(cells[heading] for heading in names).split())
         filled = [cell for cell in cells.values() if cell]
         said = filled[0] if len(filled) == 1 else f"{name} {cells[email] if email else ''}".strip()
-        if _is_total(said):
+        if _is_total(said) and not length_fault(said):
             members.append(Member(number=len(members) + 1, name=said))
             continue
         address = mail_address(cells[email]) if email and cells[email] else ""
@@ -101,6 +102,9 @@ def members_of(people: People, notes: list[str]) -> list[Member]:
             wrong.add(line, f"{problem}{more}")
             continue
         name = name.replace(f"<{address}>", "").strip()
+        if fault := length_fault(name):
+            wrong.add(line, fault)
+            continue
         if not (address or any(map(str.isalnum, name))):
             wrong.add(line, say("Name and mail address are missing."))
             continue
@@ -125,7 +129,8 @@ def number_columns(people: People) -> list[str]:
 
 def shared_lines(people: People) -> list[str]:
     """Returns what to say if a line has the names of several people, such as "Ann & Bo Lee"."""
-    texts = (cells[name] for _, cells in people.people for name in _name_columns(people))
+    names = _name_columns(people)
+    texts = (cells[name] for _, cells in people.people for name in names)
     found = [" ".join(text.split()) for text in texts if _SEVERAL.search(text.strip())]
     if not found:
         return []

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from itertools import count
 from typing import Any
 
 import msgspec
@@ -15,9 +16,12 @@ from ballot.election.messages import Definition, Rules
 from ballot.election.quorum import share
 from ballot.election.result import Result, Undecided
 from ballot.election.validation import (
+    ABOUT_CHARS_MAX,
     CANDIDATES_MAX,
+    NAME_CHARS_MAX,
     OFFICERS_DECIDE_TIES,
     ONE_SEAT,
+    SECRET_CANDIDATES_MAX,
     definition_fault,
     new_rules,
 )
@@ -29,6 +33,7 @@ from ballot.office.election_file import (
     PaperFile,
     PaperQuestion,
     Person,
+    TooLarge,
 )
 from ballot.office.reminders import hours_of
 from ballot.report.language import later, say, say_count
@@ -51,6 +56,10 @@ SEATS_FAULT = later("The number of seats is “{text}”, and not a number from 
 CHOICES_FAULT = later("The number of choices is “{text}”, and not a number from 1.")
 WITH_QUORUM = ("motion", "schulze")
 
+PAPER_CHARS_MAX = 200_000
+"""Of all texts of a draft. Pages read all drafts, and each question must fit into one command."""
+TOO_MANY_QUESTIONS = later("A vote has at most {n} questions. Move the others to another vote.")
+
 PAPER_END = "\n\n\n"
 """The end of the text about all questions, in the `about` of the first one."""
 
@@ -59,7 +68,8 @@ _AND = re.compile(r"\s*(?:[;·\n]|,\s|\band\b)\s*")
 _WITH_WORDS = re.compile(r"more than|of (?:the )?all |members", re.IGNORECASE)
 """A majority that only `Rules.majorities` can have."""
 _BREAKS = re.compile(r"\n{3,}")
-_LINK = re.compile(r"\s*(?:[|;]\s*)?(https?://\S+)\s*$")
+_LINK = re.compile(r"https?://\S")
+_METHOD_FIELD = re.compile(r"method([1-9][0-9]{0,3})")
 
 
 class BadPaper(ValueError):
@@ -116,7 +126,7 @@ def read_form(form: Mapping[str, Sequence[str]]) -> PaperForm:
         return "".join(form.get(name, ())[:1]).replace("\r\n", "\n").strip()
 
     fields = PaperForm.__struct_fields__[:-1]
-    numbers = [n for n in range(1, QUESTIONS_MAX + 1) if f"method{n}" in form]
+    numbers = sorted(int(found[1]) for name in form if (found := _METHOD_FIELD.fullmatch(name)))
     questions = tuple(
         QuestionForm(**{name: given(f"{name}{n}") for name in QuestionForm.__struct_fields__})
         for n in numbers
@@ -124,10 +134,47 @@ def read_form(form: Mapping[str, Sequence[str]]) -> PaperForm:
     return PaperForm(**{name: given(name) for name in fields}, questions=questions)
 
 
+def check_size(form: PaperForm) -> None:
+    """Raises BadPaper if a form is too large even for a draft."""
+    parts = (_texts(form), *map(_texts, form.questions))
+    size = sum(len(text) for texts in parts for text in texts.values())
+    if size > PAPER_CHARS_MAX:
+        text = (
+            "This ballot paper has {n} characters, and the limit is {most}. Shorten it, or move "
+            "some questions to another vote."
+        )
+        raise BadPaper(say(text, n=size, most=PAPER_CHARS_MAX))
+
+
+def length_fault(text: str, most: int = NAME_CHARS_MAX) -> str | None:
+    """Returns what to say about a text that is too long, or None."""
+    if len(text) <= most:
+        return None
+    fault = "“{text}…” has {n} characters, and the limit is {most}. Shorten it."
+    return say(fault, text=" ".join(text[:30].split()), n=len(text), most=most)
+
+
+def _texts(part: PaperForm | QuestionForm) -> dict[str, str]:
+    fields = msgspec.structs.asdict(part)
+    return {name: text for name, text in fields.items() if isinstance(text, str)}
+
+
+def _check_lengths(part: PaperForm | QuestionForm) -> None:
+    """Raises BadPaper for a field that is too long. Each field has a limit, also a new one."""
+    limits = {"about": ABOUT_CHARS_MAX, "candidates": PAPER_CHARS_MAX}
+    for name, text in _texts(part).items():
+        if fault := length_fault(text, limits.get(name, NAME_CHARS_MAX)):
+            raise BadPaper(fault)
+
+
 def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
     """Returns the definition of each question, without its list of members. Raises BadPaper."""
     if not form.title:
         raise BadPaper(say("The vote needs a title."))
+    if len(form.questions) > QUESTIONS_MAX:
+        raise BadPaper(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
+    check_size(form)
+    _check_lengths(form)
     if form.shares and form.secret:
         raise BadPaper(
             say(
@@ -140,6 +187,8 @@ def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
     for number, question in enumerate(form.questions, start=1):
         try:
             title = form.title if not several else ""
+            _check_lengths(question)
+            _check_candidates(question, is_secret=bool(form.secret))
             questions.append(_question(question, title, by_share=bool(form.shares)))
         except (BadPaper, msgspec.ValidationError) as error:
             text = say("Question {n}: {text}", n=number, text=error) if several else str(error)
@@ -148,6 +197,12 @@ def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
         questions[0].about = _joined(form.about, questions[0].about or "") or msgspec.UNSET
     elif questions:
         questions[0].about = form.about or msgspec.UNSET
+    if questions and len(questions[0].about or "") > ABOUT_CHARS_MAX:
+        text = (
+            "The words for members and the text about the first question have more than {n} "
+            "characters together. Shorten one of them."
+        )
+        raise BadPaper(say(text, n=ABOUT_CHARS_MAX - len(PAPER_END)))
     file = PaperFile(
         key=key,
         title=form.title,
@@ -174,6 +229,8 @@ def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
             if fault := next(filter(None, map(definition_fault, found.values())), None):
                 raise BadFile(fault)
         return found
+    except TooLarge as error:
+        raise BadPaper(str(error)) from None
     except (BadFile, BadTime) as error:
         raise _impossible(error) from None
 
@@ -332,6 +389,22 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
     )
 
 
+def _check_candidates(form: QuestionForm, *, is_secret: bool) -> None:
+    """Raises BadPaper if a question has too many candidates."""
+    number = len(_lines(form.candidates)) + bool(form.none)
+    if form.method == "motion":  # the form hides its candidates
+        return
+    if number > CANDIDATES_MAX:
+        text = "There are {n} candidates, and the limit is {most}. Split the question."
+        raise BadPaper(say(text, n=number, most=CANDIDATES_MAX))
+    if is_secret and number > SECRET_CANDIDATES_MAX:
+        text = (
+            "There are {n} candidates, and the limit for secret ballots is {most}. Split the "
+            "question."
+        )
+        raise BadPaper(say(text, n=number, most=SECRET_CANDIDATES_MAX))
+
+
 def _check_share(form: QuestionForm) -> None:
     """Raises BadPaper if members with different numbers of votes cannot have this question."""
     if form.method.startswith("stv"):
@@ -399,17 +472,22 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
     if len(lines) == 1:
         raise BadPaper(say("With one candidate, ask yes or no."))
     found: dict[str, Person] = {}
+    names, untried = set[str](), dict[str, Iterator[str]]()
     for line in lines:
         name, link = _name_and_link(line)
         if not name:
             raise BadPaper(say("The link {link} has no name before it.", link=line[:80]))
-        if any(name.casefold() == person.name.casefold() for person in found.values()):
+        if fault := length_fault(name) or length_fault(link, ABOUT_CHARS_MAX):
+            raise BadPaper(fault)
+        if name.casefold() in names:
             text = "“{name}” is there twice. Add what tells the two from each other."
             raise BadPaper(say(text, name=name))
-        id = id_of_name(name, found)
+        names.add(name.casefold())
+        stem = _stem(name)  # the same for all names without Latin letters
+        id = next(id for id in untried.setdefault(stem, _ids(stem)) if id not in found)
         found[id] = Person(name, about=link or msgspec.UNSET)
     if form.none:
-        if any(NOBODY.casefold() == person.name.casefold() for person in found.values()):
+        if NOBODY.casefold() in names:
             text = "“{name}” is there twice. Take it out of the list."
             raise BadPaper(say(text, name=NOBODY))
         if form.method not in ONE_SEAT and form.seats not in ("", "1"):
@@ -438,13 +516,23 @@ def _lines(text: str) -> list[str]:
 
 def _name_and_link(line: str) -> tuple[str, str]:
     """Returns the name of a candidate, and the link at the end of the line, if any."""
-    link = _LINK.search(line)
-    return (line[: link.start()], link[1]) if link else (line, "")
+    link = _LINK.search(line, line.rfind(" ") + 1)
+    if link is None:
+        return line, ""
+    name = line[: link.start()].rstrip()
+    return name[:-1].rstrip() if name.endswith(("|", ";")) else name, line[link.start() :]
 
 
 def id_of_name(name: str, taken: Container[str]) -> str:
     """Returns a short id from the letters of a name, which is not taken yet."""
+    return next(id for id in _ids(_stem(name)) if id not in taken)
+
+
+def _stem(name: str) -> str:
     plain = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode().lower()
-    first = "-".join(re.findall(r"[a-z0-9]+", plain))[:40].strip("-") or "no-name"
-    ids = (first, *(f"{first}-{number}" for number in range(2, CANDIDATES_MAX + 2)))
-    return next(id for id in ids if id not in taken)
+    return "-".join(re.findall(r"[a-z0-9]+", plain))[:40].strip("-") or "no-name"
+
+
+def _ids(stem: str) -> Iterator[str]:
+    yield stem
+    yield from (f"{stem}-{number}" for number in count(2))

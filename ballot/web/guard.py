@@ -14,6 +14,7 @@ import re
 from collections.abc import Iterable
 from urllib.parse import quote
 
+from ballot.office.ballot_size import BALLOT_BYTES_MAX
 from otp.web.hosting import (
     Application,
     Message,
@@ -26,12 +27,18 @@ from otp.web.hosting import (
 
 LOOPBACK = ("127.0.0.1", "localhost", "[::1]")
 PATH_BYTES_MAX = 2_000
-BODY_BYTES_MAX = 100_000
-"""Enough for a ballot with 50 questions and 30 ranks for each."""
+BODY_BYTES_MAX = BALLOT_BYTES_MAX
+"""Of what everybody can send."""
 UPLOAD_BYTES_MAX = 20_000_000
-"""For lists of members, backups and ballots on paper. Only officers send them: others are refused
-unread."""
-UPLOADS = (b"/members", b"/restore", b"/count", b"/slips")
+"""For files and long texts: a letter of many scripts takes 6 or 9 bytes in a form."""
+RESTORE_BYTES_MAX = 200_000_000
+UPLOADS = {
+    **dict.fromkeys((b"members", b"count", b"slips", b"paper", b"mail"), UPLOAD_BYTES_MAX),
+    b"restore": RESTORE_BYTES_MAX,
+}
+"""The officers' pages that take more, by the end of their path. Others than officers are refused
+before the site has read it all."""
+SEND_LESS = "Nothing was saved. Go back, and send a smaller file or a shorter text."
 Header = tuple[bytes, bytes]
 ETAG_BYTES = 16
 PART_BYTES = 256 << 10
@@ -119,10 +126,10 @@ class Guard:
             return 414, "The address is too long."
         length = headers.get(b"content-length", b"0").decode("latin-1")
         path = scope["raw_path"]
-        is_upload = path.startswith(b"/office/") and path.endswith(UPLOADS)
-        most = UPLOAD_BYTES_MAX if is_upload else BODY_BYTES_MAX
+        page = path.rpartition(b"/")[2] if path.startswith(b"/office/") else b""
+        most = UPLOADS.get(page, BODY_BYTES_MAX)
         if not length.isdecimal() or len(length) > 9 or int(length) > most:
-            return 413, f"The request has more than {most:,} bytes."
+            return 413, f"The request has more than {most:,} bytes. {SEND_LESS}"
         return None
 
 

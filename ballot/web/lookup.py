@@ -17,6 +17,7 @@ from litestar.exceptions import (
 )
 from litestar.params import FromPath, QueryParameter
 
+from ballot.office.ballot_size import BALLOT_FIELDS_MAX
 from ballot.report.language import say
 from ballot.report.shares import ONLY_OFFICERS
 from ballot.report.stages import AFTER_CLOSE, STAGES
@@ -29,8 +30,8 @@ from ballot.web.map_state import MapState
 from ballot.web.reader import Known, Reader
 
 ELECTIONS_ON_PAGE = 100
-FIELDS_MAX = 2_000
-"""Fields of one form, such as the candidates of all questions."""
+FIELDS_MAX = BALLOT_FIELDS_MAX
+"""Fields of one form. No other form has as many as the largest ballot."""
 SCHEMA = "/api/openapi.json"
 
 NO_CACHE = {"cache-control": "no-store"}

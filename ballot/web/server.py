@@ -27,7 +27,7 @@ REQUEST_SECONDS_MAX = 10.0
 PROGRESS_BYTES = 16_384
 """A body that brings so much gets the time again. So single bytes keep no place."""
 BODY_SECONDS_MAX = 900.0
-"""Enough for the largest upload on a line with 0.2 Mbit/s."""
+"""Enough for an upload of 20 MB on a line with 0.2 Mbit/s."""
 ANSWER_MS_MAX = 30_000
 """The kernel closes connections whose client has read nothing for so long."""
 HEADER_BYTES_MAX = 16_384

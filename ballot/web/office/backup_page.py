@@ -27,7 +27,7 @@ from ballot.office.paper import form_of
 from ballot.office.post import now_ms
 from ballot.report.language import say
 from ballot.requests import OfficeStatus
-from ballot.web.guard import UPLOAD_BYTES_MAX
+from ballot.web.guard import RESTORE_BYTES_MAX
 from ballot.web.lookup import NO_CACHE, download, field, form_data
 from ballot.web.office.home import Office, Officer, sign_in
 from ballot.web.reader import POLL_SECONDS
@@ -102,7 +102,7 @@ async def restore_page(office: NamedDependency[Office]) -> Response[Any]:
     "/office/restore",
     include_in_schema=False,
     status_code=200,
-    request_max_body_size=UPLOAD_BYTES_MAX,
+    request_max_body_size=RESTORE_BYTES_MAX,
 )
 async def restore_form(
     request: Request[Any, Any, Any], office: NamedDependency[Office]

@@ -28,6 +28,9 @@ from ballot.office.member_shares import with_shares
 from ballot.office.proxies import HEADING, with_number, with_proxies
 from ballot.report.language import say, say_count
 
+MEMBERS_MAX = 100_000
+"""For so many, the officers' process has the memory, and a backup can be restored."""
+
 
 class Doubt(msgspec.Struct, frozen=True):
     """Some rows of a list that may be no members."""
@@ -113,6 +116,9 @@ def read_list(
         except FileError as error:
             reason = str(error).replace(f"{file}: ", "It ").replace(f"{file}:", "Line ")
             raise OfficeError(say("This list cannot be read. {reason}", reason=reason)) from None
+    if (number := len(present) + len(people.people)) > MEMBERS_MAX:
+        text = "With this list, the vote has {n} members, and the limit is {most}."
+        raise OfficeError(say(text, n=number, most=MEMBERS_MAX))
     about_members = list[str]()
     members = [
         msgspec.structs.replace(member, number=after + member.number)

@@ -14,11 +14,14 @@ from ballot.election.messages import UNCHANGED, Paper
 from ballot.election.projections import Figures
 from ballot.files.machine_zone import machine_zone
 from ballot.office.database import OfficeError, Vote
+from ballot.office.election_file import QUESTIONS_MAX
 from ballot.office.paper import (
     METHODS,
+    TOO_MANY_QUESTIONS,
     BadPaper,
     PaperForm,
     QuestionForm,
+    check_size,
     definitions,
     motion_buttons,
     read_form,
@@ -29,6 +32,7 @@ from ballot.report.language import language, languages, say, use
 from ballot.report.names import ANSWERS, NOBODY
 from ballot.requests import VoterStatus
 from ballot.web import voter_texts as texts
+from ballot.web.guard import UPLOAD_BYTES_MAX
 from ballot.web.lookup import field, form_data
 from ballot.web.office.home import Office, Officer, go, revision_of, steps
 from ballot.web.reader import Known
@@ -49,6 +53,7 @@ def _zones() -> list[str]:
 def _page(
     office: Office, officer: Officer, vote: Vote, paper: PaperForm, problem: str = ""
 ) -> Response[Any]:
+    is_full = len(paper.questions) >= QUESTIONS_MAX
     return office.vote_page(
         "office_paper.html",
         officer,
@@ -60,6 +65,7 @@ def _page(
         nobody=NOBODY,
         answers=[(answer.lower(), say(answer)) for answer in ANSWERS],
         motions=motion_buttons(paper),
+        no_more=say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX) if is_full else "",
         zones=_zones(),
         site_zone=machine_zone(),
         languages=languages(),
@@ -77,7 +83,12 @@ async def paper_page(
     return go(f"/office/{vote.key}") if vote.sealed else _page(office, officer, vote, vote.paper)
 
 
-@post(f"{PATH}/paper", include_in_schema=False, status_code=200)
+@post(
+    f"{PATH}/paper",
+    include_in_schema=False,
+    status_code=200,
+    request_max_body_size=UPLOAD_BYTES_MAX,
+)
 async def paper_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
@@ -87,7 +98,8 @@ async def paper_form(
     """Saves the ballot paper, also an incomplete one, and adds, changes or removes questions."""
     form = await form_data(request)
     paper, action, changed = read_form(form), field(form, "action"), ""
-    if action == "add":
+    is_full = len(paper.questions) >= QUESTIONS_MAX
+    if action == "add" and not is_full:
         paper = msgspec.structs.replace(paper, questions=(*paper.questions, QuestionForm()))
         changed = f"#question{len(paper.questions)}"
     elif action.startswith("remove"):
@@ -101,6 +113,7 @@ async def paper_form(
             if action == f"motion{number}":
                 paper, changed = with_motions(paper, number), f"#question{number}"
     try:
+        check_size(paper)
         vote = office.store.edit(
             vote.key,
             revision_of(field(form, "revision")),
@@ -108,6 +121,8 @@ async def paper_form(
             contact=paper.contact,
             paper_by=officer.name,
         )
+        if action == "add" and is_full:
+            raise BadPaper(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
         if action not in ("save", "preview"):  # so the back button finds the page, not the form
             return go(f"/office/{vote.key}/paper{changed}")
         definitions(paper, vote.key)

@@ -165,3 +165,32 @@ def test_weak_passphrases(weak):
 )
 def test_good_passphrases(good):
     assert passphrase_fault(good) is None
+
+
+def test_a_large_backup_has_the_ballots_of_as_many_questions_as_fit(monkeypatch):
+    ballots = {f"{KEY}-{number}": "7f" * 16 for number in range(1, 51)}
+    members = [member(number, voted_at=START, ballots=ballots) for number in range(1, 101)]
+    assert backup_of(sample_vote(), members, []).members == tuple(members)
+    monkeypatch.setattr(backup, "USUAL_BYTES_MAX", 100_000)
+    made = backup_of(sample_vote(), members, [])
+    assert 90_000 < len(msgspec.json.encode(made)) <= 100_000
+    restored = unlocked(locked(made, PHRASE), PHRASE).members
+    assert [replace(each, ballots=ballots) for each in restored] == members
+    assert all(f"{KEY}-1" in each.ballots for each in restored)
+
+
+def test_a_very_large_backup_still_says_who_has_had_which_mail(monkeypatch):
+    monkeypatch.setattr(backup, "USUAL_BYTES_MAX", 0)
+    ann = member(1, ballots={"lake/board-1": "a", "lake/board-2": "b"})
+    kinds = enumerate(("invitation", "reminder", "reminder"))
+    mails = [new_mails(kind, sample_vote(), [ann], START + n)[0] for n, kind in kinds]
+    made = backup_of(sample_vote(), [ann], [replace(mail, state="sent") for mail in mails])
+    had = [(mail.kind, mail.at) for mail in made.mails]
+    assert had == [("invitation", START), ("reminder", START + 2)]
+    assert made.members[0].ballots == {"lake/board-1": "a"}
+
+
+def test_no_backup_is_made_that_nobody_can_restore(monkeypatch):
+    monkeypatch.setattr(backup, "CONTENT_BYTES_MAX", 100)
+    with pytest.raises(OfficeError, match="no site could restore it"):
+        locked(backup_of(sample_vote(), [member(1)], []), PHRASE)

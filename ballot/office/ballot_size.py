@@ -1,0 +1,33 @@
+"""How large a ballot can be. A site takes no larger form, so no vote may need one."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from urllib.parse import quote_plus
+
+from ballot.election.messages import Definition
+from ballot.election.validation import KIND_OF_METHOD
+
+BALLOT_FIELDS_MAX, BALLOT_BYTES_MAX = 2_000, 100_000
+CANDIDATES_THAT_FIT = 1_500
+"""So many candidates in all questions always fit, with the ids that the officers' page makes."""
+
+_OTHER_FIELDS, _OTHER_BYTES = 4, 200
+"""Kept free for each question and for the whole ballot, such as for its id and the code."""
+_MARK_BYTES = len("q50.=1000&")
+"""Of a field, without the id of its candidate."""
+
+
+def fits(questions: Collection[Definition]) -> bool:
+    """Returns whether a site takes the largest ballot that a member can send."""
+    sizes = []
+    for question in questions:
+        contest = question.contest
+        ids = sorted((len(quote_plus(each.id)) for each in contest.candidates), reverse=True)
+        has_field_for_each = KIND_OF_METHOD[contest.method] in ("r", "s")
+        sizes += ids if has_field_for_each else ids[: contest.choices_limit]
+    parts = len(questions) + 1
+    return (
+        len(sizes) + parts * _OTHER_FIELDS <= BALLOT_FIELDS_MAX
+        and sum(sizes) + len(sizes) * _MARK_BYTES + parts * _OTHER_BYTES <= BALLOT_BYTES_MAX
+    )
