@@ -563,6 +563,8 @@ class Commands:
 
     def _office(self, request: GetOffice) -> OfficeStatus | Refused:
         election, token = self._ledger.election, request.token
+        if election.definition is None:  # it has no officers yet, who could be asked for a token
+            return Refused("no_such_election", f"{self._key}: no such election; create it first")
         if officer_name(election, token) is None and not (token and self._officers.include(token)):
             return Refused("not_authorized", REFUSAL)
         present = election.present
