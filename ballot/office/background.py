@@ -163,7 +163,7 @@ def _save(store: Store, key: str, view: View, now: int) -> None:
         ended_at=now if has_ended else 0,
         is_void=view.status == "voided",
         counts_slips=view.counts_slips(now),
-        guests=view.officer_list if vote.guests else (),
+        guests=view.any_officers if vote.guests else (),
         candidates={
             question: each.candidates
             for question, each in view.questions.items()

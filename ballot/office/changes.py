@@ -282,6 +282,9 @@ class Changes:
         unclear = {_person(each) for each in gone} if self._vote.guests else set()
         first = max((each.number for each in members), default=0) + 1
         added, numbers = list[Member](), dict[int, int]()
+        # By their codes: a command that was refused has given `Member.request` another id, too.
+        asked = (each.gist for each in view.requests)
+        waiting = {code for r in asked if isinstance(r, AddVoters) for code in r.credentials}
         for number, member in enumerate(new, start=first):
             before = known.get(_person(member))
             if before is not None and before.code:
@@ -295,7 +298,7 @@ class Changes:
             # Whoever was asked for before keeps the code: else there could be two valid ones.
             offers = before.offers if before else {random_code(): ""}
             is_asked = before and (
-                before.request in view.requests or any(map(view.is_known, offers))
+                not waiting.isdisjoint(self._vote.hashes(offers)) or any(map(view.is_known, offers))
             )
             if before and is_asked and before.share != member.share:
                 text = (
@@ -303,6 +306,9 @@ class Changes:
                     "decline it first."
                 )
                 raise OfficeError(say(text, name=member.name, votes=in_words(before.share)))
+            if before and is_asked and _link_goes_to(before) != _link_goes_to(member):
+                text = "Another change of {name} waits for an officer."
+                raise OfficeError(say(text, name=member.name))
             numbers[member.number] = before.number if before else number
             added.append(replace(member, number=numbers[member.number], offers=offers))
         return [
@@ -326,7 +332,7 @@ class Changes:
 
 def _check_no_request(view: View, member: Member) -> None:
     """Raises OfficeError if a change of a member waits for another officer."""
-    if member.request in view.requests:
+    if member.request in view.request_ids:
         text = "Another change of {name} waits for an officer."
         raise OfficeError(say(text, name=member.name))
 
@@ -347,6 +353,10 @@ def _completed(view: View, member: Member, owner: NewOwner) -> NewOwner:
         )
         raise OfficeError(say(text, name=member.name))
     return before
+
+
+def _link_goes_to(member: Member) -> tuple[str, str]:
+    return member.proxy.name if member.proxy else "", member.link_email.lower()
 
 
 def _person(member: Member) -> tuple[str, str]:

@@ -2,6 +2,9 @@
 
 If a command reaches only some of them, the page shows that, and a repetition completes it. So each
 form has the id of its command, and a repetition never does anything twice.
+
+The sender chooses this id, so it says nothing about the content: questions can have different
+requests with the same one. `View.requests` keeps these apart.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from ballot.election.messages import (
     Action,
     Command,
     ConfirmAction,
+    CorrectName,
     CountSlips,
     DecideTie,
     DeclineAction,
@@ -29,9 +33,11 @@ from ballot.election.messages import (
     Officer,
     Recorded,
     Refused,
+    RemoveVoters,
     RequestAdded,
     Secrecy,
     SkipCommunity,
+    WithdrawCandidate,
 )
 from ballot.election.officers import is_for_two
 from ballot.election.rules import ALLOWED_WITH_CODES
@@ -52,6 +58,7 @@ NO_ANSWER = later(
     "The elections do not answer now. Perhaps it was done: try again, which does no harm."
 )
 LOOK_AGAIN = later("Something has changed since you opened this page. Look again.")
+NO_OFFICER = later("You are not an officer of this vote. Its officers can add you.")
 NOT_CLOSED = ("sealed", "open")
 ORDER: tuple[Status, ...] = get_args(Status)
 
@@ -80,6 +87,38 @@ class Missing(OfficeError):
     """The cluster does not have a question: sealing was interrupted."""
 
 
+class NoOfficer(OfficeError):
+    """A question does not have the sender among its officers."""
+
+
+class Request(msgspec.Struct, frozen=True):
+    """One thing that an officer asks for. `actions` has it for each question where it waits.
+
+    They have the same `gist`, and differ only in what each question has of its own.
+    """
+
+    gist: Action
+    actions: dict[str, Action]
+
+    @property
+    def id(self) -> str:
+        """The id of its command. Another request can have the same one."""
+        return self.gist.command_id.hex()
+
+
+def gist(action: Action) -> Action:
+    """Returns an action without the fields in which the questions of one request differ."""
+    own: dict[str, Any] = {"seen": UNSET, "expected_version": None, "lasting": UNSET}
+    own["reason"] = action.reason or UNSET
+    if not isinstance(action, WithdrawCandidate | CorrectName | DecideTie):
+        own["key"] = ""  # but the id of a candidate means somebody else in another question
+    if isinstance(action, RemoveVoters):
+        own["ballots"] = UNSET
+    if isinstance(action, CountSlips):
+        own |= {"ballots": (), "given": 0}
+    return msgspec.structs.replace(action, **own)
+
+
 class View(msgspec.Struct, frozen=True):
     """The answers of all writers. `ballots` has the present ballot of each code."""
 
@@ -98,8 +137,19 @@ class View(msgspec.Struct, frozen=True):
 
     @property
     def officer_list(self) -> tuple[Officer, ...]:
-        """The officers, with the hashes of their tokens."""
-        return next(iter(self.questions.values())).officers
+        """Those who are officers of every question, with the hashes of their tokens."""
+        questions = self.questions.values()
+        return tuple(o for o in self.any_officers if all(o in q.officers for q in questions))
+
+    @property
+    def any_officers(self) -> tuple[Officer, ...]:
+        """Also those of only some questions: a change of the officers has not reached all."""
+        return tuple(dict.fromkeys(o for each in self.questions.values() for o in each.officers))
+
+    @property
+    def needs_two(self) -> bool:
+        """Whether some question has a second officer, who must agree to changes."""
+        return any(len(each.officers) > 1 for each in self.questions.values())
 
     @property
     def officers(self) -> tuple[str, ...]:
@@ -117,13 +167,18 @@ class View(msgspec.Struct, frozen=True):
         return max(each.closes for each in self.questions.values())
 
     @property
-    def requests(self) -> dict[str, Action]:
-        """Requests that wait for a second officer, by the id of the request."""
-        found: dict[str, Action] = {}
-        for question in self.questions.values():
+    def requests(self) -> list[Request]:
+        """All that waits for a second officer. Each action of each question is in one of them."""
+        found: dict[Action, dict[str, Action]] = {}
+        for key, question in self.questions.items():
             for action in question.requests:
-                found.setdefault(action.command_id.hex(), action)
-        return found
+                found.setdefault(gist(action), {})[key] = action
+        return [Request(*each) for each in found.items()]
+
+    @property
+    def request_ids(self) -> set[str]:
+        """The ids of the requests that wait at some question."""
+        return {r.command_id.hex() for each in self.questions.values() for r in each.requests}
 
     def waits(self, kind: type[Command]) -> bool:
         """Returns whether a request of this kind waits at each question that can carry it out."""
@@ -132,8 +187,9 @@ class View(msgspec.Struct, frozen=True):
 
     @property
     def mailings(self) -> set[str]:
-        """The ids of mailings that were recorded."""
-        return {id.hex() for question in self.questions.values() for id in question.mailings}
+        """The ids of the mailings that every question has recorded."""
+        recorded = [{id.hex() for id in each.mailings} for each in self.questions.values()]
+        return set.intersection(*recorded) if recorded else set()
 
     def is_valid(self, code: str) -> bool:
         """Returns whether a code entitles to a ballot for every question that has not closed."""
@@ -149,6 +205,10 @@ class View(msgspec.Struct, frozen=True):
     def has_voted(self, code: str) -> bool:
         """Returns whether there is a ballot for every question, also if it is on paper."""
         return bool(code) and all(self.ballots.get(code, {"": None}).values())
+
+    def has_ballot_or_slip(self, code: str) -> bool:
+        """Returns whether there is a ballot for some question, also if it is on paper."""
+        return any(self.ballots.get(code, {}).values())
 
     def from_browsers(self, key: str) -> int:
         """Returns how many ballots from browsers a question has."""
@@ -198,7 +258,10 @@ class Desk:
         self._elections, self._vote, self._can_read = elections, vote, can_read
 
     async def look(self, members: Sequence[Member] = ()) -> View:
-        """Asks all writers, also for the ballots of these members. Raises OfficeError."""
+        """Asks all writers, also for the ballots of these members. Raises OfficeError.
+
+        It raises `Missing` only if all questions that exist have accepted the token.
+        """
         codes = [code for m in members for code in (m.code, *m.offers) if code]
         answers = await _ask_all(self._vote.sealed, lambda key: self._status(key, codes))
         ballots: dict[str, dict[str, bytes | None]] = {code: {} for code in codes}
@@ -215,6 +278,8 @@ class Desk:
             some = [_hash(code, self._vote.secrecy) for code in codes[start : start + CODES_MAX]]
             answer = await self._elections.office(key, some, timeout=SECONDS_MAX)
             if isinstance(answer, Refused):
+                if answer.reason == "not_authorized":
+                    raise NoOfficer(say(NO_OFFICER))
                 is_missing = answer.reason == "no_such_election"
                 raise (Missing if is_missing else OfficeError)(_text(answer, key))
             parts.append(answer)
@@ -227,14 +292,14 @@ class Desk:
         seen: str,
         of_question: Callable[[str], Mapping[str, Any]] = lambda key: {},
         *,
-        waiting: str | None = None,
+        waiting: Sequence[Request] | None = None,
         only: Collection[str] | None = None,
         **fields: Any,
     ) -> None:
         """Sends a command to each question that can carry it out. Raises OfficeError.
 
         `id` and `seen` come from the page. `of_question` returns more fields for one question. With
-        `waiting`, the id of a request, only questions where this request waits get the command.
+        `waiting`, only questions where exactly one of these requests still waits get the command.
         `only` has the keys of the questions that get it.
         """
         view = await self.look()
@@ -249,7 +314,7 @@ class Desk:
             for key, status in view.questions.items()
             if status.status in allowed
             and (only is None or key in only)
-            and (waiting is None or waiting in (each.command_id.hex() for each in status.requests))
+            and (waiting is None or any(r.actions.get(key) in status.requests for r in waiting))
         ]
         if not keys:
             raise OfficeError(say(LOOK_AGAIN))
@@ -263,7 +328,12 @@ class Desk:
             # The writer takes the actor from the token.
             return kind(command_id=command_id, key=key, actor="officer", **more)
 
-        if len(view.officers) > 1 and is_for_two(command(keys[0])):
+        if isinstance(first := command(keys[0]), Action):
+            sent = msgspec.structs.replace(gist(first), actor="")
+            same_id = (each.gist for each in view.requests if each.gist.command_id == command_id)
+            if any(msgspec.structs.replace(each, actor="") != sent for each in same_id):
+                raise OfficeError(say(LOOK_AGAIN))
+        if view.needs_two and is_for_two(first):
             fields["lasting"] = await self._is_lasting(view, id)
 
         async def send(key: str) -> Recorded | Refused:
@@ -282,35 +352,46 @@ class Desk:
 
     async def _is_lasting(self, view: View, id: str) -> bool | UnsetType:
         """Returns the field `lasting` of a request. A repetition has the same one as the first."""
-        if (known := view.requests.get(id)) is not None:
-            return known.lasting
-        is_read = any(each.lasting for each in view.requests.values())
+        actions = [action for each in view.questions.values() for action in each.requests]
+        for known in actions:
+            if known.command_id.hex() == id:
+                return known.lasting
+        is_read = any(each.lasting for each in actions)
         if is_read or (self._can_read and await self._can_read(RequestAdded.kind)):
             return True
         return UNSET
 
-    async def confirm(self, request: str, seen: str) -> None:
-        """Confirms what another officer has requested. Raises OfficeError."""
-        await self.act(ConfirmAction, request, seen, waiting=request)
+    async def confirm(self, request: Request, seen: str) -> None:
+        """Confirms a request, at the questions where it still is the same. Raises OfficeError.
 
-    async def decline(self, request: str, seen: str) -> None:
-        """Ends a request. Raises OfficeError."""
-        id = hashlib.sha256(f"decline {request}".encode()).digest()[:COMMAND_ID_BYTES].hex()
-        await self.act(
-            DeclineAction,
-            id,
-            seen,
-            lambda key: {"request": bytes.fromhex(request)},  # it waits, so this is an id
-            waiting=request,
-        )
+        `seen` covers the moment after this check: the writers refuse if anything has changed.
+        """
+        await self.act(ConfirmAction, request.id, seen, waiting=[request])
+
+    async def decline(self, requests: Sequence[Request], seen: str) -> None:
+        """Ends some requests that have the same id. Raises OfficeError."""
+        asked = requests[0].gist.command_id
+        id = hashlib.sha256(f"decline {asked.hex()}".encode()).digest()[:COMMAND_ID_BYTES].hex()
+        await self.act(DeclineAction, id, seen, waiting=requests, request=asked)
 
 
 async def _ask_all(questions: Collection[str], ask: Callable[[str], Awaitable[T]]) -> dict[str, T]:
     """Returns the answers of the writers of all these questions. Raises OfficeError."""
+    missing: list[Missing] = []
+
+    async def one(key: str) -> T | None:
+        try:
+            return await ask(key)
+        except Missing as error:  # it must not hide the refusal of another question
+            missing.append(error)
+            return None
+
     try:
-        answers = await asyncio.gather(*map(ask, questions))
+        answers = cast(list[T], await asyncio.gather(*map(one, questions)))
     except CommandTimeout:
         raise OfficeError(say(NO_ANSWER)) from None
+    if missing:
+        raise missing[0]
     return dict(zip(questions, answers, strict=True))
 
 
@@ -327,7 +408,7 @@ def settled(members: Sequence[Member], view: View) -> list[Member]:
     The cluster knows: the new code is valid, or a removed one is not. So nothing is lost if the
     site was killed after the second officer had confirmed.
     """
-    found, requests = [], view.requests
+    found, requests = [], view.request_ids
     for member in members if view.complete else ():
         code = member.code
         if not member.offers and (not code or view.is_known(code)):

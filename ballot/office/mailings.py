@@ -3,6 +3,9 @@
 The history of the vote says who has sent what to how many. So the site first saves what an officer
 wants to send, then tells the cluster, and writes the mails when the cluster has recorded it. That
 can be after a second officer has agreed, or after this site was killed.
+
+The cluster reports only the ids of mailings. So a text that needs two officers is saved after every
+question has it as a request: else its author could have a harmless mail recorded under its id.
 """
 
 from __future__ import annotations
@@ -67,7 +70,7 @@ def readers(kind: Kind, vote: Vote, members: Sequence[Member], language: str) ->
 
 
 def begin(store: Store, key: str, mailing: Mailing) -> None:
-    """Saves a mailing before the cluster gets its command."""
+    """Saves a mailing, whose mails are written when the cluster has recorded it."""
     with store.change():
         if (vote := store.vote(key)) is not None:
             kept = [each for each in vote.mailings if each.id != mailing.id]

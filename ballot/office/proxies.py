@@ -142,6 +142,15 @@ def check_limit(members: Iterable[Member], most: int) -> None:
             raise OfficeError(problem)
 
 
+def by_proxy(members: Iterable[Member]) -> list[tuple[Proxy, list[str]]]:
+    """Returns each proxy with the names of those represented, first who has the most."""
+    found = defaultdict[Proxy, list[str]](list)
+    for member in members:
+        if member.proxy:
+            found[member.proxy].append(member.name)
+    return sorted(found.items(), key=lambda each: -len(each[1]))
+
+
 def sentences(members: Iterable[Member]) -> list[str]:
     """Says who votes for whom, for the minutes."""
     return [

@@ -8,125 +8,23 @@ request has ended is not sent.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+import hashlib
+from collections import Counter
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, assert_never
 
 import msgspec
 from msgspec.structs import replace
 
 from ballot.client import Elections
-from ballot.election.messages import (
-    Action,
-    AddVoters,
-    ChangeOfficers,
-    CloseElection,
-    CorrectName,
-    CountSlips,
-    DecideTie,
-    Definition,
-    ExtendElection,
-    InvalidateBallot,
-    InvalidateElection,
-    OpenElection,
-    RemoveVoters,
-    SendMails,
-    SkipCommunity,
-    ValidateBallot,
-    ValidateElection,
-    WithdrawCandidate,
-)
 from ballot.office.database import Mail, OfficeError, Store, Vote
-from ballot.office.desk import Desk, View
+from ballot.office.desk import Desk, Request, View
 from ballot.office.post import now_ms
-from ballot.report.language import ENGLISH, Language, current, later, say, say_count, speaking
+from ballot.office.request_words import request_in_words
+from ballot.report.language import ENGLISH, Language, say, speaking
 from ballot.report.names import visible
-from ballot.report.numbers import listing
 
 LOOK_SECONDS = 5.0
-NOTHING: Final[Mapping[str, Definition]] = {}
-
-_MAILS = {
-    "invitation": later("invitation"),
-    "reminder": later("reminder"),
-    "result": later("result"),
-}
-
-
-def in_words(action: Action, zone: str, sealed: Mapping[str, Definition] = NOTHING) -> str:
-    """Returns what an officer asks for, such as "open voting now". It stands behind a colon.
-
-    `sealed` has the questions of the vote, which know the names of candidates.
-    """
-    match action:
-        case OpenElection():
-            return say("open voting now")
-        case CloseElection():
-            return say("close voting now")
-        case ExtendElection():
-            return say("close voting on {time}", time=current().when(action.closes, zone))
-        case ValidateElection():
-            return say("declare the result final")
-        case InvalidateElection():
-            return say("declare the vote void")
-        case AddVoters():
-            return say_count(len(action.credentials), "add {n} member", "add {n} members")
-        case RemoveVoters() if action.replacements:
-            return say_count(
-                len(action.credentials),
-                "give {n} member a new link",
-                "give {n} members a new link",
-            )
-        case RemoveVoters():
-            return say_count(
-                len(action.credentials),
-                "remove {n} member, with their ballots",
-                "remove {n} members, with their ballots",
-            )
-        case ChangeOfficers():
-            names = listing(each.name for each in action.officers)
-            return say("change the officers to {names}", names=names)
-        case ValidateBallot():
-            return say("declare the ballot of a member valid")
-        case InvalidateBallot():
-            return say("declare the ballot of a member invalid")
-        case SendMails():
-            return say_count(
-                action.members,
-                "send {n} member a changed text with a personal link ({mail})",
-                "send {n} members a changed text with their personal links ({mail})",
-                mail=say(_MAILS.get(action.mail, action.mail)),
-            )
-        case SkipCommunity():
-            return say("open the envelopes without {name}", name=action.community)
-        case WithdrawCandidate():
-            return say("take out a candidate who withdraws ({name})", name=_name(action, sealed))
-        case CorrectName():
-            name = _name(action, sealed)
-            return say("correct the name of {name} to {new}", name=name, new=action.name)
-        case CountSlips():
-            return say_count(
-                action.box,
-                "enter {n} ballot on paper, which closes voting",
-                "enter {n} ballots on paper, which closes voting",
-            )
-        case DecideTie():
-            names = listing(_names(action.key, action.decision.winners, sealed))
-            return say("decide a tie: {names} ({how})", names=names, how=action.decision.how)
-        case _:
-            assert_never(action)
-
-
-def _name(action: WithdrawCandidate | CorrectName, sealed: Mapping[str, Definition]) -> str:
-    (name,) = _names(action.key, (action.candidate,), sealed)
-    return name
-
-
-def _names(key: str, ids: Sequence[str], sealed: Mapping[str, Definition]) -> list[str]:
-    """Returns the names of candidates of a question."""
-    candidates = sealed[key].contest.candidates if key in sealed else ()
-    names = {each.id: each.name for each in candidates}
-    return [names.get(id, id) for id in ids]
 
 
 class Told(msgspec.Struct, frozen=True):
@@ -169,31 +67,41 @@ def write_request_mails(
     with store.change():
         if (vote := store.vote(key)) is None:
             return
-        before = store.request_mails(key)
+        before, requests = store.request_mails(key), _by_name(view.requests)
         for mail in before:
-            is_needed = mail.request in view.requests and mail.officer in view.officers
+            is_needed = mail.request in requests and mail.officer in view.officers
             if mail.state == "waiting" and not is_needed:
                 store.update_mail(replace(mail, state="outdated", at=now))
         had = {(mail.request, mail.officer) for mail in before}
         with speaking(language):
             mails = [
-                _mail(vote, id, action, name, address, site, now)
+                _mail(vote, id, request, name, address, site, now)
                 for name, address in _addresses(store, vote, view).items()
-                for id, action in view.requests.items()
-                if name != action.actor and (id, name) not in had
+                for id, request in requests.items()
+                if name != request.gist.actor and (id, name) not in had
             ]
         store.add_mails(mails)
 
 
+def _by_name(requests: Sequence[Request]) -> dict[str, Request]:
+    """Returns the requests by what the store calls them: the id, unless several have the same."""
+    uses = Counter(each.id for each in requests)
+    return {each.id if uses[each.id] == 1 else _content_hash(each): each for each in requests}
+
+
+def _content_hash(request: Request) -> str:
+    return hashlib.sha256(msgspec.msgpack.encode(request.gist)).hexdigest()
+
+
 def _mail(
-    vote: Vote, id: str, action: Action, name: str, address: str, site: str, now: int
+    vote: Vote, id: str, request: Request, name: str, address: str, site: str, now: int
 ) -> Mail:
-    first = next(iter(vote.sealed.values()))
+    action, zone = request.gist, vote.sealed[min(request.actions)].time_zone or ""
     asks = say(
         "{name} asks for this in “{vote}”: {request}",
         name=_one_line(action.actor),
         vote=_one_line(vote.paper.title or vote.key),
-        request=_one_line(in_words(action, first.time_zone or "", vote.named)),
+        request=_one_line(request_in_words(request, zone, vote.named)),
     )
     why = say("Why: {reason}", reason=_one_line(action.reason)) if action.reason else None
     lines = (

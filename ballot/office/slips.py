@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from ballot.election.messages import CandidateChanges, Choice, Contest, Definition
+from ballot.election.slips import box_number
 from ballot.election.validation import KIND_OF_METHOD, choice_fault
 from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.load import load_election
@@ -27,8 +28,30 @@ NUMBER_CHARS_MAX = 7
 SEATS = 99
 """What a table of plurality is read for: else it would leave out further choices of a ballot."""
 NAMES_SHOWN = 5
+BOXES_KEPT_MAX = 1_000
 OTHERS: Final = {"blank": later("Nothing chosen"), "informal": later("Not valid")}
 """Totals that belong to no candidate, by their word in `Choice`."""
+
+
+class EnteredBoxes:
+    """The number of the box that each officer has entered last, until the site restarts.
+
+    It comes from the form and never from the log, so officers notice if the log has other ballots.
+    """
+
+    def __init__(self) -> None:
+        self._numbers: dict[tuple[str, str], dict[str, str]] = {}
+
+    def enter(self, vote: str, officer: str, ballots: Mapping[str, Ballots]) -> None:
+        """Keeps the numbers for these ballots of each question."""
+        self._numbers.pop((vote, officer), None)
+        self._numbers[vote, officer] = {key: box_number(each) for key, each in ballots.items()}
+        if len(self._numbers) > BOXES_KEPT_MAX:
+            del self._numbers[next(iter(self._numbers))]
+
+    def numbers(self, vote: str, officer: str) -> Mapping[str, str]:
+        """Returns the number for each question, or nothing."""
+        return self._numbers.get((vote, officer), {})
 
 
 def takes_totals(contest: Contest) -> bool:

@@ -85,6 +85,15 @@ def candidate_names(contest: Contest) -> Mapping[str, Name]:
     return names
 
 
+def question_titles(questions: Mapping[str, Definition]) -> dict[str, str]:
+    """Returns the title of each question by its key. Equal ones get their number on the paper."""
+    uses = Counter(_alike(each.title) for each in questions.values())
+    return {
+        key: visible(each.title if uses[_alike(each.title)] == 1 else f"{each.title} ({number})")
+        for number, (key, each) in enumerate(questions.items(), start=1)
+    }
+
+
 def own_answers(contest: Contest) -> dict[str, str]:
     """Returns the answers to a motion that are not the usual ones, by `yes`, `no` or `abstain`."""
     ids = motion_answers(contest) if contest.method == "motion" else {}

@@ -12,7 +12,11 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from ballot.election.history import Change
-from ballot.report.history import sentence
+from ballot.election.messages import Definition
+from ballot.report.history import Line, history_lines, sentence
+from ballot.report.language import later, say
+from ballot.report.names import question_titles
+from ballot.report.numbers import listing
 from ballot.web.api import HistoryChange
 from ballot.web.reader import POLL_SECONDS, Reader
 from ballot.web.streams import EventStream, TooManyReaders, event
@@ -24,6 +28,43 @@ LATE_SECONDS = 10.0
 ID_CHARS_MAX = 4_000
 BETWEEN, NOTHING = ".", "-"
 """In the id of a paper: between its questions, and for one without a change."""
+TOGETHER_MS = 60_000
+"""Equal changes of several questions within this time are one change of the vote."""
+UNREADABLE = later("This site cannot read the history of this vote now. Load this page again.")
+
+
+def _in_order(changes: Mapping[str, Sequence[Change]]) -> list[tuple[str, Change]]:
+    """Returns the changes of all questions, the oldest first, each with its question."""
+    found = [(question, change) for question, each in changes.items() for change in each]
+    return sorted(found, key=lambda each: each[1].at)  # equal times keep their order
+
+
+async def vote_history(reader: Reader, sealed: Mapping[str, Definition]) -> list[Line] | None:
+    """Returns the history of a whole vote for people, or None if that of a question is missing.
+
+    What has happened to all questions stands once. Other lines name their questions.
+    """
+    found = await asyncio.gather(*map(reader.history, sealed))
+    if not all(found):
+        return None
+    lines: list[tuple[Line, set[str]]] = []
+    by_text: dict[str, list[tuple[int, set[str]]]] = {}
+    for key, change in _in_order(dict(zip(sealed, found, strict=True))):
+        (line,) = history_lines([change], sealed[key].time_zone or "")
+        recent = [e for e in by_text.get(line.text, ()) if change.at - e[0] <= TOGETHER_MS]
+        keys = next((keys for _, keys in reversed(recent) if key not in keys), set())
+        if not keys:
+            recent.append((change.at, keys))
+            lines.append((line, keys))
+        keys.add(key)
+        by_text[line.text] = recent
+    titles = question_titles(sealed)
+
+    def named(line: Line, keys: set[str]) -> Line:
+        where = listing(title for key, title in titles.items() if key in keys)
+        return Line(line.at, say("{text}: {more}", text=where, more=line.text))
+
+    return [line if len(keys) == len(sealed) else named(line, keys) for line, keys in lines]
 
 
 class Topic:
@@ -59,13 +100,8 @@ class Topic:
     def _ordered(self, after: Mapping[str, int]) -> Iterator[tuple[str, HistoryChange]]:
         """Yields the changes after the first ones of each question, with the id for readers."""
         positions = {question: after.get(question, 0) for question in self.questions}
-        left = [
-            (change.at, self.questions.index(question), change)
-            for question, changes in self._changes.items()
-            for change in changes[positions[question] :]
-        ]
-        for _, number, change in sorted(left, key=lambda each: (each[0], each[1], each[2].number)):
-            question = self.questions[number]
+        left = {key: changes[positions[key] :] for key, changes in self._changes.items()}
+        for question, change in _in_order(left):
             positions[question] += 1
             yield self._id(positions), self._public(question, change)
 

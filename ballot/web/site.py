@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import traceback
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
@@ -53,7 +54,7 @@ from ballot.web.office import (
     slips_page,
     vote_page,
 )
-from ballot.web.office.home import NotSignedIn, Office, signed_in, signed_in_vote
+from ballot.web.office.home import NotAdmitted, NotSignedIn, Office, signed_in, signed_in_vote
 from ballot.web.office_process import OfficeProcess
 from ballot.web.opener import Opener
 from ballot.web.reader import Reader
@@ -142,6 +143,10 @@ def _office_error(request: Request[Any, Any, Any], error: OfficeError) -> Respon
     return _error(request, HTTPException(str(error), status_code=503))
 
 
+def _not_admitted(request: Request[Any, Any, Any], error: NotAdmitted) -> Response[Any]:
+    return error.page
+
+
 def _fault(request: Request[Any, Any, Any], error: Exception) -> Response[Any]:
     """Hides the text of an error that is a mistake of the site."""
     return _error(request, HTTPException(say("This site has a fault; its log says more.")))
@@ -153,8 +158,13 @@ def _print_failure(task: asyncio.Task[None]) -> None:
 
 
 async def _print_exception(error: Exception, scope: Any) -> None:
-    """Prints the traceback of an error that the browser sees only as "500"."""
-    if not isinstance(error, HTTPException):
+    """Prints the traceback of an error that the browser sees only as "500".
+
+    An error that its text explains gets one line, and a refusal gets none.
+    """
+    if isinstance(error, OfficeError):
+        print(f"office: {error}", file=sys.stderr, flush=True)
+    elif not isinstance(error, HTTPException | NotAdmitted):
         traceback.print_exception(error)
 
 
@@ -259,10 +269,15 @@ def pages(
             "maps": Provide(lambda: maps, sync_to_thread=False),
             "known": Provide(find),
             "officer": Provide(signed_in),
-            "vote": Provide(signed_in_vote, sync_to_thread=False),
+            "vote": Provide(signed_in_vote),
         },
         before_request=_before,
-        exception_handlers={OfficeError: _office_error, HTTPException: _error, Exception: _fault},
+        exception_handlers={
+            NotAdmitted: _not_admitted,
+            OfficeError: _office_error,
+            HTTPException: _error,
+            Exception: _fault,
+        },
         after_exception=[_print_exception],
         logging_config=None,
         lifespan=[running],

@@ -31,13 +31,23 @@ from ballot.office import sessions
 from ballot.office.background import run_office
 from ballot.office.changes import Changes
 from ballot.office.database import Member, OfficeError, Store, Vote
-from ballot.office.desk import NUMBER_CHARS_MAX, Desk, View
+from ballot.office.desk import (
+    NO_ANSWER,
+    NO_OFFICER,
+    NUMBER_CHARS_MAX,
+    ORDER,
+    Desk,
+    Missing,
+    NoOfficer,
+    View,
+)
 from ballot.office.link_again import link_requests
 from ballot.office.member_list import mail_address
 from ballot.office.paper import BadPaper, PaperForm, QuestionForm, definitions, id_of_name, run_off
 from ballot.office.post import MailServer, now_ms
-from ballot.office.request_mails import in_words
+from ballot.office.request_words import request_in_words
 from ballot.office.sealing import check_versions, may_seal
+from ballot.office.slips import EnteredBoxes
 from ballot.report.html import Site, fill
 from ballot.report.language import current, language, later, say, say_count
 from ballot.web.counts import Counts
@@ -64,6 +74,13 @@ class NotSignedIn(HTTPException):
     status_code = 401
 
 
+class NotAdmitted(Exception):
+    """An officer does not get a vote now. `page` says why."""
+
+    def __init__(self, page: Response[str]) -> None:
+        self.page = page
+
+
 class Office:
     """The needs of all pages of officers. Without a store, `problem` says why there are none."""
 
@@ -88,6 +105,7 @@ class Office:
         self.urls = [url.rstrip("/") for url in links]
         """The addresses for links: of this site, and of a second one, if any."""
         self.link_requests = link_requests(store)
+        self.boxes = EnteredBoxes()
         self.passphrases = asyncio.Lock()
         """Each one needs much memory and time: the site computes one after the other."""
         self.cookie = f"ballot-office-{self.community}"
@@ -123,12 +141,30 @@ class Office:
         return Elections(self.reader.folders, token=token, sites=self.sites.values())
 
     def vote(self, key: str) -> Vote:
-        """Returns a vote of this community. Raises NotFoundException."""
+        """Reads a vote again that `vote_for` has given out. Raises NotFoundException."""
         vote = self.store.vote(key)
         if vote is None:
             text = "The officers of {community} have no vote {key}."
             raise NotFoundException(say(text, community=self.community, key=key))
         return vote
+
+    async def vote_for(self, officer: Officer, key: str) -> Vote:
+        """Returns a vote if this is one of its officers now. No route gets a vote in another way.
+
+        Each question of a sealed vote is asked. Raises NotFoundException, and OfficeError, also if
+        one of them does not answer.
+        """
+        vote = self.vote(key)
+        if not officer.sees(vote):
+            raise NotFoundException(say("You are a guest of this site, for another vote."))
+        if not vote.sealed:
+            return vote
+        try:
+            await self.ask(officer, vote)
+        except Missing:
+            if not officer.was_sealed_in(vote):
+                raise NoOfficer(say(NO_OFFICER)) from None
+        return self.vote(key)  # as it is after the wait
 
     def changes(self, elections: Elections, vote: Vote) -> Changes:
         """Returns what changes the members of a sealed vote, for the officer of `elections`."""
@@ -145,6 +181,8 @@ class Office:
 
     async def ask(self, officer: Officer, vote: Vote) -> View:
         """Returns the state of a sealed vote. Raises OfficeError if its officers are others now."""
+        if not self.reader.folders:  # no node runs on this machine
+            raise OfficeError(say(NO_ANSWER))
         async with self.elections(officer.token) as elections:
             return await Desk(elections, vote).look()
 
@@ -190,6 +228,13 @@ class Officer(msgspec.Struct, frozen=True):
         hashed = credential_hash(self.token)
         return not vote.guests or hashed in {guest.token for guest in vote.guests}
 
+    def was_sealed_in(self, vote: Vote) -> bool:
+        """Returns whether the sealed questions name this officer, who can have a newer link now."""
+        return all(
+            self.name in {each.name for each in question.officers or ()}
+            for question in vote.sealed.values()
+        )
+
 
 async def signed_in(request: Request[Any, Any, Any], office: NamedDependency[Office]) -> Officer:
     """Returns who has sent a request. Raises NotSignedIn, and OfficeError."""
@@ -229,17 +274,32 @@ async def officer_of(office: Office, token: str) -> Officer | None:
     return None
 
 
-def signed_in_vote(
+async def signed_in_vote(
     office: NamedDependency[Office],
     officer: NamedDependency[Officer],  # nobody else learns which votes there are
     facility: FromPath[str],
     id: FromPath[str],
 ) -> Vote:
-    """Returns the vote of a path. Raises NotFoundException, and what `signed_in` raises."""
-    vote = office.vote(f"{facility}/{id}")
-    if not officer.sees(vote):
-        raise NotFoundException(say("You are a guest of this site, for another vote."))
-    return vote
+    """Returns the vote of a path. Raises what `admitted` and `signed_in` raise."""
+    return await admitted(office, officer, f"{facility}/{id}")
+
+
+async def admitted(office: Office, officer: Officer, key: str) -> Vote:
+    """Returns a vote for one of its officers. Raises NotAdmitted, and NotFoundException."""
+    try:
+        return await office.vote_for(officer, key)
+    except OfficeError as error:
+        is_out = isinstance(error, NoOfficer)
+        page = office.vote_page(
+            "office_message.html",
+            officer,
+            office.vote(key),
+            status=403 if is_out else 503,
+            text=str(error),
+            is_missing=False,
+            is_out=is_out,
+        )
+        raise NotAdmitted(page) from None
 
 
 def revision_of(text: str) -> int:
@@ -279,8 +339,7 @@ async def _home(office: Office, officer: Officer, problem: str = "") -> Response
     officers = office.store.officers()
     for vote, request in zip(votes, asked, strict=True):
         if vote.sealed:
-            known = office.reader.known(next(iter(vote.sealed)))
-            status = known.stage().status if known and known.definition else PREPARED
+            status = _sealed_status(office.reader, vote)
         else:
             status = _draft_status(vote, officer.name, officers)
         said = f"{say(status)}. {request}" if request else say(status)
@@ -296,6 +355,14 @@ async def _home(office: Office, officer: Officer, problem: str = "") -> Response
         is_home=any(vote.is_home for vote in votes),
         set_aside=sorted(office.store.problems.items()) if officer.only is None else [],
     )
+
+
+def _sealed_status(reader: Reader, vote: Vote) -> str:
+    """Returns the status of the question that is behind the others."""
+    found = [known for known in map(reader.known, vote.sealed) if known and known.definition]
+    if len(found) < len(vote.sealed):
+        return PREPARED
+    return min(found, key=lambda known: ORDER.index(known.figures.status)).stage().status
 
 
 def _draft_status(vote: Vote, officer: str, officers: tuple[OfficerEntry, ...]) -> str:
@@ -321,11 +388,11 @@ async def _asked(office: Office, officer: Officer, vote: Vote) -> str:
     except (OfficeError, TimeoutError):
         return ""
     zone = next(iter(vote.sealed.values())).time_zone or ""
-    waiting = [each for each in view.requests.values() if each.actor != officer.name]
+    waiting = [each for each in view.requests if each.gist.actor != officer.name]
     if not waiting:
         return ""
-    request = in_words(waiting[0], zone, vote.named)
-    first = say("{name} asks for this: {request}.", name=waiting[0].actor, request=request)
+    request = request_in_words(waiting[0], zone, vote.named)
+    first = say("{name} asks for this: {request}.", name=waiting[0].gist.actor, request=request)
     if not waiting[1:]:
         return first
     more = say_count(len(waiting) - 1, "There is {n} more request.", "There are {n} more requests.")
@@ -368,8 +435,13 @@ async def office_form(
     reads = current().code  # probably, the members read the same as this officer
     is_usual = reads == (office.language or "en")
     paper = PaperForm(title=title, secret="1", language=office.language if is_usual else reads)
-    copied = office.store.vote(field(form, "copy"))
-    if copied is not None and officer.sees(copied):
+    try:
+        copied = await office.vote_for(officer, field(form, "copy"))
+    except NotFoundException:
+        copied = None
+    except OfficeError as error:
+        return await _home(office, officer, str(error))
+    if copied is not None:
         secret = "" if copied.paper.shares else "1"
         paper = msgspec.structs.replace(
             copied.paper, title=title, opens="", closes="", secret=secret
@@ -390,7 +462,7 @@ async def office_form(
     vote = Vote(
         key=_new_key(office, title), paper=paper, contact=paper.contact, paper_by=officer.name
     )
-    if copied is not None and officer.sees(copied) and field(form, "members"):
+    if copied is not None and field(form, "members"):
         members = _same_members(office.store.members(copied.key))
         vote = msgspec.structs.replace(vote, members_by=officer.name if members else "")
         with office.store.change():

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from litestar import Request, Response, get, post
 from litestar.di import NamedDependency
+from litestar.exceptions import NotFoundException
 from litestar.params import FromQuery
 
 from ballot.client import new_id
@@ -38,7 +39,7 @@ from ballot.report.language import language, languages, later, say, say_count
 from ballot.report.stages import stage_of
 from ballot.web.ballot_form import Form
 from ballot.web.lookup import field, form_data
-from ballot.web.office.home import Office, Officer, go
+from ballot.web.office.home import Office, Officer, admitted, go
 
 PATH = "/office/{facility:str}/{id:str}/mail"
 SHOWN_MAX = 300
@@ -107,7 +108,7 @@ def _page(
         needed=_needed(office, number),
         trouble=max(tried, key=lambda mail: mail.at).answer if tried else "",
         needs_backup=not vote.backup_at,
-        two=len(view.officers) > 1,
+        two=view.needs_two,
         id=new_id().hex(),
         seen=view.seen,
         problem=problem,
@@ -217,8 +218,11 @@ async def _send(
     number = len(new_mails(kind, vote, chosen, 0, template))
     if not number:
         raise OfficeError(say("Nobody is left who should get this mail now."))
-    if await _can_record(office, view, needed=is_own and has_links(template)):
-        mailings.begin(store, vote.key, mailing)
+    is_risky = is_own and has_links(template)
+    if await _can_record(office, view, needed=is_risky):
+        is_request = is_risky and view.needs_two
+        if not is_request:
+            mailings.begin(store, vote.key, mailing)
         async with office.elections(officer.token) as elections:
             desk = Desk(elections, vote, office.can_read)
             await desk.act(
@@ -230,8 +234,10 @@ async def _send(
                 subject=template.subject if is_own else "",
                 text=template.text if is_own else "",
             )
+            if is_request:
+                mailings.begin(store, vote.key, mailing)
             view = await desk.look()
-        if mailing.id in view.requests:
+        if mailing.id in view.request_ids:
             must = say("Another officer must agree, since the text is yours.")
             then = say_count(number, "Then {n} mail will leave.", "Then {n} mails will leave.")
             return f"{must} {then}"
@@ -302,8 +308,9 @@ async def _outbox(
 async def _problem(office: Office, officer: Officer, vote: Vote) -> str:
     """Says why an officer cannot see the mails of a vote now."""
     try:
-        if vote.sealed:
-            await office.ask(officer, vote)
+        await office.vote_for(officer, vote.key)
+    except NotFoundException as error:  # somebody has just deleted it
+        return error.detail
     except OfficeError as error:
         return str(error)
     return ""
@@ -338,7 +345,7 @@ async def outbox_with_links(
     officer: NamedDependency[Officer],
 ) -> Response[Any]:
     """The mails of one vote with their links. Its history says who has got them."""
-    vote = office.vote(field(await form_data(request), "key"))
+    vote = await admitted(office, officer, field(await form_data(request), "key"))
     members = {n for mail in office.store.mails(vote.key) for n in (mail.member, *mail.also) if n}
     await office.report_download(officer, vote, len(members))
     return await _outbox(office, officer, vote.key, shows_codes=True)

@@ -14,6 +14,7 @@ from litestar import Request, Response, get, post
 from litestar.datastructures import UploadFile
 from litestar.di import NamedDependency
 from litestar.exceptions import ClientException
+from litestar.params import FromQuery
 
 from ballot.client import new_id
 from ballot.election.messages import InvalidateBallot, ValidateBallot
@@ -23,12 +24,12 @@ from ballot.files.links import personal_link
 from ballot.files.xlsx import MEDIA_TYPE, workbook
 from ballot.office.changes import Changes, Click
 from ballot.office.database import Member, NewOwner, OfficeError, Store, Vote
-from ballot.office.desk import View, mark
+from ballot.office.desk import LOOK_AGAIN, View, mark
 from ballot.office.mail_texts import can_get, language_for
 from ballot.office.member_shares import one_share
 from ballot.office.member_shares import total as total_of
 from ballot.office.paper import limit_of
-from ballot.office.proxies import refreshed
+from ballot.office.proxies import by_proxy, refreshed
 from ballot.report.html import fill, safe
 from ballot.report.language import languages, say, speaking
 from ballot.report.names import printable
@@ -61,6 +62,24 @@ class Row(msgspec.Struct, frozen=True):
     problem: str = ""
 
 
+class Pages(msgspec.Struct, frozen=True):
+    """The pages of a long list, of which one is shown. They count from 1."""
+
+    shown: int
+    last: int
+
+    @classmethod
+    def of(cls, rows: int, wanted: int) -> Pages:
+        """Returns the page of so many rows that is nearest to the wanted one."""
+        last = max(1, -(-rows // ROWS_MAX))
+        return cls(min(max(1, wanted), last), last)
+
+    @property
+    def rows(self) -> slice:
+        """The rows of the page that is shown."""
+        return slice((self.shown - 1) * ROWS_MAX, self.shown * ROWS_MAX)
+
+
 # ------------------------------------------------------------ before sealing
 
 
@@ -73,23 +92,26 @@ def _list_page(
     new: Sequence[Member] = (),
     lines: int = 0,
     text: str = "",
+    page: int = 1,
 ) -> Response[Any]:
     """The page before sealing: the present list, or the preview of a new one.
 
     `text` has pasted lines that the officer can correct.
     """
     members = new or office.store.members(vote.key)
+    pages = Pages.of(len(members), page)
     return office.vote_page(
         "office_list.html",
         officer,
         vote,
         steps=steps(1),
         total=len(members),
-        first=members[:ROWS_MAX],
-        proxies=any(member.proxy for member in members),
+        rows=members[pages.rows],
+        pages=pages,
+        proxies=by_proxy(members),
         languages=languages(),
         spoken={each.language: _name(each.language) for each in members if each.language},
-        shares={m.number: exact(votes(m.share)) for m in members[:ROWS_MAX] if m.share},
+        shares={m.number: exact(votes(m.share)) for m in members[pages.rows] if m.share},
         sum=total_of(members) if vote.paper.shares and members else "",
         is_new=bool(new),
         lines=lines,
@@ -115,6 +137,7 @@ async def _members_page(
     find: str = "",
     problem: str = "",
     form: Form | None = None,
+    page: int = 1,
 ) -> Response[Any]:
     """The list after sealing. A refused `form` is there again, apart from the chosen members."""
     names = ("action", "text", "address", "reason", "name", "share")
@@ -129,6 +152,7 @@ async def _members_page(
         if not wanted or wanted in search_text(member)
     ]
     found.sort(key=lambda each: not each[1])  # those with a problem come first
+    pages = Pages.of(len(found), page)
     rows = [
         Row(
             member.number,
@@ -139,7 +163,7 @@ async def _members_page(
             exact(votes(member.share)) if member.share else "",
             problem or "",
         )
-        for member, problem in found[:ROWS_MAX]
+        for member, problem in found[pages.rows]
     ]
     return office.vote_page(
         "office_members.html",
@@ -149,8 +173,9 @@ async def _members_page(
         id=new_id().hex(),
         rows=rows,
         total=len(found),
+        pages=pages,
         find=find,
-        two=len(view.officers) > 1,
+        two=view.needs_two,
         by_share=bool(vote.paper.shares),
         proxies=any(member.proxy for member in members),
         open=view.status in ("sealed", "open"),
@@ -162,7 +187,7 @@ async def _members_page(
 
 
 def _state(member: Member, view: View) -> str:
-    if member.request in view.requests:
+    if member.request in view.request_ids:
         return say("Waits for an officer")
     if not member.code:
         return say("Removed" if member.old_codes else "Not added")
@@ -181,12 +206,18 @@ def search_text(member: Member) -> str:
 
 @get(f"{PATH}/members", include_in_schema=False)
 async def members_page(
-    office: NamedDependency[Office], officer: NamedDependency[Officer], vote: NamedDependency[Vote]
+    office: NamedDependency[Office],
+    officer: NamedDependency[Officer],
+    vote: NamedDependency[Vote],
+    page: FromQuery[int] = 1,
+    read: FromQuery[str] = "",
 ) -> Response[Any]:
-    """The list of members, or the place to add it."""
-    if not vote.sealed:
-        return _list_page(office, officer, vote)
-    return await _members_page(office, officer, vote)
+    """The list of members, or the place to add it. `read` is the revision of the page before."""
+    if vote.sealed:
+        return await _members_page(office, officer, vote, page=page)
+    if read and revision_of(read) != vote.revision:
+        return _list_page(office, officer, vote, say(LOOK_AGAIN))
+    return _list_page(office, officer, vote, page=page)
 
 
 @post(
@@ -237,7 +268,6 @@ async def members_form(
                 text=new.text(),
                 revision=revision,
                 notes=notes,
-                rows_max=ROWS_MAX,
             )
         if vote.paper.shares and (without := [m for m in new.members if not m.share]):
             text = "{name} has no share. Write one into the list."
@@ -294,7 +324,7 @@ async def _change(store: Store, changes: Changes, vote: Vote, form: Form) -> Non
         case "valid":
             await changes.judge(click, ValidateBallot)
         case "wrong":
-            _, known = await changes.look()  # raises OfficeError for who is no officer now
+            _, known = await changes.look()
             members = [m for m in known if m.number in marks]
             store.save_members(vote.key, [msgspec.structs.replace(m, wrong=True) for m in members])
             store.save_members(vote.key, refreshed(store.members(vote.key)))

@@ -10,7 +10,7 @@ from litestar import Request, Response, get, post
 from litestar.datastructures import FormMultiDict, UploadFile
 from litestar.di import NamedDependency
 
-from ballot.client import new_id
+from ballot.client import Elections, new_id
 from ballot.election.candidates import present
 from ballot.election.messages import CountSlips
 from ballot.election.slips import Kind, are_missing, needed
@@ -73,7 +73,7 @@ def _state(view: View, member: Member) -> str:
         return say("Votes on paper")
     if True in on_paper:
         return say("Not marked for all questions: mark this member again, or give a new link")
-    if member.request in view.requests:
+    if member.request in view.request_ids:
         return say("Waits for an officer")
     return say("Has voted in a browser") if view.has_ballot(member.code) else ""
 
@@ -164,7 +164,7 @@ async def _page(
         advice=advice(vote, view, members),
         questions=_questions(vote, view),
         is_asked=view.waits(CountSlips),
-        two=len(view.officers) > 1,
+        two=view.needs_two,
         id=new_id().hex(),
         seen=view.seen,
         given=" ".join(str(each.slips.given) for each in view.questions.values()),
@@ -203,8 +203,7 @@ async def slips_form(
                 handed = await _mark(office.changes(elections, vote), form)
                 return await _page(office, officer, vote, handed=handed)
             if form.get("action") == "count":
-                desk = Desk(elections, vote, office.can_read)
-                await _count(desk, office.changes(elections, vote), vote, form, sent)
+                await _count(office, officer, elections, vote, form, sent)
                 return go(f"/office/{vote.key}")
     except OfficeError as error:
         problem, again = str(error), form.get("member", "").rpartition(" ")[2]
@@ -222,10 +221,15 @@ async def _mark(changes: Changes, form: Mapping[str, str]) -> str:
 
 
 async def _count(
-    desk: Desk, changes: Changes, vote: Vote, form: Mapping[str, str], sent: FormMultiDict
+    office: Office,
+    officer: Officer,
+    elections: Elections,
+    vote: Vote,
+    form: Mapping[str, str],
+    sent: FormMultiDict,
 ) -> None:
     """Enters the ballots of all questions. Raises OfficeError."""
-    view, members = await changes.look()
+    view, members = await office.changes(elections, vote).look()
     if half := [m.name for m in members if m.code and len(view.on_paper(m.code)) > 1]:
         text = (
             "Only some questions know that these members vote on paper: {names}. Mark them again, "
@@ -265,7 +269,9 @@ async def _count(
                 )
                 more = say(text, n=box if kind == "slips" else others)
                 raise OfficeError(f"{say(NEEDS[kind])} {more}")
-    await desk.act(
+    if not view.waits(CountSlips):  # a writer can record the box, and never answer
+        office.boxes.enter(vote.key, officer.name, ballots)
+    await Desk(elections, vote, office.can_read).act(
         CountSlips,
         form.get("id", ""),
         form.get("seen", ""),
@@ -274,6 +280,7 @@ async def _count(
         box=box,
         reason=form.get("reason", ""),
     )
+    office.boxes.enter(vote.key, officer.name, ballots)
 
 
 async def _read(table: SlipTable) -> Ballots:

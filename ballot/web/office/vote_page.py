@@ -17,13 +17,12 @@ from litestar.exceptions import (
     NotFoundException,
     ServiceUnavailableException,
 )
-from litestar.params import FromPath
+from litestar.params import FromPath, FromQuery
 from msgspec import UnsetType
 
-from ballot.client import new_id
+from ballot.client import Elections, new_id
 from ballot.cluster.topology import parse_node
-from ballot.election.candidates import present
-from ballot.election.history import Change
+from ballot.election.candidates import present, with_names
 from ballot.election.messages import (
     ChangeOfficers,
     CloseElection,
@@ -48,8 +47,8 @@ from ballot.files.local_time import BadTime, time_ms
 from ballot.files.machine_zone import machine_zone
 from ballot.office.before_sealing import Namesake, doubts, namesake_sentence, same_title
 from ballot.office.communities import holders
-from ballot.office.database import OfficeError, Vote
-from ballot.office.desk import NOT_CLOSED, Desk, Missing, View
+from ballot.office.database import Member, OfficeError, Vote
+from ballot.office.desk import LOOK_AGAIN, NOT_CLOSED, Desk, Missing, NoOfficer, View
 from ballot.office.member_shares import total
 from ballot.office.paper import BadPaper, definitions, motion_buttons
 from ballot.office.post import now_ms
@@ -57,10 +56,9 @@ from ballot.office.proxies import sentences
 from ballot.office.request_mails import told
 from ballot.office.sealing import check_paper, create, freeze, may_seal
 from ballot.report.conditions import conditions
-from ballot.report.history import history_lines
 from ballot.report.language import current, say, say_count
 from ballot.report.minutes import Question, minutes, question
-from ballot.report.names import candidate_names, visible, with_usual_answers
+from ballot.report.names import candidate_names, question_titles, visible, with_usual_answers
 from ballot.report.notes import reason_text
 from ballot.report.numbers import listing
 from ballot.report.opening_news import News, opening_news
@@ -72,11 +70,12 @@ from ballot.web.ballot_form import Form
 from ballot.web.counts import Counts
 from ballot.web.election_pages import NOT_CONNECTED
 from ballot.web.exports import Exports, signed_counts
+from ballot.web.histories import UNREADABLE, vote_history
 from ballot.web.lookup import NO_CACHE, download, field, form_data, result_of
 from ballot.web.marks import OtherSites
 from ballot.web.office.home import Office, Officer, go, revision_of, steps
-from ballot.web.office.waiting_requests import waiting_requests
-from ballot.web.reader import opening_of
+from ballot.web.office.waiting_requests import Waiting, as_shown, box_line, waiting_requests
+from ballot.web.reader import Known, opening_of
 from ballot.web.work import CountError
 
 PATH = "/office/{facility:str}/{id:str}"
@@ -186,8 +185,9 @@ async def _sealed(
     voted = sum(view.has_voted(member.code) for member in valid)
     first = next(iter(vote.sealed.values()))
     zone = first.time_zone or ""
-    key = next(iter(vote.sealed))
-    waiting = waiting_requests(view, members, officer, zone, now_ms(), vote.hashes, vote.named)
+    officers = {each.name for each in view.any_officers}
+    waiting = _waiting(office, officer, vote, view, members)
+    history = await vote_history(office.reader, vote.sealed)
     return office.vote_page(
         "office_vote.html",
         officer,
@@ -206,11 +206,14 @@ async def _sealed(
         waiting=waiting,
         asked=[action for action, kind in (*COMMANDS.items(), *MORE) if view.waits(kind)],
         told=_told(office, vote, view, officer) if any(each.own for each in waiting) else "",
-        two=len(view.officers) > 1,
-        officers=view.officers,
-        all_officers=sorted({*view.officers, *(o.name for o in office.store.officers())}),
+        two=view.needs_two,
+        officers=officers,
+        of_some=sorted(officers - {*view.officers}),
+        all_officers=sorted({*officers, *(o.name for o in office.store.officers())}),
         away=await _away(office, vote),
-        history=history_lines(await office.reader.history(key), zone),
+        history=history,
+        no_history=say(UNREADABLE) if history is None else "",
+        box=_entered_box(office, officer, vote, view),
         invited=office.store.has_mail(vote.key, "invitation"),
         candidates=_candidates(vote, view),
         has_slips=any(question.slips.out for question in view.questions.values()),
@@ -220,6 +223,36 @@ async def _sealed(
         envelopes=await _envelopes(office, vote, view) if vote.secrecy == "secret" else None,
         problem=problem,
     )
+
+
+def _waiting(
+    office: Office, officer: Officer, vote: Vote, view: View, members: Sequence[Member]
+) -> list[Waiting]:
+    """Returns the requests as the page shows them. `_answer` compares forms with the same."""
+    named = {k: with_names(each, view.questions[k].candidates) for k, each in vote.sealed.items()}
+    return waiting_requests(
+        view,
+        members,
+        officer,
+        next(iter(vote.sealed.values())).time_zone or "",
+        now_ms(),
+        vote.hashes,
+        named,
+        officers=office.store.officers(),
+        mailings=vote.mailings,
+    )
+
+
+def _entered_box(office: Office, officer: Officer, vote: Vote, view: View) -> list[str]:
+    """Returns the numbers of the box that this officer has entered, unless it was declined."""
+    waits = any(
+        isinstance(each.gist, CountSlips) and each.gist.actor == officer.name
+        for each in view.requests
+    )
+    if not waits and not any(each.slips.counted_at for each in view.questions.values()):
+        return []
+    numbers = office.boxes.numbers(vote.key, officer.name)
+    return [box_line(key, number, vote.sealed) for key, number in numbers.items()]
 
 
 def _when(at: int | UnsetType, zone: str) -> str:
@@ -335,13 +368,16 @@ def _quorums(vote: Vote, eligible: int, voted: int) -> list[str]:
 
 
 async def _away(office: Office, vote: Vote) -> list[str]:
-    """Returns the communities whose copies of the first question do not answer."""
-    if (known := office.reader.known(next(iter(vote.sealed)))) is None:
-        return []
-    nodes = known.record.members
-    copies = await asyncio.gather(*(office.reader.copy(known.key, node) for node in nodes))
-    here = {parse_node(node).data_centre for node, copy in zip(nodes, copies, strict=True) if copy}
-    return sorted({parse_node(node).data_centre for node in nodes} - here)
+    """Returns the communities whose copies of some question do not answer."""
+
+    async def of_question(known: Known) -> set[str]:
+        nodes = known.record.members
+        copies = await asyncio.gather(*(office.reader.copy(known.key, node) for node in nodes))
+        here = {parse_node(n).data_centre for n, copy in zip(nodes, copies, strict=True) if copy}
+        return {parse_node(node).data_centre for node in nodes} - here
+
+    questions = filter(None, map(office.reader.known, vote.sealed))
+    return sorted(set[str]().union(*await asyncio.gather(*map(of_question, questions))))
 
 
 # ------------------------------------------------------------ the page
@@ -364,6 +400,7 @@ async def _show(
             status=503,
             text=str(error),
             problem=problem,
+            is_out=isinstance(error, NoOfficer),
             is_missing=isinstance(error, Missing) and not has_ballots,  # else they are lost
         )
 
@@ -374,9 +411,11 @@ async def vote_page(
     counts: NamedDependency[Counts],
     officer: NamedDependency[Officer],
     vote: NamedDependency[Vote],
+    read: FromQuery[str] = "",
 ) -> Response[Any]:
-    """The state of the vote, and the next step."""
-    return await _show(office, counts, officer, vote)
+    """The state of the vote, and the next step. `read`: the revision of the list just checked."""
+    has_changed = read and not vote.sealed and revision_of(read) != vote.revision
+    return await _show(office, counts, officer, vote, say(LOOK_AGAIN) if has_changed else "")
 
 
 @post(PATH, include_in_schema=False, status_code=200)
@@ -396,6 +435,9 @@ async def vote_form(
         elif action == "delete" and not vote.sealed:
             office.store.delete(vote.key)
             return go("/office")
+        elif action in ("confirm", "decline") and vote.sealed:
+            async with office.elections(officer.token) as elections:
+                await _answer(office, officer, elections, vote, form)
         else:
             async with office.elections(officer.token) as elections:
                 desk = Desk(elections, vote, office.can_read)
@@ -405,6 +447,25 @@ async def vote_form(
     return go(f"/office/{vote.key}")
 
 
+async def _answer(
+    office: Office, officer: Officer, elections: Elections, vote: Vote, form: Form
+) -> None:
+    """Agrees to what the page has shown of a request, or declines it. Raises OfficeError."""
+    view, members = await office.changes(elections, vote).look()
+    waiting = _waiting(office, officer, office.vote(vote.key), view, members)
+    agrees = field(form, "action") == "confirm"
+    found = as_shown(waiting, field(form, "id"), field(form, "shown"), agrees=agrees)
+    if not found:
+        raise OfficeError(say(LOOK_AGAIN))
+    desk, seen = Desk(elections, vote), field(form, "seen")
+    if not agrees:
+        await desk.decline([each.request for each in found], seen)
+    elif found[0].problem:
+        raise OfficeError(found[0].problem)
+    else:
+        await desk.confirm(found[0].request, seen)
+
+
 async def _act(
     desk: Desk, vote: Vote, action: str, form: Form, known: Sequence[OfficerEntry]
 ) -> None:
@@ -412,11 +473,7 @@ async def _act(
     id, seen = field(form, "id"), field(form, "seen")
     if not vote.sealed:
         raise OfficeError(say("This vote is not sealed yet."))
-    if action == "confirm":
-        await desk.confirm(id, seen)
-    elif action == "decline":
-        await desk.decline(id, seen)
-    elif action == "extend":
+    if action == "extend":
         zone = next(iter(vote.sealed.values())).time_zone or machine_zone()
         try:
             closes = time_ms(field(form, "closes"), zone, only_once=True)
@@ -428,7 +485,7 @@ async def _act(
             raise OfficeError(say("This closing time is in the past."))
         await desk.act(ExtendElection, id, seen, closes=closes, reason=field(form, "reason"))
     elif action == "officers":
-        present = (await desk.look()).officer_list
+        present = (await desk.look()).any_officers
         # Who has got a new link is newer here. But guests are not known here, only their namesakes.
         newest = (*known, *present) if vote.guests else (*present, *known)
         by_name = {each.name: each for each in newest}
@@ -447,7 +504,7 @@ async def _act(
         )
     elif action in COMMANDS:
         view = await desk.look()
-        if id not in view.requests and view.waits(COMMANDS[action]):
+        if id not in view.request_ids and view.waits(COMMANDS[action]):
             raise OfficeError(say("An officer has asked for this already."))
         await desk.act(COMMANDS[action], id, seen, reason=field(form, "reason"))
     else:
@@ -484,12 +541,16 @@ async def minutes_file(
 ) -> Response[Any]:
     """Returns the result, rules and history of all questions as one HTML file."""
     answers = await asyncio.gather(*(_question(office, counts, key) for key in vote.sealed))
-    first = next(iter(vote.sealed.values()), None)
-    if first is None:
+    if not answers:
         raise ServiceUnavailableException(AFTER_CLOSE)
-    history = history_lines(answers[0][1], first.time_zone or "")
-    eligible = say_count(answers[0][2], "{n} member could vote.", "{n} members could vote.")
-    found = [each for each, *_ in answers]
+    if (history := await vote_history(office.reader, vote.sealed)) is None:
+        raise ServiceUnavailableException(UNREADABLE)
+    found = [each for each, _ in answers]
+    voters = [say_count(n, "{n} member could vote.", "{n} members could vote.") for _, n in answers]
+    eligible = voters[0]
+    if len({*voters}) > 1:
+        pairs = zip(question_titles(vote.sealed).values(), voters, strict=True)
+        eligible = " ".join(say("{text}: {more}", text=title, more=text) for title, text in pairs)
     proxies = sentences(office.store.members(vote.key))
     text = minutes(vote.paper.title, found, history, eligible=eligible, proxies=proxies)
     return download(text, f"{vote.key}.html", MediaType.HTML, NO_CACHE)
@@ -515,15 +576,15 @@ async def export_file(
     return download(content, f"{key}.zip", "application/zip", NO_CACHE)
 
 
-async def _question(office: Office, counts: Counts, key: str) -> tuple[Question, list[Change], int]:
-    """Returns the result of a question, its history, and how many members could vote."""
+async def _question(office: Office, counts: Counts, key: str) -> tuple[Question, int]:
+    """Returns the result of a question, and how many members could vote."""
     known = await office.reader.election(key)
     if known is None or not known.closed or known.figures.status == "voided":
         raise ServiceUnavailableException(NOT_CONNECTED if known is None else AFTER_CLOSE)
     counted = await result_of(counts, known)
     eligible = counted.eligible
     found = question(known.present, counted.result, result_status(known.figures.status), eligible)
-    return found, await office.reader.history(key), eligible or 0
+    return found, eligible or 0
 
 
 ROUTES = (vote_page, vote_form, minutes_file, export_file)

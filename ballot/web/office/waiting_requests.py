@@ -1,17 +1,28 @@
-"""Requests of one officer, in words for the others."""
+"""Requests of one officer, in words for the others.
+
+The second officer agrees to what the page has shown. So the page has each request of each question,
+and cuts nothing off. Its form sends back a hash of the request and its words: see `as_shown`.
+"""
 
 from __future__ import annotations
 
+import hashlib
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import TypeAlias
 
 import msgspec
 
 from ballot.election.codes import code_hashes
 from ballot.election.messages import (
-    Action,
+    UNKNOWN_CANDIDATE,
     AddVoters,
+    ChangeOfficers,
+    Choice,
+    Contest,
     CountSlips,
+    DecideTie,
     Definition,
     ExtendElection,
     InvalidateBallot,
@@ -20,33 +31,42 @@ from ballot.election.messages import (
     ValidateBallot,
     WithdrawCandidate,
 )
+from ballot.election.messages import Officer as OfficerEntry
+from ballot.election.slips import box_number
+from ballot.election.star import choice_to_scores
+from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.waiting import ends_with
-from ballot.office.database import Member, NewOwner
-from ballot.office.desk import View
-from ballot.office.request_mails import NOTHING, in_words
-from ballot.office.slips import OTHERS
-from ballot.report.language import say, say_count
-from ballot.report.names import visible, with_usual_answers
+from ballot.office.database import Mailing, Member
+from ballot.office.desk import Request, View
+from ballot.office.request_words import NOTHING, names_of, request_in_words, whole_names
+from ballot.office.slips import OTHERS, Ballots
+from ballot.report.language import ENGLISH, current, say, say_count, speaking
+from ballot.report.names import question_titles, visible, with_usual_answers
+from ballot.report.numbers import listing, number
 from ballot.report.shares import votes
-from ballot.web.ballot_form import in_words as ballot_in_words
+from ballot.web.ballot_form import TOO_MANY
 from ballot.web.office.home import Officer
 
-BALLOTS_SHOWN = 50
-"""Different ballots on paper that the page shows for each question, the most frequent first."""
 Hashes: TypeAlias = Callable[[Iterable[str]], Sequence[bytes]]
 
 
 class Waiting(msgspec.Struct, frozen=True):
     """A request that waits for another officer. A mail has its whole text, with placeholders.
 
-    `members` says about whom it is, or which ballots on paper an officer has entered.
-    `ends` names the other requests that end if this one is agreed. `problem` says why nobody can
-    agree any more. `text` and `ends` stand behind a colon.
+    - shown: the hash of the request, and of the words that describe it
+    - text, ends: what is asked for, and the other requests that end if this one is agreed. Both
+      stand behind a colon
+    - warnings, summary, members: see `Details`
+    - problem: why nobody can agree any more
     """
 
+    request: Request
+    shown: str
     id: str
     by: str
     text: str
+    warnings: list[str]
+    summary: list[str]
     members: list[str]
     reason: str
     own: bool
@@ -54,6 +74,18 @@ class Waiting(msgspec.Struct, frozen=True):
     problem: str
     subject: str = ""
     mail: str = ""
+
+
+class Details(msgspec.Struct):
+    """What the first line of a request does not say.
+
+    `members` says about whom it is, or which ballots on paper an officer has entered. `summary`
+    stands before this list. `warnings` are about what no page of this site would have asked for.
+    """
+
+    members: list[str] = []
+    summary: list[str] = []
+    warnings: list[str] = []
 
 
 def waiting_requests(
@@ -64,132 +96,285 @@ def waiting_requests(
     now: int = 0,
     hashes: Hashes = code_hashes,
     sealed: Mapping[str, Definition] = NOTHING,
+    *,
+    officers: Sequence[OfficerEntry] = (),
+    mailings: Sequence[Mailing] = (),
 ) -> list[Waiting]:
     """Returns what waits for another officer, as this one sees it at a time in ms.
 
     `hashes` returns what the log of the vote contains of codes. `sealed` has its questions.
+    `officers` and `mailings` are those that this site has saved.
     """
-    requests = view.requests
-    texts = {id: in_words(action, zone, sealed) for id, action in requests.items()}
-    return [
-        Waiting(
-            id=id,
-            by=action.actor,
-            text=texts[id],
-            members=_affected(action, members, view, hashes) or _box(id, view, sealed),
-            reason=action.reason or "",
-            own=action.actor == officer.name,
-            ends=[
-                texts[other]
-                for other, request in requests.items()
-                if other != id and ends_with(request, action)
-            ],
-            problem=_problem(id, members, view, now, hashes, sealed),
-            subject=action.subject if isinstance(action, SendMails) else "",
-            mail=action.text if isinstance(action, SendMails) else "",
-        )
-        for id, action in requests.items()
-    ]
-
-
-def _problem(
-    id: str,
-    members: Sequence[Member],
-    view: View,
-    now: int,
-    hashes: Hashes,
-    sealed: Mapping[str, Definition],
-) -> str:
-    """Returns why the writers would refuse a request now, though it still waits."""
-    for question, status in view.questions.items():
-        for action in status.requests:
-            if action.command_id.hex() != id:
-                continue
-            if isinstance(action, ExtendElection) and action.closes <= now:
-                return say("This time is over.")
-            if isinstance(action, CountSlips) and action.given != status.slips.given:
-                return say("More members have got a ballot on paper since then.")
-            is_secret = question in sealed and sealed[question].secrecy == "secret"
-            if isinstance(action, WithdrawCandidate) and is_secret and status.status == "open":
-                return say("Nobody can withdraw from a secret vote that has begun.")
-            if isinstance(action, RemoveVoters):
-                codes = [member.code for member in members if member.code]
-                known = dict(zip(hashes(codes), codes, strict=True))
-                for hashed, seen in zip(action.credentials, action.ballots or (), strict=False):
-                    ballots = view.ballots.get(known.get(hashed, ""), {})
-                    if (ballots.get(question) or b"") != seen:
-                        return say("Somebody on this list has voted since then.")
-    return ""
-
-
-def _box(id: str, view: View, sealed: Mapping[str, Definition]) -> list[str]:
-    """Returns the ballots on paper that an officer has entered, so that another one can compare."""
-    lines = []
-    for key, status in view.questions.items():
-        for action in status.requests:
-            if action.command_id.hex() != id or not isinstance(action, CountSlips):
-                continue
-            contest = with_usual_answers(sealed[key]).contest
-            ballots, found = sorted(action.ballots, key=lambda each: -each[0]), []
-            for number, choice in ballots[:BALLOTS_SHOWN]:
-                other = OTHERS.get("".join(choice.marks[0])) if choice.kind == "x" else None
-                words = say(other) if other else ballot_in_words(contest, choice)
-                text = say_count(
-                    number, "{n} ballot: {choice}", "{n} ballots: {choice}", choice=words
-                )
-                found.append(text)
-            if left := sum(number for number, _ in ballots[BALLOTS_SHOWN:]):
-                found.append(say_count(left, "{n} other ballot", "{n} other ballots"))
-            if len(sealed) > 1:
-                title = visible(sealed[key].title)
-                found = [say("{text}: {more}", text=title, more=line) for line in found]
-            lines += found
-    return lines
-
-
-def _affected(action: Action, members: Sequence[Member], view: View, hashes: Hashes) -> list[str]:
-    """Returns whom a request is about. The codes in it must be those of the store."""
-    if isinstance(action, ValidateBallot | InvalidateBallot):
-        judged = (bytes.fromhex(action.credential),)
-        return [member.name for member in members if hashes([member.code]) == judged]
-    if not isinstance(action, AddVoters | RemoveVoters):
-        return []
-    wanted = {*action.credentials}
-    new = {*(action.replacements if isinstance(action, RemoveVoters) else action.credentials)}
-    is_new = isinstance(action, AddVoters)
-    shares = dict(zip(action.credentials, action.shares or (), strict=False)) if is_new else {}
+    words = _Words(view, members, hashes, sealed, officers, mailings)
+    requests = [(each, request_in_words(each, zone, sealed)) for each in view.requests]
     found = []
-    for member in members:
-        hashed = hashes([member.code, *member.offers])
-        if not wanted & {*hashed}:
-            continue
-        changes = []
-        for code, owner in member.owners.items():
-            if new & {*hashes([code])}:
-                changes += _new_owner(owner, member)
-        changes += [say("Votes: {n}.", n=votes(shares[code])) for code in hashed if code in shares]
-        if member.proxy and is_new:
-            changes.append(say("{name} votes for this member.", name=visible(member.proxy.name)))
-        to = [address for code, address in member.offers.items() if new & {*hashes([code])}]
-        if any(to):
-            changes.append(say("New address: {address}.", address=to[0]))
-        if view.has_voted(member.code):
-            changes.append(say("This member has voted, and this ballot will not count."))
-        name = member.name or member.email
-        found.append(" ".join([f"{name}.", *changes]) if changes else name)
-    if unknown := len(action.credentials) - len(found):
+    for request, text in requests:
+        action, details = request.gist, words.details(request)
+        is_english = current().code == ENGLISH.code
+        with speaking(ENGLISH):  # an officer can choose another language before agreeing
+            described = (request.actions, details if is_english else words.details(request))
         found.append(
-            say_count(unknown, "{n} person not on this list", "{n} people not on this list")
+            Waiting(
+                request=request,
+                shown=hashlib.sha256(msgspec.msgpack.encode(described)).hexdigest(),
+                id=request.id,
+                by=action.actor,
+                text=text,
+                warnings=details.warnings,
+                summary=details.summary,
+                members=details.members,
+                reason=action.reason or "",
+                own=action.actor == officer.name,
+                ends=[said for other, said in requests if _ends_with(other, request)],
+                problem=words.problem(request, now),
+                subject=action.subject if isinstance(action, SendMails) else "",
+                mail=action.text if isinstance(action, SendMails) else "",
+            )
         )
     return found
 
 
-def _new_owner(owner: NewOwner, member: Member) -> list[str]:
-    """Returns what changes with a new link, such as after a flat was sold."""
-    found = []
-    if owner.name:
-        found.append(say("New name: {name}.", name=visible(owner.name)))
-    if owner.share:
-        text = "Votes: {new} in place of {old}."
-        found.append(say(text, new=votes(owner.share), old=votes(member.share)))
-    return found
+def as_shown(waiting: Sequence[Waiting], id: str, shown: str, *, agrees: bool) -> list[Waiting]:
+    """Returns the requests that a form is about. Nobody agrees to more than one at a time.
+
+    Programs and pages of earlier versions send no hash. They can decline all that has this id. They
+    can agree only if the id is that of one request, and the page has no warning about it.
+    """
+    found = [each for each in waiting if each.id == id]
+    if shown:
+        return [each for each in found if each.shown == shown]
+    is_clear = len(found) == 1 and not found[0].warnings
+    return found if is_clear or not agrees else []
+
+
+def _ends_with(other: Request, agreed: Request) -> bool:
+    return other is not agreed and any(
+        ends_with(other.actions[key], action)
+        for key, action in agreed.actions.items()
+        if key in other.actions
+    )
+
+
+class _Words:
+    """Describes requests. What they do comes from their actions, and only names from the store."""
+
+    def __init__(
+        self,
+        view: View,
+        members: Sequence[Member],
+        hashes: Hashes,
+        sealed: Mapping[str, Definition],
+        officers: Sequence[OfficerEntry],
+        mailings: Sequence[Mailing],
+    ) -> None:
+        self._view, self._members, self._hashes = view, members, hashes
+        self._sealed, self._officers, self._mailings = sealed, officers, mailings
+
+    @cached_property
+    def _codes(self) -> dict[bytes, tuple[Member, str]]:
+        """Each valid or offered code with its member, by its hash."""
+        codes = [(m, code) for m in self._members for code in (m.code, *m.offers) if code]
+        return dict(zip(self._hashes(code for _, code in codes), codes, strict=True))
+
+    def problem(self, request: Request, now: int) -> str:
+        """Returns why a request cannot be carried out now, though it still waits."""
+        for key, action in request.actions.items():
+            status = self._view.questions[key]
+            is_secret = key in self._sealed and self._sealed[key].secrecy == "secret"
+            match action:
+                case ExtendElection() if action.closes <= now:
+                    return say("This time is over.")
+                case CountSlips() if action.given != status.slips.given:
+                    return say("More members have got a ballot on paper since then.")
+                case WithdrawCandidate() if is_secret and status.status == "open":
+                    return say("Nobody can withdraw from a secret vote that has begun.")
+                case RemoveVoters() if self._has_voted_since(key, action):
+                    return say("Somebody on this list has voted since then.")
+                case SendMails() if not self._is_saved(action):
+                    return say("This site does not have this mail, so it cannot send it.")
+        return ""
+
+    def _has_voted_since(self, key: str, action: RemoveVoters) -> bool:
+        for hashed, seen in zip(action.credentials, action.ballots or (), strict=False):
+            _, code = self._codes.get(hashed, (None, ""))
+            if (self._view.ballots.get(code, {}).get(key) or b"") != seen:
+                return True
+        return False
+
+    def _is_saved(self, action: SendMails) -> bool:
+        asked = (action.command_id.hex(), action.mail, action.subject, action.text)
+        return any((m.id, m.kind, m.subject, m.text) == asked for m in self._mailings)
+
+    def details(self, request: Request) -> Details:
+        """Returns all that somebody must know of a request, beside its first line."""
+        match action := request.gist:
+            case AddVoters():
+                return self._added(action)
+            case RemoveVoters():
+                return self._removed(action)
+            case ValidateBallot() | InvalidateBallot():
+                known = {hashed.hex(): member for hashed, (member, _) in self._codes.items()}
+                member = known.get(action.credential)
+                return Details([_name(member) if member else _strangers(1)])
+            case ChangeOfficers():
+                return self._new_officers(action, request.actions)
+            case DecideTie():
+                names = listing(names_of(action.key, action.decision.tied, self._sealed))
+                return Details(summary=[say("The tie is between {names}.", names=names)])
+            case CountSlips():
+                return self._boxes(request)
+            case _:
+                return Details()
+
+    def _added(self, action: AddVoters) -> Details:
+        found, strangers = Details(), 0
+        shares = dict(zip(action.credentials, action.shares or (), strict=False))
+        for hashed in dict.fromkeys(action.credentials):
+            share = [say("Votes: {n}.", n=votes(shares[hashed]))] if hashed in shares else []
+            member, code = self._codes.get(hashed, (None, ""))
+            if member is None or member.code not in ("", code):  # or a second link for a member
+                strangers += 1
+                found.members.append(_line(_strangers(1), share))
+                continue
+            facts = share
+            if member.proxy:
+                facts.append(say("{name} votes for this member.", name=visible(member.proxy.name)))
+            facts.append(
+                say("The link goes to {address}.", address=member.link_email)
+                if member.link_email
+                else say("There is no mail address for the link.")
+            )
+            found.members.append(_line(_name(member), facts))
+        found.warnings += [_foreign_links(strangers)] if strangers else []
+        return found
+
+    def _removed(self, action: RemoveVoters) -> Details:
+        found, foreign = Details(), 0
+        new_codes = dict(zip(action.credentials, action.replacements, strict=False))
+        shares = dict(zip(action.credentials, action.shares or (), strict=False))
+        for hashed in action.credentials:
+            member, _ = self._codes.get(hashed, (None, ""))
+            facts, owner = [], None
+            if hashed in new_codes:
+                holder, code = self._codes.get(new_codes[hashed], (None, ""))
+                if member is None or holder is not member or code not in member.offers:
+                    foreign += 1
+                    facts.append(say("This member will not get the new link."))
+                else:
+                    if (owner := member.owners.get(code)) and owner.name:
+                        facts.append(say("New name: {name}.", name=visible(owner.name)))
+                    if address := member.offers[code]:
+                        facts.append(say("New address: {address}.", address=address))
+            old = member.share if member else 0
+            share = shares.get(hashed, old)
+            if share != old:
+                text = "Votes: {new} in place of {old}."
+                facts.append(say(text, new=votes(share), old=votes(old)))
+            if member and share != ((owner and owner.share) or old):
+                text = "The list of members would have another share for {name} than the count."
+                found.warnings.append(say(text, name=_name(member)))
+            if member and self._view.has_ballot_or_slip(member.code):
+                facts.append(say("This member has voted, and this ballot will not count."))
+            found.members.append(_line(_name(member) if member else _strangers(1), facts))
+        found.warnings += [_foreign_links(foreign)] if foreign else []
+        return found
+
+    def _new_officers(self, action: ChangeOfficers, keys: Iterable[str]) -> Details:
+        """Names say nothing about links: an officer could put a second own one beside any name."""
+        present = [self._view.questions[key].officers for key in keys]
+        text = "{name} would be an officer with a personal link that this site does not know."
+        return Details(
+            warnings=[
+                say(text, name=visible(each.name))
+                for each in action.officers
+                if each not in self._officers and not any(each in known for known in present)
+            ]
+        )
+
+    def _boxes(self, request: Request) -> Details:
+        found = Details()
+        for key, action in request.actions.items():
+            assert isinstance(action, CountSlips)
+            contest = with_usual_answers(self._sealed[key]).contest
+            names = {**whole_names(contest), UNKNOWN_CANDIDATE: say(TOO_MANY)}
+            found.summary.append(box_line(key, box_number(action.ballots), self._sealed))
+            found.summary += _of_question(key, [_totals(contest, action.ballots)], self._sealed)
+            ballots = [
+                say_count(
+                    count,
+                    "{n} ballot: {choice}",
+                    "{n} ballots: {choice}",
+                    choice=_ballot(contest, choice, names),
+                )
+                for count, choice in sorted(action.ballots, key=lambda each: -each[0])
+            ]
+            found.members += _of_question(key, ballots, self._sealed)
+        return found
+
+
+def _name(member: Member) -> str:
+    return visible(member.name or member.email)
+
+
+def _line(name: str, facts: Sequence[str]) -> str:
+    return " ".join([f"{name}.", *facts]) if facts else name
+
+
+def _strangers(count: int) -> str:
+    return say_count(count, "{n} person not on this list", "{n} people not on this list")
+
+
+def _foreign_links(count: int) -> str:
+    return say_count(
+        count,
+        "{n} new link is not from this site's list. Whoever asks for this could vote with it.",
+        "{n} new links are not from this site's list. Whoever asks for this could vote with them.",
+    )
+
+
+# ------------------------------------------------------------ ballots on paper
+
+
+def box_line(key: str, box: str, sealed: Mapping[str, Definition]) -> str:
+    """Says which number the box of a question has."""
+    (line,) = _of_question(key, [say("Number of the box: {number}", number=box)], sealed)
+    return line
+
+
+def _of_question(key: str, lines: list[str], sealed: Mapping[str, Definition]) -> list[str]:
+    """Returns lines with the title of their question, if the vote has several."""
+    if len(sealed) < 2:
+        return lines
+    title = question_titles(sealed)[key]
+    return [say("{text}: {more}", text=title, more=line) for line in lines]
+
+
+def _ballot(contest: Contest, choice: Choice, names: Mapping[str, str]) -> str:
+    """Returns all marks of a ballot in one line."""
+    if choice.kind == "x":
+        return say(OTHERS.get(choice.marks[0][0], TOO_MANY))
+    if choice.kind == "s":
+        scores = choice_to_scores(choice, contest)
+        marks = [f"{names[id]} {scores[id]}" for ids in choice.marks for id in ids]
+    elif choice.kind == "r":
+        ranks = enumerate(choice.marks, start=1)
+        marks = [f"{rank}. {names[id]}" for rank, ids in ranks for id in ids]
+    else:
+        marks = [names[id] for ids in choice.marks for id in ids]
+    return current().comma.join(marks) or say("no vote")
+
+
+def _totals(contest: Contest, ballots: Ballots) -> str:
+    """Returns what officers can count by hand: votes, points, or the marks at the first rank."""
+    names, totals, others = whole_names(contest), Counter[str](), Counter[str]()
+    for count, choice in ballots:
+        if choice.kind == "x":
+            others[_ballot(contest, choice, names)] += count
+        elif choice.kind == "s":
+            totals.update({id: count * n for id, n in choice_to_scores(choice, contest).items()})
+        else:
+            totals.update({id: count for ids in choice.marks[:1] for id in ids})
+    pairs = [*((name, totals[id]) for id, name in names.items()), *others.items()]
+    said = current().comma.join(f"{name} {number(total)}" for name, total in pairs)
+    is_ranked = KIND_OF_METHOD[contest.method] == "r"
+    return say("First choices: {totals}" if is_ranked else "Totals: {totals}", totals=said)

@@ -21,7 +21,8 @@ from ballot.election.messages import (
 from ballot.office import request_mails
 from ballot.office.database import Store
 from ballot.office.desk import View
-from ballot.office.request_mails import in_words, tell_officers, told, write_request_mails
+from ballot.office.request_mails import tell_officers, told, write_request_mails
+from ballot.office.request_words import in_words
 from ballot.requests import OfficeStatus
 from tests.ballot.office.mails import (
     KEY,

@@ -17,6 +17,7 @@ from ballot.election.projections import Figures
 from ballot.election.state import Election
 from ballot.election.tally import count
 from ballot.office import sessions
+from ballot.office.database import Mailing
 from ballot.office.paper import PaperForm, QuestionForm
 from ballot.office.post import now_ms
 from ballot.replication.messages import Record
@@ -60,19 +61,27 @@ def sealed(key):
     )
 
 
+MAIL = Mailing(
+    (b"7" * 16).hex(),
+    "invitation",
+    evil("Subject"),
+    f"Dear {{name}},\n\nhttps://elsewhere.example/?{{code}}\n{evil('{link}')}\n",
+)
+
+
 class Cluster:
     """Answers the officers' pages. An invitation with another text waits for Ben."""
 
     async def office(self, key, codes=(), *, timeout):
         mail = SendMails(
-            command_id=b"7" * 16,
+            command_id=bytes.fromhex(MAIL.id),
             key=key,
             actor=BEN,
             reason=evil("why"),
-            mail="invitation",
+            mail=MAIL.kind,
             members=2,
-            subject=evil("Subject"),
-            text=f"Dear {{name}},\n\nhttps://elsewhere.example/?{{code}}\n{evil('{link}')}\n",
+            subject=MAIL.subject,
+            text=MAIL.text,
         )
         officers = tuple(Officer(name, credential_hash(name)) for name in (ANN, BEN))
         status = "open" if key == OPEN else "closed"
@@ -135,7 +144,7 @@ def odd_site(folder):
                 key, RECORD, sealed(key), figures, node="CA-A-1", read_at=math.inf
             )
             vote = sample_vote(key=key, sealed={key: sealed(key)}, paper=paper, contact=evil("me"))
-            store.save(replace(vote, backup_at=1))
+            store.save(replace(vote, backup_at=1, mailings=(MAIL,)))
             store.save_members(key, members)
         store.set_officer(Officer(ANN, credential_hash(TOKEN)))
         store.set_officer(Officer(BEN, credential_hash("Ben's token")))

@@ -199,6 +199,7 @@ def test_the_page_of_a_sealed_vote_offers_what_is_possible(site, monkeypatch, st
     async def history(key):
         return []
 
+    monkeypatch.setattr(office, "ask", lambda *_: look())
     monkeypatch.setattr(office, "changes", lambda *_: SimpleNamespace(look=look))
     monkeypatch.setattr(office.reader, "history", history)
     page = client.get(f"/office/{KEY}").text

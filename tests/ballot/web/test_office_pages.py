@@ -45,14 +45,18 @@ TOKEN = "Ann's token"
 
 
 @pytest.fixture
-def site(tmp_path):
-    """A site whose officer Ann prepares a vote; her browser, and the needs of its pages."""
+def site(tmp_path, monkeypatch):
+    """A site whose officer Ann prepares a vote; her browser, and the needs of its pages.
+
+    If a test seals the vote, its elections say that she is an officer.
+    """
     store = store_with(tmp_path, member(1), member(2))
     store.save(sample_vote(sealed={}))
     store.set_officer(Officer("Ann", credential_hash(TOKEN)))
     office = Office(
         Reader("CA", tmp_path / "nodes"), dict(zip(("CA", "MI"), SITES, strict=True)), store=store
     )
+    monkeypatch.setattr(office, "ask", Cluster().ask)
     with TestClient(
         application(office.reader, office=office), base_url="http://127.0.0.1"
     ) as client:
@@ -80,10 +84,6 @@ def test_a_backup_is_reported_if_the_vote_is_sealed_while_the_form_arrives(site,
 def test_the_mail_page_says_how_long_all_mails_need_and_what_the_server_has_said(site, monkeypatch):
     client, office = site
 
-    async def ask(officer, vote):
-        return SimpleNamespace(officers=(), seen="", status="open")
-
-    monkeypatch.setattr(office, "ask", ask)
     monkeypatch.setattr(office, "mail", server_at(1, per_hour=200))
     office.store.save(vote := sample_vote(backup_at=1))
     old = new_mails("receipt", vote, office.store.members(KEY), 1) * 499
@@ -571,14 +571,12 @@ def test_the_history_counts_all_members_whose_links_the_mails_show(site, monkeyp
         reported.append(members)
 
     monkeypatch.setattr(office, "report_download", report)
-    monkeypatch.setattr(office, "ask", Cluster().ask)
     page = client.post("/office/outbox", data={"key": KEY}).text
     assert all(each.code in page for each in family) and reported == [3]
 
 
-def test_a_mail_of_a_lost_site_has_no_text_here(site, monkeypatch):
+def test_a_mail_of_a_lost_site_has_no_text_here(site):
     client, office = site
-    monkeypatch.setattr(office, "ask", Cluster().ask)
     office.store.save(sample_vote())
     sent = SavedMail("invitation", "ann@lake.example", text="Pay", state="sent")
     office.store.add_mails(Saved(SavedVote(KEY), (), (sent,)).had())

@@ -59,11 +59,14 @@ def shown(*requests, members=(), ballots=None, now=START):
     return waiting_requests(view, members, Officer("Ben", ""), "", now)
 
 
-def test_the_second_officer_reads_the_votes_of_new_members():
-    kim = member(3, "Kim", code="", offers={member(3).code: ""}, proxy=Proxy(1, "Ann Lee"))
+def test_the_second_officer_reads_the_votes_of_new_members_and_who_gets_the_link():
+    proxy = Proxy(1, "Ann Lee", "ann@lake.example")
+    kim = member(3, "Kim", code="", offers={member(3).code: ""}, proxy=proxy)
     action = asked(AddVoters, 1, credentials=(code_hash(member(3).code),), shares=(85_250,))
     (request,) = shown(action, members=[member(1), kim])
-    assert request.members == ["Kim. Votes: 85.25. Ann Lee votes for this member."]
+    assert request.members == [
+        "Kim. Votes: 85.25. Ann Lee votes for this member. The link goes to ann@lake.example."
+    ]
 
 
 def test_the_page_names_what_else_ends():
