@@ -1,7 +1,7 @@
 """The CPU time of secret ballots, in one process.
 
-- opening: a community opens all outer envelopes of a vote, after it has checked who made each
-  ballot. The floor is one decryption and one signature check for each, and nothing else.
+- opening: a community opens all outer envelopes of a vote, after its audit of the log. The floor
+  is one decryption and one signature check for each ballot, and nothing else.
 - casting: the rules take a ballot. The floor is the same vote with `secrecy="named"`, and one
   signature check.
 
@@ -11,38 +11,52 @@ All measurements of a row alternate.
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Sequence
 from functools import partial
 from time import process_time
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_private_key
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
+from msgspec import UNSET
 
 from ballot.client import new_id
+from ballot.election.audit import Audit
 from ballot.election.codes import code_hashes, new_code, normal_code
 from ballot.election.envelopes import SUITE, ballot_id, ballot_text, info, voter_key
 from ballot.election.messages import (
+    AddVoters,
+    AskForKey,
     Ballot,
     Candidate,
     CastBallot,
     CastEnvelope,
     Choice,
+    CloseElection,
+    Command,
+    ConfirmKey,
     Contest,
+    CreateElection,
     Definition,
-    ElectionClosed,
-    ElectionCreated,
-    ElectionOpened,
     EnvelopeCasted,
     Event,
     Holder,
+    KeyAsked,
+    KeyConfirmed,
+    KeyMade,
+    MakeKey,
+    Officer,
+    OpenElection,
+    Paper,
     Refused,
     Rules,
     Secrecy,
-    VotersAdded,
+    Step,
     payload_hash,
+    roll_hash,
 )
-from ballot.election.opening import BallotBox, contents_of
+from ballot.election.opening import BallotBox, contents_of, signed_text
 from ballot.election.rules import decide, evolve
 from ballot.election.state import Election
 from benchmarks.report import Results, at_most_times, percentile, run
@@ -63,20 +77,41 @@ class Signed(NamedTuple):
 
 def started(codes: Sequence[str], secrecy: Secrecy) -> list[Event]:
     """Returns the log of a vote that has just opened."""
-    candidates = tuple(Candidate(id, id) for id in CANDIDATES)
-    holders = tuple(Holder(name, os.urandom(32)) for name in ("CA", "MI", "NY", "TX"))
-    contest = Contest("q", "irv", candidates, Rules(overvote="skip"))
-    definition = Definition("A", contest, secrecy, "codes", holders=holders)
-    header = 1, b"", "officer", b""
-    return [
-        ElectionCreated(1, *header, KEY, definition, b""),
-        VotersAdded(2, *header, code_hashes(codes, secrecy)),
-        ElectionOpened(3, *header, 1),
+    signers = {name: Ed25519PrivateKey.generate() for name in ("CA", "MI", "NY", "TX")}
+    holders = tuple(Holder(n, key.public_key().public_bytes_raw()) for n, key in signers.items())
+    hashes, candidates = code_hashes(codes, secrecy), (Candidate(id, id) for id in CANDIDATES)
+    definition = Definition(
+        *("A", Contest("q", "irv", tuple(candidates), Rules(overvote="skip")), secrecy, "codes"),
+        paper=Paper(KEY, (KEY,), len(hashes), roll_hash(hashes)),
+        officers=(Officer("Ann", new_id()),),
+        holders=holders if secrecy == "secret" else UNSET,
+    )
+    commands: list[Command] = [
+        CreateElection(**sent_by("Ann"), definition=definition),
+        AddVoters(**sent_by("Ann"), credentials=hashes),
     ]
 
+    def signed(name: str, kind: str, step: Step, **fields: bytes) -> dict[str, Any]:
+        signature = signers[name].sign(signed_text(KEY, kind, step, *fields.values()))
+        return {**sent_by(name), "step": step, **fields, "signature": signature}
 
-def carried_out(log: Sequence[Event], commands: Sequence[CastBallot | CastEnvelope]) -> list[Event]:
-    """Lets the rules decide on ballots. Returns their events."""
+    pairs: list[tuple[Step, str, str]] = [("outer", "CA", "MI"), ("inner", "NY", "TX")]
+    for step, first, second in pairs if secrecy == "secret" else ():
+        commands += [
+            AskForKey(**signed(second, KeyAsked.kind, step, letter=b"x")),
+            MakeKey(**signed(first, KeyMade.kind, step, public=b"x", private=b"x")),
+            ConfirmKey(**signed(second, KeyConfirmed.kind, step, public=b"x")),
+        ]
+    return carried_out([], [*commands, OpenElection(**sent_by("Ann"))])
+
+
+def sent_by(actor: str) -> dict[str, Any]:
+    """Returns the common fields of a command whose sender has seen all changes."""
+    return {"command_id": new_id(), "key": KEY, "actor": actor, "seen": sys.maxsize}
+
+
+def carried_out(log: Sequence[Event], commands: Sequence[Command]) -> list[Event]:
+    """Lets the rules decide on commands after a log. Returns their events."""
     state, events = Election(), []
     for event in log:
         evolve(state, event)
@@ -139,11 +174,13 @@ def measure(quick: bool) -> Results:
     logs = started(codes, "named"), started(codes, "secret")
     cast = carried_out(logs[1], secret)
     assert all(isinstance(event, EnvelopeCasted) for event in cast)
-    log = [*logs[1], *cast, ElectionClosed(len(cast) + 4, 2, b"", "officer", b"")]
+    log = [*logs[1], *cast]
+    log += carried_out(log, [CloseElection(**sent_by("Ann"))])
 
     def open_all() -> None:
-        box = BallotBox(KEY)
+        audit, box = Audit(KEY), BallotBox(KEY)
         for event in log:
+            audit.add(event)
             box.add(event)
         assert len(contents_of("outer", private, box.envelopes("outer")[0])) == voters
 

@@ -14,7 +14,7 @@ import otp
 from ballot.actors.ledger import decode_events
 from ballot.actors.plugins import Projections
 from ballot.election import tally
-from ballot.election.messages import Definition, ElectionClosed, Refused, Retry
+from ballot.election.messages import Definition, ElectionClosed, Event, Refused, Retry
 from ballot.election.opening import notes
 from ballot.election.projections import SUMMARY, Summary
 from ballot.election.result import Result
@@ -52,10 +52,13 @@ class Count:
         self.last = entry.id
         events = [event for _, event in decode_events(entry)]
         for event in events:
-            evolve(self.election, event)
+            self._apply(event)
             if isinstance(event, ElectionClosed):
                 self.lot, self.closed_at = entry.hash.hex(), event.at
         self.projections.apply(events)
+
+    def _apply(self, event: Event) -> None:
+        evolve(self.election, event)
 
     @property
     def definition(self) -> Definition:

@@ -30,6 +30,11 @@ class UnknownEvent(Exception):
     """A newer version of `ballot` has written an event that this one does not know."""
 
 
+def epochs_of(entry: Entry) -> Iterator[EpochStarted]:
+    """Yields the beginnings of epochs in an entry. Raises `UnknownEvent`."""
+    return (event for _, event in _decode_all(entry) if isinstance(event, EpochStarted))
+
+
 def decode_events(entry: Entry) -> Iterator[tuple[int, Event]]:
     """Yields the events of an entry that change the election, with their numbers in it.
 

@@ -76,7 +76,6 @@ from ballot.requests import (
 installed()  # in the fork server, so that a new copy need not search for plug-ins
 
 _LOG_IS_PUBLIC: Final[dict[type, bool]] = {
-    ElectionCreated: False,
     ElectionOpened: False,
     ElectionClosed: True,
     ElectionValidated: True,
@@ -85,7 +84,10 @@ _LOG_IS_PUBLIC: Final[dict[type, bool]] = {
 
 
 class PublicLog:
-    """The committed log for readers; hidden while voters can still cast ballots."""
+    """The committed log for readers; hidden while voters can still cast ballots.
+
+    That of a secret vote is public before the opening, too: sites audit the exchange of keys.
+    """
 
     def __init__(self, log: LogReader) -> None:
         self._log = log
@@ -107,6 +109,8 @@ class PublicLog:
             with suppress(UnknownEvent):  # none of those that decide it
                 for _, event in decode_events(self._log.read(self._scanned)):
                     self._public = _LOG_IS_PUBLIC.get(type(event), self._public)
+                    if isinstance(event, ElectionCreated):
+                        self._public = event.definition.secrecy == "secret"
 
 
 METRICS_SECONDS = 5.0

@@ -5,14 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 import msgspec
+from msgspec import UNSET
 
 from ballot.cli.console import ConsoleError
 from ballot.election.codes import code_hash
+from ballot.election.envelopes import short_number
 from ballot.election.result import Result
 from ballot.files.dataset import Dataset
+from ballot.files.opening_proof import OpeningProof, ProofError, check_proof
 from ballot.files.voter_lines import VoterLine, decode_voters, voters_fault
 from ballot.report.numbers import count, listing
 from ballot.web.signatures import SignedCount, SignedCounts
+
+UNSIGNED = "Nobody has signed these changes: compare them with the history of the vote."
 
 
 def secret_faults(data: Dataset, signed: SignedCounts, voters: bytes | None) -> Iterator[str]:
@@ -36,6 +41,11 @@ def secret_faults(data: Dataset, signed: SignedCounts, voters: bytes | None) -> 
         return
     if fault := voters_fault(election, lines, data.count - data.slips):
         yield f"voters.jsonl: {fault}"
+    elif signed.opening is not UNSET:
+        try:
+            check_proof(signed.opening, election, data, lines)
+        except ProofError as error:
+            yield f"counts.json: opening: {error}"
     if len(lines) != data.eligible:
         yield f"voters.jsonl: has {count(len(lines), 'voter')}, but election.json {data.eligible}"
 
@@ -43,13 +53,16 @@ def secret_faults(data: Dataset, signed: SignedCounts, voters: bytes | None) -> 
 def secret_lines(
     data: Dataset, signed: SignedCounts, counted: Result, voters: bytes | None, code: str | None
 ) -> Iterator[str]:
-    """Yields who has voted and opened the envelopes, and whether a code has a ballot.
+    """Yields who could vote, who has opened the envelopes, and the number of a ballot.
 
     Raises ConsoleError for a code that cannot have one.
     """
     if voters is None:
         if code is not None:
             raise ConsoleError("--code is for secret votes: this file does not say who has voted")
+        if (paper := data.definition.paper) and data.eligible not in (None, paper.codes):
+            sealed = count(paper.codes, "voter")
+            yield f"Sealed with {sealed}, and closed with {data.eligible:,}. {UNSIGNED}"
         return
     lines = [*decode_voters(voters)]
     again = sum(bool(line.replaces) for line in lines)
@@ -61,19 +74,55 @@ def secret_lines(
         )
     else:
         yield f"Each ballot is signed by its voter. {voted_again} voted again."
-    notes = [note for note in signed.result.notes if note not in counted.notes]
-    holders = listing(holder.name for holder in data.definition.holders or ())
+    proof = None if signed.opening is UNSET else signed.opening
     if data.count > data.slips:
-        yield from notes or [f"{holders} have opened the envelopes together."]
+        yield from (note for note in signed.result.notes if note not in counted.notes)
+        yield from _who_has_opened(data, proof)
+    yield from _changes_of_roll(data, proof)
     if code is not None:
-        yield _ballot_of(code, lines, " from a browser" if data.slips else "")
+        is_proved = proof is not None and proof.names_ballots
+        yield _ballot_of(code, lines, " from a browser" if data.slips else "", is_proved)
 
 
-def _ballot_of(code: str, lines: Sequence[VoterLine], kind: str) -> str:
+def _who_has_opened(data: Dataset, proof: OpeningProof | None) -> Iterator[str]:
+    if proof is None:
+        yield "This file does not prove who has opened the envelopes."
+        return
+    names = sorted(each.community for each in proof.reports)
+    if len(names) == len(data.definition.holders or ()):
+        yield f"{listing(names)} have opened the envelopes together."
+    else:
+        yield f"Only {listing(names)} have signed what they found in the envelopes."
+    if not proof.names_ballots:
+        yield (
+            "Not all of their reports say which ballots they have opened: a node or site had an"
+            " older version."
+        )
+
+
+def _changes_of_roll(data: Dataset, proof: OpeningProof | None) -> Iterator[str]:
+    if not (paper := data.definition.paper):
+        return
+    sealed = f"Sealed with {count(paper.codes, 'code')}"
+    if proof is None:
+        yield f"{sealed}. This file does not prove that the voters have these codes."
+    elif proof.added or proof.removed:
+        changes = f"{len(proof.added):,} added and {len(proof.removed):,} removed since then"
+        yield f"{sealed}, {changes}. {UNSIGNED}"
+    else:
+        yield f"{sealed}, and closed with the same ones."
+
+
+def _ballot_of(code: str, lines: Sequence[VoterLine], kind: str, is_proved: bool) -> str:
+    """`is_proved`: the communities have signed that they opened the ballots in `lines`."""
     hashed = code_hash(code, "secret")
     if hashed is None:
         raise ConsoleError("--code: a code has 16 letters and digits")
     found = next((line for line in lines if line.voter == hashed.hex()), None)
     if found is None:
         return "This code does not entitle to a ballot here."
-    return f"This code has {'a ballot, which is counted' if found.ballot else f'no ballot{kind}'}."
+    if not found.ballot:
+        return f"This code has no ballot{kind}."
+    where = ", which is counted" if is_proved else " in the box"
+    number = short_number(bytes.fromhex(found.ballot))
+    return f"This code has a ballot{where}. Its number is {number}: compare it with yours."

@@ -22,12 +22,15 @@ from ballot.election.messages import (
     Definition,
     MailsSent,
     NameCorrected,
+    ReportOpening,
     RequestAdded,
     SlipsCounted,
     SlipsGiven,
     TieDecided,
 )
 from ballot.requests import NodeInfo
+
+REPORT_OF_BALLOTS: Final = "report_opening.report.ballots"
 
 LEVELS: Final = {
     "roll=codes": 1,
@@ -53,9 +56,11 @@ LEVELS: Final = {
     "roll=shares": 6,
     "contest.rules.majorities": 6,
     "contest.rules.quorums": 6,
+    REPORT_OF_BALLOTS: 7,
 }
-"""The tag of a command, the kind of an event, a field of a definition, or a field=word. What is not
-here can be read by all versions. Something new gets the highest level plus 1."""
+"""The tag of a command or one of its fields, the kind of an event, a field of a definition, or a
+field=word. What is not here can be read by all versions. Something new gets the highest level plus
+1."""
 LEVEL: Final = max(LEVELS.values())
 """That of this version."""
 
@@ -83,6 +88,8 @@ def level_of(what: Command | Definition | str) -> int:
         return LEVELS.get(what, 0)
     if isinstance(what, Definition):
         return max(LEVELS.get(part, 0) for part in _parts(msgspec.to_builtins(what)))
+    if isinstance(what, ReportOpening) and what.report.ballots:
+        return LEVELS[REPORT_OF_BALLOTS]
     level = LEVELS.get(str(what.__struct_config__.tag), 0)
     return max(level, level_of(what.definition)) if isinstance(what, CreateElection) else level
 

@@ -588,15 +588,23 @@ Refusal = Literal["", "few", "others"]
 class Report(msgspec.Struct, frozen=True):
     """The findings of a community that has opened its envelopes.
 
-    - envelopes: how many it has opened. The first step takes only ballots that fit
+    - envelopes: how many it has opened
     - parts: the `envelopes.part_hash` of each part of the sorted list of their contents
     - refused: why it opens nothing: `few`, fewer ballots than a secret needs; `others`, the log
-      does not have the ballots that it had before, or not those on which others have agreed
+      does not have the ballots that it had before
+    - ballots: the `opening.ballots_hash` of its own copy, so that the report fits no other log. It
+      is left out while a node or site is older: that would drop it, and refuse the signature
     """
 
     envelopes: int = 0
     parts: tuple[bytes, ...] = ()
     refused: Refusal = ""
+    ballots: bytes | UnsetType = UNSET
+
+    @property
+    def findings(self) -> Report:
+        """The report without `ballots`: this is what both communities of a pair must share."""
+        return Report(self.envelopes, self.parts, self.refused)
 
 
 class ReportOpening(ElectionCommand, frozen=True, kw_only=True, tag="report_opening"):

@@ -13,8 +13,10 @@ All messages of communities are signed: the token of the cluster is not enough.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from itertools import pairwise
 from typing import Final, assert_never
 
 import msgspec
@@ -36,7 +38,6 @@ from ballot.election.messages import (
     Definition,
     ElectionClosed,
     ElectionCreated,
-    ElectionOpened,
     EnvelopeCasted,
     EnvelopesOpened,
     Event,
@@ -52,12 +53,13 @@ from ballot.election.messages import (
     Report,
     ReportOpening,
     SkipCommunity,
-    SlipsGiven,
     Step,
     VotersAdded,
     VotersRemoved,
+    definition_hash,
 )
 from ballot.election.projections import Projection
+from ballot.election.slips import ON_PAPER
 from ballot.election.state import Election, Opening, StepState
 from ballot.election.validation import SECRET_BALLOTS_MIN
 
@@ -119,10 +121,26 @@ def present_step(opening: Opening) -> Step | None:
 def agreed(opening: Opening, name: Step) -> Report | None:
     """Returns the report on which both communities of a step agree, or the one that is left."""
     names = [each for each in opening.pair(name) if each not in opening.skipped]
-    reports = [opening.step(name).reports.get(each) for each in names]
-    if not reports or reports[0] is None or any(each != reports[0] for each in reports):
-        return None
-    return None if reports[0].refused else reports[0]
+    reports = opening.step(name).reports
+    found = {reports[each].findings if each in reports else None for each in names}
+    report = found.pop() if len(found) == 1 else None
+    return None if report is None or report.refused else report
+
+
+def ballots_hash(definition: Definition, ballots: Iterable[tuple[bytes, bytes]]) -> bytes:
+    """Returns what names the ballots of a vote, 32 bytes.
+
+    `ballots` has the hash of each valid code, with the id of its envelope, or nothing without one.
+    """
+    content = definition_hash(definition), sorted(ballots)
+    return hashlib.sha256(b"ballot-box/1\n" + msgspec.msgpack.encode(content)).digest()
+
+
+def ballots_hash_of(state: Election) -> bytes:
+    """Returns the `ballots_hash` of a secret election."""
+    assert state.definition is not None
+    ids = ((code, state.present.get(code.hex(), b"")) for code in state.roll)
+    return ballots_hash(state.definition, ((c, b"" if id == ON_PAPER else id) for c, id in ids))
 
 
 def notes(opening: Opening, ballots: int) -> tuple[str, ...]:
@@ -133,7 +151,7 @@ def notes(opening: Opening, ballots: int) -> tuple[str, ...]:
             (alone,) = {*pair} - {*away}
             found.append(
                 f"{alone} opened its envelopes alone, since {away[0]} did not take part: it could "
-                "have replaced ballots"
+                "have read or replaced ballots"
             )
     report = agreed(opening, "outer")
     if report is not None and (others := ballots - report.envelopes) > 0:
@@ -183,15 +201,7 @@ def carry_out(
     if not is_from(definition, command.actor, command.signature, text):
         return "not_authorized", f"{command.actor} has not signed this"
     if isinstance(command, ReportOpening):
-        if state.status != "opening" or command.step != present_step(opening):
-            return "bad_state", "these envelopes are not opened now"
-        if command.actor not in opening.pair(command.step) or command.actor in opening.skipped:
-            return "not_authorized", "other communities open these envelopes"
-        if command.actor in opening.step(command.step).reports:
-            return "bad_state", f"{command.actor} has reported before"
-        if bool(command.report.parts) == bool(command.report.refused):
-            return "bad_command", "a report has a list, or says why there is none"
-        return event
+        return _report_fault(state, opening, command) or event
     step, (first, second) = opening.step(command.step), opening.pair(command.step)
     if state.status != "sealed" or step.confirmed:
         return "bad_state", "both communities have the key, or it is too late"
@@ -222,6 +232,24 @@ def _signed_event(
             assert_never(command)
 
 
+def _report_fault(state: Election, opening: Opening, command: ReportOpening) -> Fault | None:
+    name, report = command.actor, command.report
+    if state.status != "opening" or command.step != present_step(opening):
+        return "bad_state", "these envelopes are not opened now"
+    if name not in opening.pair(command.step) or name in opening.skipped:
+        return "not_authorized", "other communities open these envelopes"
+    if name in opening.step(command.step).reports:
+        return "bad_state", f"{name} has reported before"
+    if bool(report.parts) == bool(report.refused):
+        return "bad_command", "a report has a list, or says why there is none"
+    if report.ballots is not msgspec.UNSET and report.ballots != ballots_hash_of(state):
+        return "bad_state", f"the report of {name} is about other ballots than those in this log"
+    envelopes = state.from_browsers if command.step == "outer" else opening.outer.listed
+    if not report.refused and report.envelopes != envelopes:
+        return "bad_command", f"{name} reports {report.envelopes:,} envelopes, not {envelopes:,}"
+    return None
+
+
 def _record(
     state: Election, opening: Opening, command: RecordOpening, header: EventHeader
 ) -> Event | Fault:
@@ -230,8 +258,14 @@ def _record(
         return "bad_state", "both communities must have the same list first"
     if part_hash(command.contents) != report.parts[step.parts]:
         return "bad_state", "this is not the next part of the list"
-    if [step.last, *command.contents] != sorted([step.last, *command.contents]):
+    contents = [step.last, *command.contents] if step.listed else [*command.contents]
+    if contents != sorted(contents):
         return "bad_command", "the list is not sorted"
+    # With an envelope that is there several times, the totals would show what is in it.
+    if command.step == "outer" and any(a == b for a, b in pairwise(contents)):
+        return "bad_command", "the list has an envelope twice"
+    if step.listed + len(command.contents) > report.envelopes:
+        return "bad_command", "the list is longer than the number of envelopes"
     complete = step.parts + 1 == len(report.parts)
     return EnvelopesOpened(*header, command.step, command.contents, complete)
 
@@ -290,6 +324,7 @@ def follow(opening: Opening, event: Event) -> None:
         case EnvelopesOpened():
             step = opening.step(event.step)
             step.parts, step.complete = step.parts + 1, event.complete
+            step.listed += len(event.contents)
             step.last = event.contents[-1] if event.contents else step.last
             if event.complete and event.step == "outer":
                 opening.inner.since = event.at
@@ -317,84 +352,58 @@ class Envelopes(Projection):
     opening_reported = envelopes_opened = community_skipped = election_closed
 
 
-# --- what a community checks again ---------------------------------------------------------------
+# --- what a community opens ----------------------------------------------------------------------
 
 
 class BallotBox:
-    """The envelopes of a log, for a community that does not trust its writer.
+    """The envelopes of a log, and what has come out of them. The state is too small for these.
 
-    The writer checks each message, too. But a dishonest one could add ballots, bring old ones back,
-    or exchange a list.
+    It checks nothing, so a site gives it only events that have passed the audit.
     """
 
     def __init__(self, key: str) -> None:
         self.key = key
         self.ballots: dict[str, EnvelopeCasted] = {}
-        """The ballots that voters have made, by the hash of the voter's key."""
-        self._definition: Definition | None = None
-        self._opening = Opening()
+        """The ballots that count, by the hash of the voter's key."""
         self.roll: set[str] = set()
         """The hashes of all codes that may vote."""
-        self._on_paper = set[str]()
-        self._open = False
-        self._list: list[bytes] = []
-        self._parts: list[bytes] = []
+        self.sealed_roll: frozenset[str] = frozenset()
+        """The same when the vote was sealed."""
+        self.reports: list[OpeningReported] = []
+        self.contents: dict[Step, list[bytes]] = {step: [] for step in STEPS}
+        self._sealed_codes = 0
 
     def add(self, event: Event) -> None:
         """Adds the next event of the log."""
-        if self._definition is not None:
-            follow(self._opening, event)
         match event:
+            case EnvelopeCasted():
+                self.ballots[event.actor] = event
             case ElectionCreated():
-                self._definition = event.definition
-                self._opening = new_opening(event.definition) or Opening()
+                paper = event.definition.paper
+                self._sealed_codes = paper.codes if paper else 0
             case VotersAdded():
                 self.roll |= {each.hex() for each in event.credentials}
+                if not self.sealed_roll and len(self.roll) == self._sealed_codes:
+                    self.sealed_roll = frozenset(self.roll)
             case VotersRemoved():
                 for each in event.credentials:
                     self.ballots.pop(each.hex(), None)
                     self.roll.discard(each.hex())
                 self.roll |= {each.hex() for each in event.added}
-            case ElectionOpened() | ElectionClosed():
-                self._open = isinstance(event, ElectionOpened)
-            case SlipsGiven():
-                self._on_paper |= {each.hex() for each in event.credentials}
-            case EnvelopeCasted(actor=voter) if self._may_cast(voter):
-                last = self.ballots.get(voter)
-                fits = event.replaces == (last.command_id if last else b"")
-                if fits and is_cast_by_voter(self.key, event):
-                    self.ballots[voter] = event
             case OpeningReported():
-                text = signed_text(self.key, event.kind, event.step, event.report)
-                assert self._definition is not None, "the log begins with the definition"
-                if not is_from(self._definition, event.actor, event.signature, text):
-                    del self._opening.step(event.step).reports[event.actor]
-            case EnvelopesOpened(step="outer"):
-                self._list += event.contents
-                self._parts.append(part_hash(event.contents))
-
-    def _may_cast(self, voter: str) -> bool:
-        return self._open and voter in self.roll and voter not in self._on_paper
-
-    @property
-    def step(self) -> Step | None:
-        """The step whose envelopes are opened now, as far as the events tell."""
-        return present_step(self._opening)
+                self.reports.append(event)
+            case EnvelopesOpened():
+                self.contents[event.step] += event.contents
 
     def envelopes(self, step: Step) -> tuple[list[tuple[bytes, bytes]], Refusal]:
         """Returns what is opened in a step, each with its `info`, or why nothing may be opened."""
-        if len(self.ballots) < SECRET_BALLOTS_MIN:
-            return [], "few"
         if step == "outer":
             ballots = [self.ballots[voter] for voter in sorted(self.ballots)]
-            return [(e.envelope, info("outer", self.key, e.voter)) for e in ballots], ""
-        report = agreed(self._opening, "outer")
-        if report != Report(len(self.ballots), tuple(self._parts)):
-            return [], "others"
-        if len(self._list) < SECRET_BALLOTS_MIN:
-            return [], "few"
-        about = info("inner", self.key)
-        return [(envelope, about) for envelope in self._list], ""
+            found = [(each.envelope, info("outer", self.key, each.voter)) for each in ballots]
+        else:
+            about = info("inner", self.key)
+            found = [(envelope, about) for envelope in self.contents["outer"]]
+        return (found, "") if len(found) >= SECRET_BALLOTS_MIN else ([], "few")
 
 
 def contents_of(

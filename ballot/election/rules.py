@@ -13,6 +13,9 @@ officers, some commands need two of them: see `ballot.election.officers`.
 
 The state depends on the events only, so every copy that replays a log gets the same state, byte for
 byte. Casting a ballot takes the same time for the first and the millionth ballot.
+
+Sites apply `decide` again to every log, also to those of earlier versions: see `audit`. So a rule
+that protects a result belongs here, and no rule may become stricter for elections that exist.
 """
 
 from __future__ import annotations
@@ -158,15 +161,17 @@ def decide(
     payload_hash: bytes,
     *,
     absent_ms: int = opening.ABSENT_MS,
+    voter: bytes | None = None,
 ) -> list[Event] | Refused:
     """Returns the events of a command at time `at` (ms since 1970), or the reason for a refusal.
 
     `payload_hash` is that of the command. The caller needs it too and computes it only once.
-    `absent_ms` is for `SkipCommunity`.
+    `absent_ms` is for `SkipCommunity`. `voter` is the hash of the code in a `CastBallot`, for the
+    audit, which has no codes. No command can set it, so a hash never votes.
     """
     if refused := _check_common_fields(state, command):
         return refused
-    actor = recorded_actor(state, command)
+    actor = recorded_actor(state, command) if voter is None else voter.hex()
     header = (state.version + 1, at, command.command_id, actor, payload_hash)
     if isinstance(command, ConfirmAction):
         request = request_of(state, command)

@@ -42,6 +42,8 @@ class StepState(msgspec.Struct):
     last: bytes = b""
     """The last content in them."""
     complete: bool = False
+    listed: int = 0
+    """The contents in all parts so far."""
 
 
 class Opening(msgspec.Struct):

@@ -141,7 +141,7 @@ def ballot_lines(contest: Contest, ballots: Mapping[Choice, int]) -> Iterator[Ba
     """
     equal: Counter[Choice] = Counter()
     for choice, n in ballots.items():
-        equal[_without_order(choice, contest)] += n
+        equal[without_order(choice, contest)] += n
     for choice, n in sorted(equal.items(), key=lambda item: (item[0].kind, item[0].marks)):
         match choice.kind:
             case "r":
@@ -156,7 +156,7 @@ def ballot_lines(contest: Contest, ballots: Mapping[Choice, int]) -> Iterator[Ba
                 yield BallotLine(n, x=choice.marks[0][0])
 
 
-def _without_order(choice: Choice, contest: Contest) -> Choice:
+def without_order(choice: Choice, contest: Contest) -> Choice:
     """Returns the only form of a ballot with this meaning."""
     if choice.kind == "s":
         return scores_to_choice(choice_to_scores(choice, contest), contest)

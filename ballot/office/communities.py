@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from ballot.cluster.records import LOOPBACK
 from ballot.cluster.versions import ask_site
-from ballot.election.messages import Holder
+from ballot.election.messages import Definition, Holder
 from ballot.election.validation import HOLDERS
 from ballot.office.database import OfficeError
 from ballot.report.language import later, say, say_count
@@ -24,6 +24,14 @@ async def public_key(name: str, url: str) -> str | None:
     """
     _, found = await ask_site(url)
     return found.public_key or "" if found is not None and found.name == name else None
+
+
+def other_key(definition: Definition, keys: Mapping[str, str]) -> str:
+    """Says which community has another key than a vote has for it, by the known public `keys`."""
+    for holder in definition.holders or ():
+        if keys.get(holder.name, holder.key.hex()) != holder.key.hex():
+            return say("{name} has another key than this vote has for it.", name=holder.name)
+    return ""
 
 
 async def holders(sites: Mapping[str, str]) -> tuple[Holder, ...]:

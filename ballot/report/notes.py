@@ -29,7 +29,7 @@ NOTES = (
     "{number} ballot was on paper.",
     "{number} ballots were on paper.",
     "{community} opened its envelopes alone, since {other} did not take part: it could have "
-    "replaced ballots",
+    "read or replaced ballots",
     "{number} ballot in the log was not made by a voter, and not opened",
     "{number} ballots in the log were not made by a voter, and not opened",
     NEW_NAME,

@@ -42,7 +42,7 @@ def opening_news(opening: Opening, ballots: int) -> News:
             if report.refused == "others":
                 text = "{name} has seen other ballots before than those that are there now."
                 return _no_result(say(text, name=community))
-        if len(step.reports) > 1 and len({*step.reports.values()}) > 1:
+        if len({each.findings for each in step.reports.values()}) > 1:
             text = (
                 "{names} have opened the same envelopes, but found different ballots. One of them "
                 "is wrong."

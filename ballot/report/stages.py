@@ -25,6 +25,7 @@ Name: TypeAlias = Literal[
     "counting",
     "counted",
     "final",
+    "broken",
     "void",
 ]
 
@@ -153,6 +154,9 @@ STAGES: dict[Name, Stage] = {
         status="Final result",
         ballot="Voting closed: {time}. The result is final.",
         untimed="Voting has closed. The result is final.",
+    ),
+    "broken": msgspec.structs.replace(
+        _COUNTED, status="No result", link="What has happened", mails=ABOUT_BALLOTS
     ),
     "void": Stage(
         status="Declared void",

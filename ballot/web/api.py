@@ -49,17 +49,32 @@ class CopyInfo(msgspec.Struct, frozen=True):
     behind: int | None = None
 
 
+class Broken(msgspec.Struct, frozen=True):
+    """An event of the log that breaks a rule. The site neither counts nor signs such a log.
+
+    - event: its kind, such as `voters_removed`
+    - rule: what is wrong with it, in words
+    - writer: the node that has written it, or nothing if the log does not say
+    """
+
+    event: str
+    rule: str
+    writer: str
+
+
 class ElectionDetails(msgspec.Struct, frozen=True):
     """An election with its candidates and rules. `copy` is null if no copy answers.
 
     `definition` is as it was sealed. `changes` has the ids of candidates who have `withdrawn` since
-    then, and `names` that were corrected, each with its id.
+    then, and `names` that were corrected, each with its id. `broken` is null unless this site has
+    audited its copy of the log, and has found that it breaks a rule.
     """
 
     election: ElectionInfo
     definition: Definition
     copy: CopyInfo | None
     changes: CandidateChanges = UNCHANGED
+    broken: Broken | None = None
 
 
 class ElectionList(msgspec.Struct, frozen=True):
@@ -183,6 +198,8 @@ class HistoryChange(msgspec.Struct, frozen=True):
     - new_codes: how many of the members got a new code, and so a new link, in place of the old one
     - repeated: how many of the members had been added or removed before. Only elections of earlier
       versions have such changes
+    - box: the number of the box with the ballots on paper
+    - marked: with `box`, how many members each officer has marked as voting on paper
     """
 
     election: str
@@ -199,6 +216,8 @@ class HistoryChange(msgspec.Struct, frozen=True):
     own_text: bool = False
     new_codes: int = 0
     repeated: int = 0
+    box: str = ""
+    marked: dict[str, int] = {}
 
 
 class ElectionHistory(msgspec.Struct, frozen=True):

@@ -4,6 +4,7 @@ the ballots, the figures of plug-ins, and the signed counts of all communities.
 
 from __future__ import annotations
 
+import asyncio
 import re
 from hashlib import sha256
 from typing import Any
@@ -18,6 +19,7 @@ from litestar.exceptions import (
 )
 from litestar.openapi.datastructures import ResponseSpec
 from litestar.params import FromPath, FromQuery
+from msgspec.structs import replace
 
 from ballot.files.writers import OtherFormat, ballots_blt
 from ballot.report.shares import ONLY_OFFICERS
@@ -32,7 +34,7 @@ from ballot.web.api import (
     Problem,
 )
 from ballot.web.counts import Counts
-from ballot.web.election_pages import NOT_CONNECTED
+from ballot.web.election_pages import NO_HISTORY, NOT_CONNECTED
 from ballot.web.exports import Exports, signed_counts
 from ballot.web.histories import Histories
 from ballot.web.lookup import (
@@ -52,6 +54,7 @@ from ballot.web.marks import OtherSites
 from ballot.web.reader import Known, Reader
 from ballot.web.signatures import Signer
 from ballot.web.streams import EventStream, client_address
+from ballot.web.work import LogIsBroken
 
 ELECTION = "/api/elections/{facility:str}/{id:str}"
 FIGURE_BYTES_MAX = 5_000_000
@@ -102,10 +105,11 @@ async def api_elections(reader: NamedDependency[Reader], after: After = "") -> E
 
 @get(ELECTION, summary="One election", responses=problems(404, 503))
 async def api_election(
-    reader: NamedDependency[Reader], known: NamedDependency[Known]
+    reader: NamedDependency[Reader], counts: NamedDependency[Counts], known: NamedDependency[Known]
 ) -> ElectionDetails:
     """Returns its status, its candidates and rules, and how current this site is."""
-    return await details_of(reader, known)
+    details, broken = await asyncio.gather(details_of(reader, known), counts.broken(known))
+    return replace(details, broken=broken)
 
 
 # ------------------------------------------------------------ results
@@ -115,8 +119,15 @@ async def api_election(
 async def api_results(
     counts: NamedDependency[Counts], known: NamedDependency[Known]
 ) -> Response[ElectionResult]:
-    """Returns the count of this community. Before the close, the status is 409."""
-    result = await result_of(counts, known)
+    """Returns the count of this community. Before the close, the status is 409.
+
+    So it is if the log breaks a rule. The error then has `broken`, as the election has it.
+    """
+    try:
+        result = await result_of(counts, known)
+    except LogIsBroken as error:
+        problem: Any = {"error": error.detail, "broken": error.broken}
+        return Response(problem, status_code=error.status_code)
     answer: Any = result.answer  # as JSON
     tag = sha256(msgspec.json.encode((result.status, result.count, result.digest))).hexdigest()
     return Response(answer, media_type=MediaType.JSON, headers={"etag": f'"{tag}"'})
@@ -259,7 +270,12 @@ async def api_history(
     """Returns all changes, without ballots. For a paper, those of all its questions."""
     key = f"{facility}/{id}"
     questions = await questions_of(reader, facility, id)
-    return ElectionHistory(key, await histories.once(key, questions))
+    changes = await histories.once(key, questions)
+    # Each election has at least its sealing.
+    sealed = {each for each in questions if (known := reader.known(each)) and known.definition}
+    if sealed - {each.election for each in changes}:
+        raise ServiceUnavailableException(NO_HISTORY)
+    return ElectionHistory(key, changes)
 
 
 @get(

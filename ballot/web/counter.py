@@ -1,4 +1,4 @@
-"""Counts an election, and makes what readers get of it, in a process of its own.
+"""Audits and counts an election, and makes what readers get of it, in a process of its own.
 
 A large election needs seconds and much memory, but a site must answer at once and stay small. So it
 starts `python -m ballot.web.counter`, which reads a language and a task from standard input, and
@@ -27,8 +27,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ballot.actors.counting import Count
-from ballot.actors.ledger import decode_events
+from ballot.actors.ledger import UnknownEvent
 from ballot.client import RETRYABLE, Elections
 from ballot.election.candidates import present, without
 from ballot.election.envelopes import part_hash, parts_of
@@ -40,12 +39,13 @@ from ballot.election.messages import (
     Report,
     Step,
 )
-from ballot.election.opening import BallotBox, contents_of
+from ballot.election.opening import ballots_hash_of, contents_of, present_step
 from ballot.election.result import Result
 from ballot.election.rules import ballots_counted
-from ballot.election.state import Status
+from ballot.election.state import Opening, Status
 from ballot.files.ballot_lines import ballot_lines
 from ballot.files.directory import encoded
+from ballot.files.opening_proof import opening_proof
 from ballot.files.voter_lines import encode_voters, voter_lines
 from ballot.files.writers import ballots_blt, ballots_csv
 from ballot.replication.messages import START, Entry, verified
@@ -60,7 +60,8 @@ from ballot.report.sentences import difference, result_status
 from ballot.report.shares import without_figures
 from ballot.report.tables import result_csv
 from ballot.web import api
-from ballot.web.key_file import KeyFile, KeyFileError, load_key
+from ballot.web.audited_log import AuditedLog, BrokenLog
+from ballot.web.key_file import KeyFile, KeyFileError, definition_differs, load_key, seconds_to_wait
 from ballot.web.signatures import SignedCount, SignedCounts
 
 SECONDS_MAX = 300
@@ -83,7 +84,7 @@ BallotFile: TypeAlias = Literal["ballots.csv", "ballots.blt", "export.zip"]
 class Task(msgspec.Struct, frozen=True, tag="count"):
     """The copy to count: election `key` on `node`. `folders` are the sockets of nodes.
 
-    Pages speak of the election as its `status` says.
+    `status` is what the site has read of the election. The answer follows the audited log.
     """
 
     community: str
@@ -106,6 +107,18 @@ class OpenTask(Task, frozen=True, tag="open", kw_only=True):
 
     step: Step
     file: str
+
+
+class AuditTask(Task, frozen=True, tag="audit"):
+    """Asks only for the audit of the log."""
+
+
+class Audited(msgspec.Struct, frozen=True, tag="audited"):
+    """The state of an election whose log has passed the audit, without its ballots."""
+
+    status: Status
+    definition: Definition
+    opening: Opening | None
 
 
 class Opened(msgspec.Struct, frozen=True, tag="opened"):
@@ -178,6 +191,7 @@ class Counted(msgspec.Struct, frozen=True, tag="counted"):
     - table: the file results.csv. By share, there is none
     - figures: the whole result, if only officers may see it
     - eligible: how many people could vote, if there is a list
+    - status: that of the election in the counted log
     """
 
     count: api.Count
@@ -190,6 +204,7 @@ class Counted(msgspec.Struct, frozen=True, tag="counted"):
     table: bytes = b""
     figures: bytes = b""
     eligible: int | None = None
+    status: Status = "closed"
 
 
 class Content(msgspec.Struct, frozen=True, tag="content"):
@@ -199,14 +214,22 @@ class Content(msgspec.Struct, frozen=True, tag="content"):
 
 
 class Failed(msgspec.Struct, frozen=True, tag="failed"):
-    """Why there is no answer. With `for_all`, another copy cannot help."""
+    """Why there is no answer. With `for_all`, another copy cannot help.
+
+    `broken` is what the audit has found, in an entry of this `epoch`.
+    """
 
     text: str
     for_all: bool = False
+    broken: api.Broken | None = None
+    epoch: int = 0
 
 
-AnyTask: TypeAlias = Task | FileTask | OpenTask | Comparison | ChosenFile | PageTask | SlipTable
-Answer: TypeAlias = Counted | Content | Opened | Pages | Failed
+AnyTask: TypeAlias = (
+    Task | FileTask | OpenTask | AuditTask | Comparison | ChosenFile | PageTask | SlipTable
+)
+Success: TypeAlias = Counted | Content | Opened | Audited | Pages
+Answer: TypeAlias = Success | Failed
 
 
 def hash_of(result: Result, salt: bytes = b"") -> str:
@@ -251,51 +274,56 @@ async def _work(task: AnyTask) -> Answer:
             return Content(msgspec.msgpack.encode(read_table(*msgspec.structs.astuple(task))))
         except ValueError as error:
             return Failed(str(error), for_all=True)
+    return await _work_on_log(task)
+
+
+async def _work_on_log(task: Task) -> Answer:
+    """Reads a log, and does a task with it. No task gets a log in another way: all are audited."""
+    log = AuditedLog(task.key)
+    try:
+        if (failed := await _read_log(task, log.add)) is not None:
+            return failed
+    except BrokenLog as error:
+        text = f"{error.broken.event}: {error.broken.rule}"
+        return Failed(text, for_all=True, broken=error.broken, epoch=error.epoch)
+    except UnknownEvent as error:
+        return Failed(str(error), for_all=True)
+    state = log.election
+    if state.definition is None:
+        return Failed(f"the copy on {task.node} is not complete yet")
+    if isinstance(task, AuditTask):
+        return Audited(state.status, state.definition, state.opening)
     if isinstance(task, OpenTask):
-        return await _open_envelopes(task)
-    counting, box = Count(), BallotBox(task.key)
-
-    def add(entry: Entry) -> None:
-        counting.add(entry)
-        if counting.election.opening is not None:
-            for _, event in decode_events(entry):
-                box.add(event)
-
-    if (failed := await _read_log(task, add)) is not None:
-        return failed
-    if not counting.is_ready:
+        return _open_envelopes(task, log)
+    if state.status not in ("closed", "certified"):
         return Failed(f"the copy on {task.node} does not have all ballots yet")
-    result = counting.outcome().result
+    result = log.outcome().result
     assert result is not None, "`outcome` always counts"
-    hash = hash_of(result, counting.salt)
-    if isinstance(task, FileTask):
-        if hash != task.hash:
-            return Failed("the result has changed a moment ago; try again", for_all=True)
-        return _file(task, counting, result, box)
-    last = counting.last
+    hash = hash_of(result, log.salt)
+    if not isinstance(task, FileTask):
+        return _count(task, log, result, hash)
+    if hash != task.hash:
+        return Failed("the result has changed a moment ago; try again", for_all=True)
+    return _file(task, log, result)
+
+
+def _count(task: Task, log: AuditedLog, result: Result, hash: str) -> Counted:
+    state = log.election
     how = api.Count(
         community=task.community,
         node=task.node,
-        position=last.position,
-        log=last.hash.hex(),
+        position=log.last.position,
+        log=log.last.hash.hex(),
         hash=hash,
         at=int(time.time()),
     )
-    made = counted(
-        task.key,
-        task.status,
-        how,
-        present(counting.definition, counting.election.candidates),
-        result,
-        counting.closed_at,
-        counting.eligible,
-    )
-    ballots = ballots_counted(counting.election)
+    definition = present(log.definition, state.candidates)
+    made = counted(task.key, state.status, how, definition, result, log.closed_at, log.eligible)
+    ballots = ballots_counted(state)
     if len(ballots) > DIFFERENT_MAX:  # no site exports them
         return made
-    contest, is_secret = counting.definition.contest, counting.election.opening is not None
-    voters = encode_voters(voter_lines(box)) if is_secret else None
-    basis = basis_of(contest, ballots, counting.eligible, counting.lot, voters, counting.salt)
+    voters = None if state.opening is None else encode_voters(voter_lines(log.box))
+    basis = basis_of(log.definition.contest, ballots, log.eligible, log.lot, voters, log.salt)
     return replace(made, basis=basis)
 
 
@@ -324,33 +352,32 @@ async def _read_log(task: Task, add: Callable[[Entry], None]) -> Failed | None:
     return None
 
 
-async def _open_envelopes(task: OpenTask) -> Opened | Failed:
+def _open_envelopes(task: OpenTask, log: AuditedLog) -> Opened | Failed:
     """Opens envelopes, if they are those that this community has opened before, or the first."""
-    box = BallotBox(task.key)
-
-    def add(entry: Entry) -> None:
-        for _, event in decode_events(entry):
-            box.add(event)
-
-    if (failed := await _read_log(task, add)) is not None:
-        return failed
-    if box.step != task.step:  # without the last envelopes, it would report other ones for ever
+    key, step, opening = task.key, task.step, log.election.opening
+    # Without the last envelopes, it would report other ones for ever.
+    if log.election.status != "opening" or opening is None or present_step(opening) != step:
         return Failed(f"the copy on {task.node} does not have all envelopes yet")
-    envelopes, refused = box.envelopes(task.step)
+    envelopes, refused = log.box.envelopes(step)
     digest = part_hash([envelope for envelope, _ in envelopes])
     try:
         file = KeyFile(Path(task.file))
-        if not refused and file.first(task.key, f"opened {task.step}", lambda: digest) != digest:
+        if definition_differs(file, key, log.definition):
+            return Failed("this community has made its key for another vote", for_all=True)
+        if seconds_to_wait(file, key, opening) > 0:
+            return Failed("it is too early to go on without a community", for_all=True)
+        if not refused and file.first(key, f"opened {step}", lambda: digest) != digest:
             refused = "others"  # two lists that differ by one ballot would show this ballot
-        private = file.get(task.key, "key")
+        private = file.get(key, "key")
     except KeyFileError as error:
         return Failed(str(error), for_all=True)
     if refused:
         return Opened(Report(refused=refused))
     if private is None:
         return Failed("this community has no key for the envelopes", for_all=True)
-    contents = contents_of(task.step, load_key(private), envelopes)
-    return Opened(Report(len(envelopes), tuple(map(part_hash, parts_of(contents)))), contents)
+    contents = contents_of(step, load_key(private), envelopes)
+    parts = tuple(map(part_hash, parts_of(contents)))
+    return Opened(Report(len(envelopes), parts, ballots=ballots_hash_of(log.election)), contents)
 
 
 def counted(
@@ -378,6 +405,7 @@ def counted(
         table=b"" if definition.by_share else result_csv(definition, result).encode(),
         figures=msgspec.json.encode(result) if definition.by_share else b"",
         eligible=eligible,
+        status=status,
     )
 
 
@@ -414,20 +442,21 @@ def _pages(
     )
 
 
-def _file(task: FileTask, counting: Count, result: Result, box: BallotBox) -> Content | Failed:
+def _file(task: FileTask, log: AuditedLog, result: Result) -> Content | Failed:
     """Returns a file with how many voters chose what, without codes, order or time."""
-    ballots = ballots_counted(counting.election)
+    ballots = ballots_counted(log.election)
     if len(ballots) > DIFFERENT_MAX:
         text = f"there are more than {DIFFERENT_MAX:,} different ballots: `ballot export`"
         return Failed(text, for_all=True)
     if task.file == "export.zip":
-        files = encoded(counting.exported(Path(), task.key))
-        files["counts.json"] = msgspec.json.encode(SignedCounts(result, task.counts))
-        if counting.election.opening is not None:
-            files["voters.jsonl"] = encode_voters(voter_lines(box))
+        files, signed = encoded(log.exported(Path(), task.key)), SignedCounts(result, task.counts)
+        if log.election.opening is not None:
+            files["voters.jsonl"] = encode_voters(voter_lines(log.box))
+            signed = replace(signed, opening=opening_proof(log.box))
+        files["counts.json"] = msgspec.json.encode(signed)
         return Content(zipped(files, int(time.time())))
-    changes = counting.election.candidates
-    definition = present(counting.definition, changes)
+    changes = log.election.candidates
+    definition = present(log.definition, changes)
     pairs = tuple((n, without(choice, changes.withdrawn)) for choice, n in ballots.items())
     names = {id: printable(name.full) for id, name in candidate_names(definition.contest).items()}
     write = ballots_csv if task.file == "ballots.csv" else ballots_blt

@@ -11,13 +11,15 @@ from msgspec import UNSET, UnsetType
 
 from ballot.election.result import Result
 from ballot.election.state import Status
+from ballot.office.communities import other_key
 from ballot.report.language import current, language, say, use
 from ballot.report.names import with_usual_answers
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import headline, result_status
-from ballot.web.api import Basis, Count, ElectionResult
+from ballot.web.api import Basis, Broken, Count, ElectionResult
+from ballot.web.audits import Audits
 from ballot.web.counter import Counted, Pages, PageTask, Task
-from ballot.web.reader import Known, Reader
+from ballot.web.reader import Known, Reader, is_own
 from ballot.web.signatures import SignedCount, Signer
 from ballot.web.work import CountError, SharedWork, run, run_nearest
 
@@ -71,9 +73,12 @@ class Published(msgspec.Struct, frozen=True):
 
 
 class _Kept(msgspec.Struct, frozen=True):
+    """A result. `ballots` and `status` are what the site had read when it began to count."""
+
     result: Published
     at: float
     ballots: tuple[int, ...]
+    status: Status
 
     def size(self) -> int:
         return len(self.result.answer) + len(self.result.table) + self.result.pages.size()
@@ -110,13 +115,14 @@ class Counts:
         self._counts = SharedWork[_Kept](
             at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=_Kept.size
         )
+        self._audits = Audits(reader)
         self._won: dict[str, _Won] = {}
         self._ahead: asyncio.Task[None] | None = None
 
     async def result(self, known: Known) -> Published:
         """Returns the result of a closed election. Raises CountError."""
         kept = self._counts.result(_round(known))
-        if kept is not None and await self._is_current(known, kept):
+        if kept is not None and known.broken is None and await self._is_current(known, kept):
             return kept.result
         running = self._start(known)
         try:
@@ -149,7 +155,8 @@ class Counts:
     def winners(self, known: Known) -> tuple[str, ...] | None:
         """Returns who has won, or None if the present ballots are not counted yet."""
         won = self._won.get(known.key)
-        return won.winners if won and won.ballots == _ballots(known) else None
+        is_current = won is not None and won.ballots == _ballots(known) and known.broken is None
+        return won.winners if won and is_current else None
 
     def headline(self, known: Known) -> str:
         """Returns who has won, and why, or an empty text if the ballots are not counted yet.
@@ -174,6 +181,16 @@ class Counts:
         self.count_ahead([known])
         return self.winners(known) is not None
 
+    async def broken(self, known: Known, *, will_count: bool = True) -> Broken | None:
+        """Returns the rule that the log of an election breaks, None if the site knows of none.
+
+        A count audits the log anyway. So a process that `will_count` begins with that.
+        """
+        if known.has_result and will_count:
+            self.count_ahead([known])
+            return known.broken
+        return await self._audits.broken(known)
+
     def count_ahead(self, elections: Iterable[Known]) -> None:
         """Counts closed elections without winners in the background, one after the other.
 
@@ -197,22 +214,36 @@ class Counts:
         return self._counts.start(_round(known), lambda: self._count(known))
 
     async def _is_current(self, known: Known, kept: _Kept) -> bool:
-        if kept.result.status != known.figures.status:
+        if kept.status != known.figures.status:
             return False  # the page speaks of a final result, and so does the signature
         if kept.ballots != _ballots(known):
             return False
         if time.monotonic() - kept.at < AGAIN_SECONDS:
             return True
+        if self._is_own(known.node) and not self._is_own(kept.result.count.node):
+            return False  # now it can be signed
         copy = await self._reader.copy(known.key, known.node)
         return copy is None or copy.head == kept.result.count.log
 
+    def _is_own(self, node: str) -> bool:
+        return is_own(node, self._reader.community)
+
+    def _has_new_key(self, known: Known) -> bool:
+        """Returns whether a secret vote has another key for this community, which was set up anew.
+
+        `ballot verify` would take its signature for a forged one.
+        """
+        own = self._signer.community
+        return bool(other_key(known.sealed, {own.name: own.public_key or ""}))
+
     async def _count(self, known: Known) -> _Kept:
-        """Counts, and signs the result, in a task of its own. Raises CountError."""
-        ballots, status = _ballots(known), known.figures.status
-        task = Task(self._reader.community, known.key, status)
+        """Counts in a task of its own, and signs a count of the own copy. Raises CountError."""
+        ballots = _ballots(known)
+        task = Task(self._reader.community, known.key, known.figures.status)
         use(self._language)  # whoever has asked for this count
         counted = await run_nearest(self._reader, known, task)
         assert isinstance(counted, Counted)
+        status = counted.status
         self._won[known.key] = _Won(
             ballots,
             counted.winners,
@@ -222,7 +253,9 @@ class Counts:
             counted.result if len(counted.result) <= SMALL_BYTES_MAX else b"",
             counted.eligible,
         )
-        signed = self._signer.sign(SignedCount(known.key, status, counted.count, counted.basis))
+        signed = SignedCount(known.key, status, counted.count, counted.basis)
+        if self._is_own(counted.count.node) and not self._has_new_key(known):
+            signed = self._signer.sign(signed)
         # This is an `api.ElectionResult`. The site never decodes a result, which can be large.
         head = msgspec.json.encode(signed)[:-1]
         answer = b'%b,"result":%b}' % (head, counted.result)
@@ -237,7 +270,7 @@ class Counts:
             counted.figures,
             counted.eligible,
         )
-        return _Kept(result, time.monotonic(), ballots)
+        return _Kept(result, time.monotonic(), ballots, task.status)
 
 
 async def _translated(known: Known, published: Published) -> Pages:

@@ -19,6 +19,7 @@ from ballot.report.stages import Group, Stage
 from ballot.web.api import CopyInfo, ElectionDetails, ElectionInfo, Turnout
 
 NOT_CONNECTED = "This site cannot reach its elections now. It tries again every second."
+NO_HISTORY = "This site cannot read the history of this vote now."
 
 PREVIEW_RESULTS_MAX = 3
 """How many results the preview of a list names."""

@@ -67,7 +67,7 @@ def signed_counts(
         if isinstance(answer, str):
             counts[name] = answer
         elif not answer.count.signature:
-            counts[name] = "signs no counts"
+            counts[name] = "has not signed its count"
         else:
             signed = SignedCount(key, answer.status, answer.count, answer.basis)
             counts[name] = signed if signatures_fit(signed) else "sent a wrong signature"

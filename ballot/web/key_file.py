@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -27,8 +28,15 @@ from cryptography.hazmat.primitives.serialization import (
     load_der_private_key,
 )
 
+from ballot.actors.commands import ABSENT_MS
+from ballot.election.messages import Definition, definition_hash
+from ballot.election.opening import STEPS
+from ballot.election.state import Opening
+
 FORMAT = 1
 """The `user_version` of the file."""
+DEFINITION = "definition"
+"""The name for the hash of the definition whose holders the site has checked."""
 BUSY_MS = 5_000
 TABLE = """create table if not exists kept
     (election text, name text, content blob not null, primary key (election, name))"""
@@ -71,6 +79,26 @@ def has_all_keys(disk_dir: Path) -> bool:
     return len([*disk_dir.glob(keys_file(Path(), "*").name)]) > 1
 
 
+def definition_differs(file: KeyFile, election: str, definition: Definition) -> bool:
+    """Returns whether a community has made its key for another definition than this one."""
+    return file.get(election, DEFINITION) not in (None, definition_hash(definition))
+
+
+def seconds_to_wait(file: KeyFile, election: str, opening: Opening) -> float:
+    """Returns how long a community must still wait before it goes on without another one.
+
+    The writer chooses all times in the log, so it could invent the day that must pass. So the first
+    call in each step notes its beginning, by the clock of this machine.
+    """
+    left = 0.0
+    for name in STEPS:
+        if since := opening.step(name).since:
+            began = file.first_time(election, f"began {name} {since}")
+            if any(each in opening.skipped for each in opening.pair(name)):
+                left = max(left, began + ABSENT_MS / 1000 - time.time())
+    return left
+
+
 class KeyFile:
     """The file, open. Its methods raise KeyFileError, for example if the disk is full."""
 
@@ -105,6 +133,10 @@ class KeyFile:
             kept = self.get(election, name)  # perhaps that of another process
         assert kept is not None
         return kept
+
+    def first_time(self, election: str, name: str) -> float:
+        """Returns when it was first called with this name, in seconds since 1970."""
+        return float(self.first(election, name, lambda: b"%f" % time.time()))
 
     def get(self, election: str, name: str) -> bytes | None:
         """Returns what is kept with this name, or None."""

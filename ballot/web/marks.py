@@ -25,7 +25,7 @@ from ballot.web.api import Count
 from ballot.web.counter import Comparison, Content
 from ballot.web.counts import Published
 from ballot.web.signatures import SignedCount, signatures_fit
-from ballot.web.work import CountError, SharedWork, run
+from ballot.web.work import CountError, LogIsBroken, SharedWork, run
 
 KEPT_MAX = 300
 KEPT_BYTES_MAX = 1 << 20
@@ -45,6 +45,8 @@ OTHER_KEY = "sent the count of another election or community"
 TOO_LARGE = "another result, which is too large to compare"
 OTHER_RESULT = "another result"
 OTHER_HASH = "another hash of the same result"
+OTHER_LOG = "the same result, but from another log"
+BROKEN = "found that its log breaks a rule"
 WRONG_SIGNATURE = "its signature is wrong"
 
 
@@ -115,12 +117,20 @@ class OtherSites:
         )
         counts = {own.count.community: own.count}
         counts |= {name: each.count for name, each in answers.items() if not isinstance(each, str)}
-        found = [_with_own_key(mark, counts) for mark in (_mark(own.count, definition), *marks)]
+        unsigned = {name for name, each in counts.items() if each.signature is UNSET}
+        if len(unsigned) == len(counts):  # nobody signs here
+            unsigned = set()
+        found = [
+            replace(_with_own_key(mark, counts), unsigned=mark.name in unsigned)
+            for mark in (_mark(own.count, definition), *marks)
+        ]
         return tuple(sorted(found, key=lambda mark: mark.name))
 
     async def _mark(
         self, definition: Definition, own: Published, name: str, answer: OtherCount | str
     ) -> SiteCount:
+        if answer == BROKEN:
+            return SiteCount(name, differs=say(BROKEN))
         if isinstance(answer, str):
             is_new = time.time() - own.count.at < COUNTING_SECONDS
             why = NOT_YET if is_new and answer == NO_ANSWER else answer
@@ -128,18 +138,16 @@ class OtherSites:
         differs = await self._difference(definition, own, name, answer)
         if differs == NOT_A_RESULT:
             return SiteCount(name, missing=say(differs))
-        mark, signed = (
-            _mark(answer.count, definition, name, differs),
-            answer.count.signature is not UNSET,
-        )
-        if signed and not signatures_fit(answer):
-            return replace(mark, differs=differs or say(WRONG_SIGNATURE))
-        return replace(mark, unsigned=not signed and own.count.signature is not UNSET)
+        if answer.count.signature is not UNSET and not signatures_fit(answer):
+            differs = differs or say(WRONG_SIGNATURE)
+        return _mark(answer.count, definition, name, differs)
 
     async def _difference(
         self, definition: Definition, own: Published, name: str, other: OtherCount
     ) -> str:
         """Says in a few words what the other count has, if it is not the same."""
+        if own.count.hash == other.count.hash and _is_other_log(own, other):
+            return say(OTHER_LOG)
         if own.count.hash == other.count.hash and other.digest in (None, own.digest):
             return ""
         if own.count.position != other.count.position:
@@ -176,6 +184,16 @@ class OtherSites:
         return found.content.decode() or ("" if same_hash else say(OTHER_HASH))
 
 
+def _is_other_log(own: Published, other: OtherCount) -> bool:
+    """Returns whether two counts have other ballots, voters or changes. `lot` covers the log.
+
+    Older sites do not say it.
+    """
+    if own.basis is UNSET or other.basis is UNSET:
+        return False
+    return replace(own.basis, signature=UNSET) != replace(other.basis, signature=UNSET)
+
+
 def _with_own_key(mark: SiteCount, counts: Mapping[str, Count]) -> SiteCount:
     """Says if another community signs with the same key: then one could have counted for both."""
     own = counts.get(mark.name)
@@ -200,7 +218,7 @@ async def _count(url: str) -> OtherCount | str:
     except (OSError, TimeoutError, ValueError):
         return NO_ANSWER
     if status != 200:
-        return NOT_YET
+        return BROKEN if status == LogIsBroken.status_code and b'"broken"' in body else NOT_YET
     # The result comes last. Here nobody decodes it, since it can be large, or made to do harm.
     head, _, result = body.partition(b'"result":')
     try:

@@ -2,6 +2,9 @@
 
 It looks at what the log says, and does what comes next. So a site that is killed goes on where it
 was, and nothing depends on a message that can be lost. See `ballot.election.opening` for the rules.
+
+Projections only say when there is something to do. What the site sends follows from the audit of
+its own copy.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -23,6 +27,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import (
 )
 
 from ballot.client import RETRYABLE, CommandTimeout, Elections
+from ballot.cluster.versions import REPORT_OF_BALLOTS
 from ballot.election.envelopes import SUITE, parts_of
 from ballot.election.messages import (
     COMMAND_ID_BYTES,
@@ -37,31 +42,35 @@ from ballot.election.messages import (
     OpeningReported,
     RecordOpening,
     Refused,
+    Report,
     ReportOpening,
     Step,
+    definition_hash,
 )
 from ballot.election.opening import (
     agreed,
-    is_from,
     present_step,
     signed_text,
 )
 from ballot.election.state import Opening, StepState
-from ballot.office.communities import public_key
+from ballot.office.communities import other_key, public_key
 from ballot.report.language import say
-from ballot.web.counter import Opened, OpenTask
+from ballot.web.counter import Audited, Opened, OpenTask
 from ballot.web.key_file import (
+    DEFINITION,
     KeyFile,
     KeyFileError,
+    definition_differs,
     encoded,
     has_all_keys,
     load_key,
     new_key,
     public_part,
+    seconds_to_wait,
 )
-from ballot.web.reader import Known, Reader, opening_of
+from ballot.web.reader import Known, Reader, is_own, opening_of
 from ballot.web.signatures import Signer
-from ballot.web.work import CountError, run_nearest
+from ballot.web.work import CountError, LogIsBroken, audited, broken_text, run_nearest
 
 LOOK_SECONDS = 0.5
 """The pause between two looks at all secret elections."""
@@ -71,13 +80,16 @@ SEND_SECONDS_MAX = 10.0
 PARTNER_SECONDS = 5.0
 """After this time, the second community of a pair records the list, if the first one has not."""
 AGAIN_SECONDS = 5.0
-"""The pause before a site tries again to open envelopes: each time, it reads the whole log."""
+"""The pause before a site reads a whole log again for the same purpose."""
+AT_ONCE_MAX = 2
+"""Logs that are read at the same time, each in a process: a vote can have 50 questions."""
 KEPT_SECONDS = 90 * 86_400
-"""Keys are deleted so long after the close, also if nobody has declared the result final."""
+"""Keys are deleted so long after the close, also if nobody has declared the result final, or
+after a failed audit."""
 
 
 class MessageError(Exception):
-    """Another community has sent something that cannot be used; the message says what."""
+    """The site cannot go on with what others have sent; the message says why."""
 
 
 class Opener:
@@ -91,13 +103,18 @@ class Opener:
         self._name = reader.community
         self._sites = {name: url for name, url in sites.items() if name != self._name}
         self._keys = {self._name: signer.community.public_key or ""}
-        """The public keys that the sites have shown last, without those that were never read."""
+        """The public keys that the sites have shown last, without those that did not answer."""
         self._keys_at = float("-inf")
         self._lists: dict[tuple[str, Step, int], Opened] = {}
         """What was in the envelopes, by election, step, and the time at which the step began. After
         a recovery, the log can have other envelopes, and the step begins again."""
         self._tried_at: dict[tuple[str, Step, int], float] = {}
         self._agreed_at: dict[tuple[str, Step, int], float] = {}
+        self._audits: dict[str, tuple[Opening | None, float, Audited | None]] = {}
+        """The last audit of each election: for which projection, when, and what it has returned."""
+        self._checked: dict[str, Definition] = {}
+        """The definitions that fit to the key file, so that no ballot page waits for the file."""
+        self._places = asyncio.Semaphore(AT_ONCE_MAX)
         self._said: dict[str, str] = {}
 
     async def run(self) -> None:
@@ -107,10 +124,12 @@ class Opener:
             known = [each for each in secret if not each.closed]
             try:
                 if known and self._reader.folders:
-                    await self._ask_for_keys()
-                    async with Elections(self._reader.folders) as elections:
+                    if any(map(self._is_unchecked, known)):
+                        await self._ask_for_keys()
+                    sites = self._sites.values()
+                    async with Elections(self._reader.folders, sites=sites) as elections:
                         await asyncio.gather(*(self._look(elections, each) for each in known))
-                self._forget()
+                await asyncio.gather(*map(self._forget, self._file.elections()))
             except KeyFileError as error:
                 self._say("", str(error))
             await asyncio.sleep(LOOK_SECONDS)
@@ -120,20 +139,48 @@ class Opener:
         """Whether other communities keep their keys in the same folder, as in `ballot cluster`."""
         return has_all_keys(self._file.file.parent)
 
-    def problem(self, definition: Definition) -> str:
-        """Returns why a vote takes no ballots here: a community has another key than it says.
+    def refusal(self, known: Known) -> str:
+        """Returns why a question takes no ballots here, or nothing. It reads no log.
 
-        Else, who seals a vote could put the own key under the name of another community.
+        The caller must check the signatures under the keys with `keys_of`. One of them is that of
+        this community, which has audited the log and checked the holders before it signed.
         """
-        for holder in definition.holders or ():
-            if self._keys.get(holder.name, holder.key.hex()) != holder.key.hex():
-                return say(
-                    "{name} has another key than this vote has for it.",
-                    name=holder.name,
-                )
+        if known.broken is not None:
+            return broken_text(known.broken)
+        return self._doubt(known)
+
+    def _doubt(self, known: Known) -> str:
+        """Returns why the site takes no part in a vote. Once it has, it needs no other site."""
+        if self._checked.get(known.key) is known.sealed:
+            return ""
+        if definition_differs(self._file, known.key, known.sealed):
+            return say("This site has made its key for another vote with the same address.")
+        if self._file.get(known.key, DEFINITION) is None:
+            if self._file.get(known.key, "key") is None:
+                return self.problem(known.sealed)
+            own = {self._name: self._keys[self._name]}  # an earlier version has checked the others
+            if problem := self._problem(known.sealed, own):
+                return problem
+        self._checked[known.key] = known.sealed
         return ""
 
+    def problem(self, definition: Definition) -> str:
+        """Returns why the holders of a vote are not the communities that this site knows.
+
+        Else, who seals a vote could name holders whose keys are all its own.
+        """
+        return self._problem(definition, self._keys)
+
+    def _problem(self, definition: Definition, keys: Mapping[str, str]) -> str:
+        if {holder.name for holder in definition.holders or ()} != {self._name, *self._sites}:
+            return say("This vote names other communities than those that this site knows.")
+        return other_key(definition, keys)
+
     # ------------------------------------------------------------ the keys of the communities
+
+    def _is_unchecked(self, known: Known) -> bool:
+        """Returns whether the site needs the keys of the others for an election."""
+        return known.figures.status == "sealed" and self._file.get(known.key, DEFINITION) is None
 
     async def _ask_for_keys(self) -> None:
         if time.monotonic() - self._keys_at < KEYS_SECONDS and len(self._keys) > len(self._sites):
@@ -144,26 +191,28 @@ class Opener:
     async def _ask_for_key(self, name: str, url: str) -> None:
         if (key := await public_key(name, url)) is not None:
             self._keys[name] = key
+        else:
+            self._keys.pop(name, None)
 
     # ------------------------------------------------------------ one election
 
     async def _look(self, elections: Elections, known: Known) -> None:
         """Does what comes next for an election. The next look repeats what has failed."""
         key, status = known.key, known.figures.status
-        names = {holder.name for holder in known.sealed.holders or ()}
-        if status not in ("sealed", "opening") or self._name not in names:
-            return
-        if problem := self.problem(known.sealed):
-            self._say(key, problem)
+        if status not in ("sealed", "opening"):
             return
         try:
-            if (opening := await opening_of(self._reader, known)) is None:
+            if problem := self._doubt(known):
+                raise MessageError(problem)
+            if (shown := await opening_of(self._reader, known, only_own=True)) is None:
                 return
-            name: Step = "outer" if self._name in opening.pair("outer") else "inner"
+            name: Step = "outer" if self._name in shown.pair("outer") else "inner"
             if status == "opening":
-                await self._open(elections, known, opening, name)
-            elif names <= {*self._keys}:  # each of them has shown the right key
-                await self._exchange_key(elections, known, opening, name)
+                await self._open(elections, known, shown, name)
+            elif self._is_next(known, shown, name):
+                await self._exchange_key(elections, known, shown, name)
+        except LogIsBroken:
+            pass  # `run_nearest` has said it
         except (*RETRYABLE, CommandTimeout, MessageError) as error:
             self._say(key, str(error) or type(error).__name__)
         except CountError as error:
@@ -173,29 +222,62 @@ class Opener:
         except Exception:  # a fault of one election must not stop the others
             self._say(key, traceback.format_exc())
 
+    async def _audited(self, known: Known, shown: Opening | None) -> Audited | None:
+        """Returns the state after an audit, which stands for a moment while the same is `shown`.
+
+        Raises CountError, and returns None if it has done that a moment ago.
+        """
+        before, at, state = self._audits.get(known.key, (None, float("-inf"), None))
+        if before != shown or time.monotonic() - at >= AGAIN_SECONDS:
+            state = None
+            try:
+                async with self._places:
+                    state = await audited(self._reader, known)
+            finally:
+                self._audits[known.key] = shown, time.monotonic(), state
+        return state
+
+    def _is_next(self, known: Known, opening: Opening, name: Step) -> bool:
+        """Returns whether the exchange of keys waits for this community, and it can take part."""
+        if self._is_unchecked(known) and not {*self._sites} <= {*self._keys}:
+            return False
+        step = opening.step(name)
+        if step.confirmed:
+            return False
+        if self._name == opening.pair(name)[0]:
+            return bool(step.letter) and not step.public
+        return bool(step.public) or step.letter != public_part(self._letter(known))
+
+    def _letter(self, known: Known) -> EllipticCurvePrivateKey:
+        return load_key(self._file.first(known.key, "letter", new_key))
+
     async def _exchange_key(
-        self, elections: Elections, known: Known, opening: Opening, name: Step
+        self, elections: Elections, known: Known, shown: Opening, name: Step
     ) -> None:
         """Asks for the key of the own envelopes, makes it, or confirms it."""
-        key, step, (first, second) = known.key, opening.step(name), opening.pair(name)
+        state = await self._audited(known, shown)
+        if state is None or state.opening is None or state.status != "sealed":
+            return
+        if state.definition != known.sealed:
+            raise MessageError("the log has another definition than the site has read")
+        if problem := self._doubt(known):  # both can have changed during the audit
+            raise MessageError(problem)
+        key, step, (first, second) = known.key, state.opening.step(name), state.opening.pair(name)
+        if self._name not in (first, second) or not self._is_next(known, state.opening, name):
+            return
+        self._file.first(key, DEFINITION, partial(definition_hash, state.definition))
         send = partial(self._send, elections, known)
         if self._name == first:
-            if step.letter and not step.public:
-                private = load_key(self._file.first(key, "key", new_key))
-                answer = partial(_sealed, private, key, name, step)
-                try:
-                    sealed = self._file.first(key, f"answer {step.letter.hex()}", answer)
-                except ValueError:
-                    raise MessageError(f"{second} has sent a key that cannot be used") from None
-                await send(MakeKey, KeyMade.kind, name, public=public_part(private), private=sealed)
-            return
-        letter = load_key(self._file.first(key, "letter", new_key))
-        if step.letter != public_part(letter):
+            private = load_key(self._file.first(key, "key", new_key))
+            answer = partial(_sealed, private, key, name, step)
+            try:
+                sealed = self._file.first(key, f"answer {step.letter.hex()}", answer)
+            except ValueError:
+                raise MessageError(f"{second} has sent a key that cannot be used") from None
+            await send(MakeKey, KeyMade.kind, name, public=public_part(private), private=sealed)
+        elif step.letter != public_part(letter := self._letter(known)):
             await send(AskForKey, KeyAsked.kind, name, letter=public_part(letter))
-        elif step.public and not step.confirmed:
-            text = signed_text(key, KeyMade.kind, name, step.public, step.private)
-            if not is_from(known.sealed, first, step.made, text):
-                raise MessageError(f"{first} has not signed the key that the log has from it")
+        else:
             try:
                 content = SUITE.decrypt(step.private, letter, info=_about_letter(key, name, step))
                 private = load_key(self._file.first(key, "key", lambda: content))
@@ -205,41 +287,68 @@ class Opener:
                 raise MessageError(f"{first} has sent another key than it says")
             await send(ConfirmKey, KeyConfirmed.kind, name, public=step.public)
 
-    async def _open(self, elections: Elections, known: Known, opening: Opening, name: Step) -> None:
+    async def _open(self, elections: Elections, known: Known, shown: Opening, name: Step) -> None:
         """Opens the own envelopes, reports what is inside, and records the list."""
-        key, step = known.key, opening.step(name)
-        if present_step(opening) != name or self._name in opening.skipped:
+        key, step = known.key, shown.step(name)
+        is_early = seconds_to_wait(self._file, key, shown) > 0  # also notes when a step begins
+        if present_step(shown) != name or self._name in shown.skipped:
             return
+        if is_early:
+            raise MessageError(
+                "officers go on without a community; this site does so when it has waited a day"
+                " by its own clock"
+            )
         this = key, name, step.since
         if this not in self._lists:  # also after a restart
             if self._file.get(key, "key") is None:
                 raise CountError("this site has no key for the envelopes")
             if time.monotonic() - self._tried_at.get(this, float("-inf")) < AGAIN_SECONDS:
                 return
-            self._tried_at[this] = time.monotonic()
             task = OpenTask(
                 self._name, key, known.figures.status, step=name, file=str(self._file.file)
             )
-            found = await run_nearest(self._reader, known, task)
+            async with self._places:
+                self._tried_at[this] = time.monotonic()
+                found = await run_nearest(self._reader, known, task, only_own=True)
             assert isinstance(found, Opened)
             self._lists[this] = found
         found = self._lists[this]
         if self._name not in step.reports:
-            await self._send(
-                elections, known, ReportOpening, OpeningReported.kind, name, report=found.report
-            )
-        elif agreed(opening, name) == found.report:
-            first = next(each for each in opening.pair(name) if each not in opening.skipped)
+            await self._report(elections, known, name, found.report)
+        elif agreed(shown, name) == found.report.findings:
+            first = next(each for each in shown.pair(name) if each not in shown.skipped)
             since = self._agreed_at.setdefault(this, time.monotonic())
-            if self._name != first and time.monotonic() - since < PARTNER_SECONDS:
-                return
-            for number, contents in enumerate(parts_of(found.contents)):
-                if number >= step.parts:
-                    id = _id("record", name, number)
-                    record = RecordOpening(
-                        command_id=id, key=key, actor=self._name, step=name, contents=contents
-                    )
-                    await self._command(elections, record)
+            if self._name == first or time.monotonic() - since >= PARTNER_SECONDS:
+                await self._record(elections, known, shown, name, found)
+
+    async def _report(self, elections: Elections, known: Known, name: Step, report: Report) -> None:
+        """Sends a report. It names its ballots, unless a node or site is too old for that."""
+        if known.broken is not None:
+            await audited(self._reader, known)  # raises: the list is older than this finding
+        send = partial(self._send, elections, known, ReportOpening, OpeningReported.kind, name)
+        refused = await send(report=report)
+        is_old = refused is not None and refused.reason == "older_version"
+        # A writer could only say so, to get a report that fits other logs, too.
+        if is_old and await elections.check_versions(REPORT_OF_BALLOTS, timeout=SEND_SECONDS_MAX):
+            await send(report=report.findings)
+
+    async def _record(
+        self, elections: Elections, known: Known, shown: Opening, name: Step, found: Opened
+    ) -> None:
+        """Sends the list. The writer could have made up that the partner agrees, or is left out."""
+        state = await self._audited(known, shown)
+        if state is None or (opening := state.opening) is None:
+            return
+        is_early = seconds_to_wait(self._file, known.key, opening) > 0
+        if is_early or agreed(opening, name) != found.report.findings:
+            return
+        for number, contents in enumerate(parts_of(found.contents)):
+            if number >= opening.step(name).parts:
+                id = _id("record", name, number)
+                record = RecordOpening(
+                    command_id=id, key=known.key, actor=self._name, step=name, contents=contents
+                )
+                await self._command(elections, record)
 
     async def _send(
         self,
@@ -249,32 +358,48 @@ class Opener:
         kind: str,
         step: Step,
         **fields: object,
-    ) -> None:
+    ) -> Refused | None:
         """Signs a message, and sends it. Equal messages have equal ids, also after a restart."""
         text = signed_text(known.key, kind, step, *fields.values())
         signature, id = self._signer.sign_text(text), _id(text)
         common = {"command_id": id, "key": known.key, "actor": self._name}
-        await self._command(elections, command(**common, step=step, **fields, signature=signature))
+        made = command(**common, step=step, **fields, signature=signature)
+        return await self._command(elections, made)
 
-    async def _command(self, elections: Elections, command: OfCommunity) -> None:
+    async def _command(self, elections: Elections, command: OfCommunity) -> Refused | None:
         answer = await elections.command(command, timeout=SEND_SECONDS_MAX)
-        if isinstance(answer, Refused):  # perhaps the site has read an old state
-            self._say(command.key, answer.text)
+        if not isinstance(answer, Refused):
+            return None
+        self._say(command.key, answer.text)  # perhaps the site has read an old state
+        return answer
 
     # ------------------------------------------------------------ the end
 
-    def _forget(self) -> None:
-        """Deletes the keys of elections that do not need them any more."""
-        for key in self._file.elections():
-            known = self._reader.known(key)
-            if known is None or known.definition is None:
-                continue
-            is_old = 0 < known.figures.closed_at < (time.time() - KEPT_SECONDS) * 1000
-            if known.figures.status in ("certified", "voided") or is_old:
-                self._file.forget(key)
-            if known.closed or is_old:
-                for this in [each for each in self._lists if each[0] == key]:
-                    del self._lists[this]
+    async def _forget(self, key: str) -> None:
+        """Deletes the keys of an election that does not need them any more."""
+        known = self._reader.known(key)
+        if known is None or known.definition is None:
+            return
+        since = known.figures.closed_at / 1000
+        if known.broken is not None:  # then its times mean nothing
+            since = self._file.first_time(key, "broken")
+        is_old = 0 < since < time.time() - KEPT_SECONDS
+        if is_old or await self._is_over(known):
+            self._file.forget(key)
+            self._audits.pop(key, None)
+            self._checked.pop(key, None)
+        if known.closed or is_old:
+            for this in [each for each in self._lists if each[0] == key]:
+                del self._lists[this]
+
+    async def _is_over(self, known: Known) -> bool:
+        """Returns whether the own copy says that a vote is void, or final after a passed audit."""
+        status = known.figures.status
+        if status == "certified":
+            with suppress(CountError):
+                state = await self._audited(known, None)
+                return state is not None and state.status == status
+        return status == "voided" and is_own(known.node, self._name)
 
     def _say(self, key: str, text: str) -> None:
         """Prints a problem once."""

@@ -10,18 +10,19 @@ from urllib.parse import urlsplit
 import msgspec
 from litestar import Request, Response, get
 from litestar.di import NamedDependency
-from litestar.exceptions import HTTPException, ServiceUnavailableException
+from litestar.exceptions import HTTPException
 from litestar.params import FromPath
 
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.report.bars import Bars
-from ballot.report.history import history_lines
+from ballot.report.history import Line, history_lines
 from ballot.report.html import Site, fill, language_links
 from ballot.report.language import address, current, say
 from ballot.report.result_page import history_part, sites_part
 from ballot.report.stages import STAGES, Group
 from ballot.web.counts import Counts, StillCounting
 from ballot.web.election_pages import (
+    NO_HISTORY,
     NOT_CONNECTED,
     Listed,
     copy_sentence,
@@ -45,6 +46,7 @@ from ballot.web.map import render_map
 from ballot.web.map_reader import Maps
 from ballot.web.marks import OtherSites
 from ballot.web.reader import Known, Reader
+from ballot.web.work import broken_text
 
 
 @get("/", include_in_schema=False)
@@ -136,15 +138,18 @@ async def election(
     site = Site(reader.community, last_event, known.key)
     details, changes = await asyncio.gather(details_of(reader, known), reader.history(known.key))
     lines = tuple(history_lines(changes, known.sealed.time_zone or ""))
+    lines = lines or (Line("", say(NO_HISTORY)),)  # each election has at least its sealing
     try:
         result, answers = await asyncio.gather(counts.result(closed(known)), others.ask(known.key))
     except HTTPException as error:
         problem = error.detail if known.closed else ""
+        if not known.has_result and (broken := await counts.broken(known)) is not None:
+            problem = f"{problem} {broken_text(broken)}".strip()
         stage = known.stage(is_counted=not isinstance(error, StillCounting))
         page = election_page(
             site, details, stage, time=_time_of(known), problem=problem, history=lines
         )
-        return html(page, 503 if isinstance(error, ServiceUnavailableException) else 200)
+        return html(page, 503 if error.status_code == 503 else 200)
     marks = await others.marks(known.present, result, answers)
     # Only this is new: the result itself can have thousands of figures.
     head, before, between, after, end = (await counts.pages(known, result)).parts

@@ -25,9 +25,9 @@ from ballot.election.opening import ENVELOPES
 from ballot.election.projections import SUMMARY, Figures
 from ballot.election.state import Opening
 from ballot.replication.messages import Record
-from ballot.report.stages import Stage, stage_of
+from ballot.report.stages import STAGES, Stage, stage_of
 from ballot.requests import HOST, CopyStatus, Projected
-from ballot.web.api import CopyInfo, ElectionInfo, Turnout
+from ballot.web.api import Broken, CopyInfo, ElectionInfo, Turnout
 from ballot.web.streams import Feed, Streams
 
 POLL_SECONDS = 1.0
@@ -74,6 +74,13 @@ class Known(msgspec.Struct):
     """A copy has answered that nobody has created it."""
     unreadable: str = ""
     """Why this version cannot read the last answer, such as that of a newer node."""
+    version_at: float = LONG_AGO
+    """When the site has read that the log has grown."""
+    broken: Broken | None = None
+    """What the last audit of the own copy has found."""
+    audited_version: int = 0
+    audited_at: float = LONG_AGO
+    """The version of the election before that audit, and its time."""
     reading: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
     """Many requests at the same time cause one request to the cluster."""
 
@@ -105,6 +112,8 @@ class Known(msgspec.Struct):
 
     def stage(self, *, is_counted: bool = True) -> Stage:
         """Returns what pages say of it. `is_counted`: whether the site has its result."""
+        if self.broken is not None and (self.has_result or self.figures.status == "opening"):
+            return STAGES["broken"]
         planned = self.sealed.closes or 0
         return stage_of(
             self.figures.status,
@@ -239,7 +248,7 @@ class Reader:
         return sorted(
             record.members,
             key=lambda node: (
-                parse_node(node).data_centre != self.community,
+                not is_own(node, self.community),
                 node == record.writer,
             ),
         )
@@ -311,20 +320,25 @@ class Reader:
             figures = _converted(known, await self._project(known.key, SUMMARY, node), Figures)
             if figures is None:
                 continue
-            if known.definition is None:
+            is_nearer = is_own(node, self.community) and not is_own(known.node, self.community)
+            if known.definition is None or is_nearer:  # another community could have changed it
                 answer = await self._project(known.key, "definition", node)
-                known.definition = _converted(known, answer, Definition)
-                if known.definition is None:
+                if (definition := _converted(known, answer, Definition)) is None:
                     known.absent = figures.status == "absent"
                     continue
+                known.definition = definition
             known.node, known.unreadable = node, ""
             self._update(known, figures)
             break
         known.read_at = began
 
-    async def project(self, known: Known, name: str, *, bytes_max: int = 0) -> Projected | None:
+    async def project(
+        self, known: Known, name: str, *, bytes_max: int = 0, only_own: bool = False
+    ) -> Projected | None:
         """Returns a projection of the nearest copy that answers, or None."""
         for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
+            if only_own and not is_own(node, self.community):
+                break
             if (answer := await self._project(known.key, name, node, bytes_max)) is not None:
                 return answer
         return None
@@ -341,6 +355,8 @@ class Reader:
 
     def _update(self, known: Known, figures: Figures) -> None:
         before = known.info()
+        if known.figures.version != figures.version:
+            known.version_at = time.monotonic()
         known.figures = figures
         known.turnout = self._turnout(known)
         if known.info() != before:
@@ -369,9 +385,14 @@ class Reader:
         return int(time.time()) // TURNOUT_SECONDS
 
 
-async def opening_of(reader: Reader, known: Known) -> Opening | None:
+def is_own(node: str, community: str) -> bool:
+    """Returns whether a node belongs to a community. The empty name belongs to none."""
+    return bool(node) and parse_node(node).data_centre == community
+
+
+async def opening_of(reader: Reader, known: Known, *, only_own: bool = False) -> Opening | None:
     """Returns how far the envelopes of a secret election are, None if no copy says it."""
-    answer = await reader.project(known, ENVELOPES)
+    answer = await reader.project(known, ENVELOPES, only_own=only_own)
     if answer is None or answer.value is None:
         return None
     return msgspec.convert(answer.value, Opening, strict=False)

@@ -31,6 +31,7 @@ from ballot.cluster.versions import LEVEL
 from ballot.election.messages import EVENT_KINDS
 from ballot.election.result import Result
 from ballot.election.state import Status
+from ballot.files.opening_proof import OpeningProof
 from ballot.web.api import Basis, Community, Count, Name
 
 if TYPE_CHECKING:
@@ -58,12 +59,15 @@ class SignedCount(msgspec.Struct, frozen=True):
 class SignedCounts(msgspec.Struct, frozen=True):
     """The file counts.json of an export: a result, and who has signed its hash.
 
-    `counts` has each community by name, or the reason why its count is missing.
+    `counts` has each community by name, or the reason why its count is missing. Secret votes have
+    `opening`. It is no file of its own, since earlier versions ignore a new key, but refuse a new
+    file.
     """
 
     result: Result
     counts: dict[str, SignedCount | str]
     format: Literal["ballot-counts/1"] = "ballot-counts/1"
+    opening: OpeningProof | UnsetType = UNSET
 
 
 class KeyProblem(Exception):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from litestar import Request, Response, get, route
@@ -19,6 +20,7 @@ from ballot.web import voter_texts as texts
 from ballot.web.ballot_form import Form
 from ballot.web.counts import Counts
 from ballot.web.election_pages import NOT_CONNECTED, message_page
+from ballot.web.key_file import KeyFileError
 from ballot.web.lookup import form_data, html
 from ballot.web.reader import Known, Reader
 from ballot.web.secret_vote import SecretVote
@@ -58,14 +60,27 @@ async def _secret_vote(
     is_counted: Callable[[Known], bool],
 ) -> Vote | str:
     """Returns a vote with the keys of its envelopes, or why this site takes no ballots."""
+    for known in questions:
+        if known.figures.status in ("sealed", "open") and (problem := _refusal(booth, known)):
+            return f"{problem} {say(texts.NO_BALLOTS_HERE)}"
     found = await asyncio.gather(*map(booth.envelope_keys, questions))
-    definition, status = questions[0].sealed, questions[0].figures.status
-    if missing := next((missing for _, missing in found if missing), ""):
-        return say(STAGES["void"].untimed) if status == "voided" else texts.waits_for_key(missing)
-    opener = booth.opener if status in ("sealed", "open") else None
-    if opener is not None and (problem := opener.problem(definition)):
-        return f"{problem} {say(texts.NO_BALLOTS_HERE)}"
+    for known, (keys, missing) in zip(questions, found, strict=True):
+        if not keys and known.figures.status == "voided":
+            return say(STAGES["void"].untimed)
+        if not keys and missing:
+            return texts.waits_for_key(missing)
+        if not keys:
+            problem = say("The communities have not signed the keys of this vote.")
+            return f"{problem} {say(texts.NO_BALLOTS_HERE)}"
     return SecretVote(key, questions, booth, form, [keys for keys, _ in found], is_counted)
+
+
+def _refusal(booth: Booth, known: Known) -> str:
+    """Returns why this site cannot vouch for the keys of a question, or nothing."""
+    if booth.opener is not None:
+        with suppress(KeyFileError):  # the log of the site says why
+            return booth.opener.refusal(known)
+    return say("This site cannot check the keys of secret votes now.")
 
 
 @route(
@@ -113,9 +128,11 @@ async def look_page(
 
 
 @get("/secrecy", include_in_schema=False)
-async def secrecy_page(reader: NamedDependency[Reader]) -> Response[str]:
-    """Says how ballots stay secret, and what nobody can promise."""
-    return html(fill("secrecy.html", site=Site(reader.community)))
+async def secrecy_page(booth: NamedDependency[Booth]) -> Response[str]:
+    """Says how ballots stay secret: what is prevented, what is only noticed, and by whom."""
+    is_one = booth.opener is not None and booth.opener.has_all_keys
+    warning = say(texts.ONE_COMPUTER) if is_one else ""
+    return html(fill("secrecy.html", site=Site(booth.community), warning=warning))
 
 
 ROUTES = (ballot_page, look_page, secrecy_page)

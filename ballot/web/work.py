@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import time
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any, Generic, TypeVar
 
@@ -12,28 +13,51 @@ from litestar.exceptions import ServiceUnavailableException
 from msgspec.structs import replace
 
 from ballot.report.language import current, say
+from ballot.report.names import visible
+from ballot.web.api import Broken
 from ballot.web.counter import (
     SECONDS_MAX,
     SIZE_BYTES,
     Answer,
     AnyTask,
-    Content,
-    Counted,
+    Audited,
+    AuditTask,
     Failed,
-    Opened,
-    Pages,
+    Success,
     Task,
 )
-from ballot.web.reader import Known, Reader
+from ballot.web.reader import Known, Reader, is_own
 
 WAITING_MAX = 20
 """Pieces of work of one kind that run or wait."""
+BROKEN_SECONDS = 600.0
+"""How long the finding of an audit stands. After that, `ballot recover` can have mended the log."""
 
 T = TypeVar("T")
 
 
 class CountError(ServiceUnavailableException):
     """There is no result now; the message says why."""
+
+
+class LogIsBroken(CountError):
+    """The audit has found an event that breaks a rule. Trying again does not help."""
+
+    status_code = 409
+
+    def __init__(self, broken: Broken) -> None:
+        super().__init__(broken_text(broken))
+        self.broken = broken
+
+
+def broken_text(broken: Broken) -> str:
+    """Says what the audit has found. A site cannot tell a lie from a bug, so it says neither."""
+    return say(
+        "The log of this vote breaks a rule ({rule}). The node {node} has written it. This site "
+        "does not count it.",
+        rule=visible(f"{broken.event}: {broken.rule}"),
+        node=visible(broken.writer or "?"),
+    )
 
 
 class SharedWork(Generic[T]):
@@ -87,18 +111,53 @@ class SharedWork(Generic[T]):
 
 
 async def run_nearest(
-    reader: Reader, known: Known, task: Task
-) -> Counted | Content | Opened | Pages:
-    """Runs a task with the nearest copy that has the whole log. Raises CountError."""
-    text = "no node answers"
+    reader: Reader, known: Known, task: Task, *, only_own: bool = False
+) -> Success:
+    """Runs a task with the nearest copy that has the whole log. Raises CountError.
+
+    Whatever the site does in the name of its community needs the copy of this community. If that
+    fails the audit, the site asks no other one: the writer could give each of them another log.
+    """
+    if known.broken is not None and time.monotonic() - known.audited_at < BROKEN_SECONDS:
+        raise LogIsBroken(known.broken)
+    text = "no copy of this community answers" if only_own else "no node answers"
+    version = known.figures.version
     for node in reader.nearest(known.record) if reader.folders else ():
+        own = is_own(node, reader.community)
+        if not own and (only_own or known.broken is not None):
+            break
         answer = await run(replace(task, node=node, folders=reader.folders))
+        broken = _broken(known, answer) if isinstance(answer, Failed) else None
+        if own and (broken is not None or not isinstance(answer, Failed)):
+            if broken is not None and broken != known.broken:
+                print(f"audit: {known.key}: {broken_text(broken)}", file=sys.stderr, flush=True)
+            known.broken, known.audited_at = broken, time.monotonic()
+            known.audited_version = version
         if not isinstance(answer, Failed):
             return answer
+        if broken is not None:
+            raise LogIsBroken(broken)
         text = answer.text
         if answer.for_all:
             break
+    if known.broken is not None:
+        raise LogIsBroken(known.broken)
     raise CountError(f"The ballots cannot be counted now: {text}.")
+
+
+def _broken(known: Known, failed: Failed) -> Broken | None:
+    """Returns what the audit has found. The record knows the present writer better than the log."""
+    if failed.broken is None or not known.record or known.record.epoch != failed.epoch:
+        return failed.broken
+    return replace(failed.broken, writer=known.record.writer)
+
+
+async def audited(reader: Reader, known: Known) -> Audited:
+    """Returns the state of an election, if the own copy passes the audit. Raises CountError."""
+    task = AuditTask(reader.community, known.key, known.figures.status)
+    answer = await run_nearest(reader, known, task, only_own=True)
+    assert isinstance(answer, Audited)
+    return answer
 
 
 async def run(task: AnyTask) -> Answer:

@@ -110,6 +110,7 @@ def messages():
     found += [*conditions.MAJORITIES.values(), *conditions.TIES.values()]
     found += [*conditions.TIES_IN_ROUNDS.values(), candidates.NEW_NAME, candidates.GONE, *ANSWERS]
     found += [*site.TITLES.values(), "This did not work", election_pages.NOT_CONNECTED]
+    found += [election_pages.NO_HISTORY]
     for template in mail_texts.TEMPLATES.values():
         found += [template.subject, *template.text.split("\n")]
     found += [*mail_texts.ALWAYS.values(), mail_texts.NO_NAME, mail_texts.NO_CONTACT]

@@ -41,7 +41,7 @@ from ballot.election.messages import (
     credential_hash,
     roll_hash,
 )
-from ballot.election.opening import STEPS, BallotBox, contents_of, signed_text
+from ballot.election.opening import STEPS, BallotBox, ballots_hash_of, contents_of, signed_text
 from ballot.election.rules import evolve
 from ballot.election.state import Election
 from ballot.web.key_file import load_key, new_key, public_part
@@ -168,7 +168,8 @@ class Vote:
         if refused:
             return Report(refused=refused), []
         contents = contents_of(step, self.private[step], envelopes)
-        return Report(len(envelopes), tuple(map(part_hash, parts_of(contents)))), contents
+        parts = tuple(map(part_hash, parts_of(contents)))
+        return Report(len(envelopes), parts, ballots=ballots_hash_of(self.state)), contents
 
     def report(self, name, step, report=None, **fields):
         """Reports what a community has found."""

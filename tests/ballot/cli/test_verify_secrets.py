@@ -17,6 +17,7 @@ from ballot.election.rules import ballots_counted
 from ballot.election.tally import count
 from ballot.files.dataset import exported
 from ballot.files.directory import encoded
+from ballot.files.opening_proof import opening_proof
 from ballot.files.voter_lines import encode_voters, voter_lines
 from ballot.web.api import Count
 from ballot.web.counter import basis_of, hash_of, zipped
@@ -55,7 +56,7 @@ def files_of(codes, slips=0):
         counts[name] = Signer(name, signer(name)).sign(SignedCount(KEY, "certified", own, basis))
     pairs = ((n, choice) for choice, n in ballots.items())
     data = exported(Path(), KEY, what, pairs, eligible=eligible, lot="seed", slips=slips)
-    signed = msgspec.json.encode(SignedCounts(result, counts))
+    signed = msgspec.json.encode(SignedCounts(result, counts, opening=opening_proof(box)))
     return {**encoded(data), "counts.json": signed, "voters.jsonl": voters}
 
 

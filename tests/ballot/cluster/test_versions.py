@@ -13,7 +13,14 @@ from msgspec import inspect
 
 import otp
 from ballot.client import Elections
-from ballot.cluster.versions import LEVEL, LEVELS, Version, level_of, site_version
+from ballot.cluster.versions import (
+    LEVEL,
+    LEVELS,
+    REPORT_OF_BALLOTS,
+    Version,
+    level_of,
+    site_version,
+)
 from ballot.election.messages import (
     EVENT_KINDS,
     Command,
@@ -23,6 +30,8 @@ from ballot.election.messages import (
     MailsSent,
     Recorded,
     Refused,
+    Report,
+    ReportOpening,
     Rules,
     SendMails,
     WithdrawCandidate,
@@ -110,7 +119,7 @@ def test_whatever_older_versions_cannot_read_has_a_level() -> None:
     older = {*f"{READ_BY_ALL_VERSIONS} {ONLY_WITH_CODES} {ONLY_IF_SECRET}".split()}
     new = known - older - {"contest.rules.strength=winning votes"}
     within = {name for name in new if any(name.startswith(f"{level}=") for level in LEVELS)}
-    assert new - within == {*LEVELS}
+    assert new - within == {*LEVELS} - {REPORT_OF_BALLOTS}
 
 
 def created(method: str) -> CreateElection:
@@ -130,7 +139,10 @@ def test_the_level_of_a_command() -> None:
     assert level_of(command(SendMails, mail="result", members=3)) == level_of(MailsSent.kind) == 2
     assert level_of(command(WithdrawCandidate, candidate="a")) == 4
     assert level_of(command(GiveSlips, credentials=())) == 5
-    assert level_of(definition("plurality", roll="shares")) == LEVEL == 6
+    assert level_of(definition("plurality", roll="shares")) == 6
+    report = command(ReportOpening, step="outer", report=Report(ballots=b"x"), signature=b"")
+    assert level_of(report) == LEVEL == 7
+    assert level_of(msgspec.structs.replace(report, report=Report())) == 0
     assert level_of(definition("plurality", rules=Rules(tie="officers"))) == 5
 
 

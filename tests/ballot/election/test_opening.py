@@ -14,7 +14,6 @@ from ballot.election.messages import (
     CommunitySkipped,
     ConfirmKey,
     EnvelopeCasted,
-    EnvelopesOpened,
     Holder,
     InvalidateElection,
     KeyAsked,
@@ -193,20 +192,7 @@ def test_an_old_choice_never_comes_back():
 # --- the opening ---------------------------------------------------------------------------------
 
 
-def test_holders_leave_out_what_a_dishonest_writer_has_added(vote):
-    before = vote.found("outer")
-    log, vote.log = vote.log, []
-    ballots = [event for event in log if isinstance(event, EnvelopeCasted)]
-    forged = seal(vote.keys, CODES[7], [0, 0, 1])
-    voter = code_hash(CODES[7], "secret").hex()
-    added = [
-        ballots[0],  # again
-        replace(ballots[0], actor=voter),
-        replace(ballots[0], envelope=forged),
-        replace(ballots[0], replaces=ballots[0].command_id),
-    ]
-    vote.log = [*log[:-1], *added, log[-1], *added]
-    assert vote.found("outer") == before
+def test_a_result_says_if_an_earlier_version_has_left_out_forged_ballots(vote):
     vote.open_envelopes()
     assert notes(vote.state.opening, 5) == ()
     assert notes(vote.state.opening, 7) == (
@@ -278,21 +264,6 @@ def test_reports_need_the_signature_of_their_community_at_its_turn(vote):
     assert vote.report("NY", "inner", Report(5, (bytes(32),))) == "bad_state"
     assert vote.report("CA", "outer", Report()) == "bad_command"
     assert isinstance(vote.report("CA", "outer"), OpeningReported)
-
-
-def test_the_second_step_checks_the_first_one(vote):
-    """A dishonest writer exchanges the list of inner envelopes."""
-    contents = vote.found("outer")[1]
-    for name in ("CA", "MI"):
-        vote.report(name, "outer")
-    event = vote.record("outer")
-    assert isinstance(event, EnvelopesOpened) and vote.found("inner")[0].envelopes == 5
-    vote.log[-1] = replace(event, contents=(b"x" * len(contents[0]), *contents[1:]))
-    assert vote.found("inner")[0] == Report(refused="others")
-    vote.log[-1] = event
-    reports = [n for n, each in enumerate(vote.log) if isinstance(each, OpeningReported)]
-    vote.log[reports[0]] = replace(vote.log[reports[0]], signature=bytes(64))
-    assert vote.found("inner")[0] == Report(refused="others")
 
 
 def test_a_list_that_is_not_sorted_could_show_who_has_voted_when(vote):

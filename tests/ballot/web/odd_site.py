@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from ballot.election.history import Change
 from ballot.election.messages import Officer, Paper, Recorded, SendMails, credential_hash
-from ballot.election.opening import BallotBox
 from ballot.election.projections import Figures
 from ballot.election.state import Election
 from ballot.election.tally import count
@@ -102,7 +101,7 @@ def odd_site(folder):
             if isinstance(task, FileTask):
                 election = Election(choices=dict.fromkeys(BALLOTS, 0), counts=[4])
                 counting = SimpleNamespace(definition=what, election=election)
-                return counter._file(task, counting, result, BallotBox(task.key))
+                return counter._file(task, counting, result)
             return counter.counted(
                 task.key, "closed", Count("CA", task.node, 1, "", "", 0), what, result
             )

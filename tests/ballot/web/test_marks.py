@@ -21,12 +21,13 @@ pytest.importorskip("litestar")
 from ballot.report.names import candidate_names
 from ballot.report.result_page import SiteCount
 from ballot.report.sentences import difference
-from ballot.web import api, marks, work
+from ballot.web import api, audits, marks, work
 from ballot.web.api import Basis
-from ballot.web.counter import Answer, Task, counted, hash_of
+from ballot.web.counter import Answer, Failed, Task, counted, hash_of
 from ballot.web.counts import Published
 from ballot.web.signatures import SignedCount, Signer, load_signer
 from tests.ballot.report import results
+from tests.ballot.secret import secret_definition
 from tests.ballot.web.sites import StillReader, get, known, running
 
 DEFINITION, RESULT = results.ELECTIONS["runoff"]()
@@ -143,6 +144,41 @@ def test_a_mark_checks_the_second_signature(tmp_path: Path, eligible: int, diffe
     head = msgspec.json.encode(signed)[:-1]  # as sites send it: the result comes last
     sent = http(b'%b,"result":%b}' % (head, msgspec.json.encode(RESULT)))
     assert mark(sent, own(load_signer(tmp_path, "MI"))).differs == differs
+
+
+def test_the_same_result_from_another_log_is_not_the_same_count() -> None:
+    basis = Basis("aa", 10, "a lot")
+    mine = replace(own(), basis=basis)
+    for other, differs in ((basis, ""), (replace(basis, lot="another"), marks.OTHER_LOG)):
+        assert (
+            mark(http(msgspec.json.encode(replace(answer(), basis=other))), mine).differs == differs
+        )
+
+
+def test_pages_and_the_api_say_which_rule_is_broken(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also while the envelopes are opened, when this site has nothing to do."""
+    broken = api.Broken("voters_removed", "a <rule>", "NY-B-1")
+
+    async def audit(task: Task) -> Answer:
+        return Failed("", for_all=True, broken=broken, epoch=7)
+
+    monkeypatch.setattr(work, "run", audit)
+    monkeypatch.setattr(audits, "PAGE_SECONDS_MAX", marks.COMPARE_SECONDS_MAX)
+    votes = known(KEY, DEFINITION), known("lake/2", secret_definition(), "opening", version=9)
+    with running(StillReader(votes)) as port:
+        for each in votes:
+            status, page = get(port, f"/elections/{each.key}")
+            assert status == 200 and ">No result<" in page
+            assert "(voters_removed: a &lt;rule&gt;). The node NY-B-1 has written it." in page
+            assert "cannot read the history" in page
+            details = get(port, f"/api/elections/{each.key}")[1]
+            assert msgspec.json.decode(details, type=api.ElectionDetails).broken == broken
+        assert get(port, f"/api/elections/{KEY}/export.zip")[0] == 409
+        assert get(port, f"/api/elections/{KEY}/history")[0] == 503
+        status, text = get(port, f"/api/elections/{KEY}/results")
+        assert (status, msgspec.json.decode(text)["broken"]["writer"]) == (409, "NY-B-1")
+    sent = http(text.encode()).replace(b"200 OK", b"409 Conflict")
+    assert mark(sent, own()).differs == marks.BROKEN
 
 
 def changed(old: str, new: str) -> bytes:

@@ -8,7 +8,6 @@ from contextlib import closing
 
 import msgspec
 import pytest
-from msgspec.structs import replace
 
 from ballot.client import CommandTimeout
 from ballot.election.codes import code_hash
@@ -23,6 +22,7 @@ from ballot.election.messages import (
     Recorded,
     Refused,
     Report,
+    ValidateElection,
 )
 from ballot.election.opening import keys_of, waits_for_key
 from ballot.election.projections import Figures
@@ -30,13 +30,12 @@ from ballot.election.rules import ballots_counted, evolve
 from ballot.election.state import Election
 from ballot.replication.messages import START, Record, batch, entry_after
 from ballot.requests import LogPart, Projected
-from ballot.web import counter, opener
+from ballot.web import counter, opener, work
 from ballot.web.counter import Failed, Opened, OpenTask
 from ballot.web.key_file import KeyFile, keys_file
 from ballot.web.opener import Opener
 from ballot.web.reader import Known
 from ballot.web.signatures import Signer
-from ballot.web.work import CountError
 from tests.ballot.samples import KEY, ranked
 from tests.ballot.secret import CODES, NAMES, Vote, signer
 
@@ -72,7 +71,7 @@ class Cluster:
 
     # ------------------------------------------------------------ what sites call
 
-    def __call__(self, folders):
+    def __call__(self, folders, sites=()):
         return self
 
     async def __aenter__(self):
@@ -118,13 +117,10 @@ class Cluster:
         self.asked += 1
         return self.keys[name]
 
-    async def run_nearest(self, reader, known, task):
+    async def run_task(self, task):
         """Does in this process what a site gives to another one."""
         self.tasks += 1
-        answer = await counter._work(replace(task, node=NODES[0]))
-        if isinstance(answer, Failed):
-            raise CountError(answer.text)
-        return answer
+        return await counter._work(task)
 
     # ------------------------------------------------------------ the sites
 
@@ -189,11 +185,12 @@ class Reader:
     def known(self, key):
         state = self._cluster.vote.state
         figures = Figures(**{"status": state.status, **self._cluster.figures})
-        return Known(
-            key, Record(1, NODES[0], NODES, "active", None, 1, "x"), state.definition, figures
-        )
+        return Known(key, RECORD, state.definition, figures, node=self.nearest(RECORD)[0])
 
-    async def project(self, known, name):
+    def nearest(self, record):
+        return [node for node in record.members if node.startswith(self.community)]
+
+    async def project(self, known, name, *, only_own):
         value = msgspec.to_builtins(self._cluster.vote.state.opening)
         return Projected(1, msgspec.msgpack.decode(msgspec.msgpack.encode(value)))
 
@@ -202,13 +199,10 @@ class Reader:
 def cluster(tmp_path, monkeypatch):
     """A sealed vote, and four sites that wait for nothing."""
     made = Cluster(tmp_path, Vote())
-    for module, name in (
-        (opener, "Elections"),
-        (counter, "Elections"),
-        (opener, "public_key"),
-        (opener, "run_nearest"),
-    ):
-        monkeypatch.setattr(module, name, made if name == "Elections" else getattr(made, name))
+    monkeypatch.setattr(opener, "Elections", made)
+    monkeypatch.setattr(counter, "Elections", made)
+    monkeypatch.setattr(opener, "public_key", made.public_key)
+    monkeypatch.setattr(work, "run", made.run_task)
     for name in ("LOOK_SECONDS", "KEYS_SECONDS", "PARTNER_SECONDS"):
         monkeypatch.setattr(opener, name, 0)
     return made
@@ -320,6 +314,9 @@ def test_when_keys_are_deleted(cluster, status, days, is_kept):
     hold(cluster)
     private = {name: cluster.kept(name) for name in NAMES}
     assert all(private.values())
+    if status == "certified":  # the site believes that only after its audit
+        cluster.run(lambda: cluster.vote.state.status == "closed")
+        cluster.vote.officer(ValidateElection)
     closed_at = int(time.time() * 1000) - days * DAY_MS if days else 0
     cluster.figures = {"status": status, "closed_at": closed_at}
     cluster.run()
@@ -332,8 +329,9 @@ def test_when_keys_are_deleted(cluster, status, days, is_kept):
 def test_a_site_without_its_key_starts_no_process_again_and_again(cluster, capsys):
     hold(cluster)
     keys_file(cluster.folder, "CA").unlink()
+    cluster.tasks = 0
     cluster.run(names=["CA"])
-    assert cluster.tasks <= 1
+    assert cluster.tasks == 0
     assert capsys.readouterr().err.count("\n") == 1
 
 
@@ -378,7 +376,8 @@ def test_after_a_recovery_nobody_opens_other_envelopes(cluster, monkeypatch):
         patch.setattr(counter, "contents_of", killed)
         with pytest.raises(Killed):  # it has noted what it opens before it does
             opened(cluster, "outer", "CA")
-    cluster.log[:] = [event for event in log if event.actor != last]
+    others = enumerate((event for event in log if event.actor != last), start=1)
+    cluster.log[:] = [msgspec.structs.replace(event, version=n) for n, event in others]
     assert opened(cluster, "outer", "CA") == Opened(Report(refused="others"))
     assert opened(cluster, "outer", "MI").report.envelopes == 5  # it has opened nothing before
     cluster.log[:] = log

@@ -24,6 +24,7 @@ from tests.ballot.samples import definition
 pytest.importorskip("litestar")
 
 from ballot.report.html import Site
+from ballot.web.api import Broken
 from ballot.web.election_pages import Listed, elections_page
 from ballot.web.public_pages import _time_of
 from ballot.web.reader import Known
@@ -42,6 +43,7 @@ STATUS: dict[Name, Figures] = {
     "counting": Figures("closed", closes=CLOSES, closed_at=CLOSED),
     "counted": Figures("closed", closes=CLOSES, closed_at=CLOSED),
     "final": Figures("certified", closes=CLOSES, closed_at=CLOSED),
+    "broken": Figures("closed", closes=CLOSES, closed_at=CLOSED),
     "void": Figures("voided", closes=CLOSES),
 }
 DAY = "Friday, 15 January 2027, {}:00 (UTC)"
@@ -70,6 +72,7 @@ BALLOT_PAGE: dict[Name, tuple[str, str, str, str]] = {
     "counting": ("The ballots are being counted", "See the result", WAS_THERE, WAS_MISSING),
     "counted": (f"Voting closed: {DAY.format(12)}.", "See the result", WAS_THERE, WAS_MISSING),
     "final": ("The result is final.", "See the result", WAS_THERE, WAS_MISSING),
+    "broken": (f"Voting closed: {DAY.format(12)}.", "What has happened", WAS_THERE, WAS_MISSING),
     "void": ("This vote was declared void.", "What has happened", "", ""),
 }
 LISTS: dict[Name, tuple[str, str]] = {
@@ -82,6 +85,7 @@ LISTS: dict[Name, tuple[str, str]] = {
     "counting": ("Results", "The ballots are being counted"),
     "counted": ("Results", "Voting has closed"),
     "final": ("Results", "Final result"),
+    "broken": ("Results", "No result"),
     "void": ("Results", "Declared void"),
 }
 
@@ -90,7 +94,8 @@ def known(stage: Name) -> Known:
     times = {"opens": OPENS, "closes": CLOSES, "time_zone": "UTC"}
     paper = Paper("lake/board", ("lake/board",), 1, b"")
     sealed = replace(definition("motion", roll="codes"), paper=paper, **times)
-    return Known("lake/board", RECORD, sealed, STATUS[stage])
+    broken = Broken("voters_removed", "a rule", "CA-A-1") if stage == "broken" else None
+    return Known("lake/board", RECORD, sealed, STATUS[stage], broken=broken)
 
 
 def page(stage: Name, present: bytes = b"", **form: str) -> str:

@@ -1,0 +1,37 @@
+"""A dishonest writer gets no key, and changes no result without somebody noticing it."""
+
+from __future__ import annotations
+
+import pytest
+
+pytest.importorskip("litestar")
+
+from ballot.election.audit import Audit
+from tests.ballot.trust import dishonest
+from tests.ballot.trust.dishonest import HOLES, verdicts
+
+
+def holes(seed, tries):
+    return [(verdict, told) for verdict, told in verdicts(seed, tries) if verdict in HOLES]
+
+
+def test_some_lies():
+    assert holes(1, 15) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(24))
+def test_many_lies(seed):
+    assert holes(seed, 40) == []
+
+
+@pytest.mark.long
+def test_without_the_audit_lies_have_their_effect(monkeypatch):
+    monkeypatch.setattr(Audit, "fault", lambda audit, event: "")
+    monkeypatch.setattr(dishonest, "LIES", ("change", "insert"))
+    found = set()
+    for seed in range(100):
+        found |= {verdict for verdict, _ in holes(seed, 30)}
+        if {"another result", "the writer has a key"} <= found:
+            return
+    pytest.fail(f"only {found}")
