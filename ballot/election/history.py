@@ -7,6 +7,7 @@ would show when somebody votes.
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Mapping
 
 import msgspec
@@ -48,6 +49,7 @@ from ballot.election.messages import (
     SendMails,
     SkipCommunity,
     SlipsCounted,
+    SlipsGiven,
     TieDecided,
     TieDecision,
     ValidateBallot,
@@ -58,6 +60,7 @@ from ballot.election.messages import (
 )
 from ballot.election.officers import SCHEDULE
 from ballot.election.projections import Projection
+from ballot.election.slips import box_number
 from ballot.election.waiting import waiting_after
 
 HISTORY = "history"
@@ -110,6 +113,8 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     - candidate: the name of who withdraws, or the wrong name
     - new_name: the right name
     - slips, slips_given: how many ballots on paper were in the box, and how many members had one
+    - box: the `slips.box_number` of these ballots
+    - marked: each officer who has marked members as voting on paper, and how many
     - tied, winners, how: the candidates with equal votes, who of them has won, and how officers
       have decided that
     """
@@ -138,6 +143,8 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     tied: tuple[str, ...] = ()
     winners: tuple[str, ...] = ()
     how: str = ""
+    box: str = ""
+    marked: tuple[tuple[str, int], ...] = ()
 
 
 class History(Projection):
@@ -152,6 +159,7 @@ class History(Projection):
         self._added, self._removed = set[bytes](), set[bytes]()
         self._names = dict[str, str]()
         """Of the candidates, by their ids."""
+        self._marked = Counter[str]()
 
     def value(self) -> list[Change]:
         return self._changes
@@ -236,10 +244,15 @@ class History(Projection):
         self._add(event, candidate=self._names[event.candidate], new_name=event.name)
         self._names[event.candidate] = event.name
 
+    def slips_given(self, event: SlipsGiven) -> None:
+        self._marked[event.actor] += len(event.credentials)
+
     def slips_counted(self, event: SlipsCounted) -> None:
         """Until now, ballots on paper were not public: that would show who votes when."""
         in_box = sum(number for number, _ in event.ballots)
-        self._add(event, slips=in_box, slips_given=event.members)
+        marked = tuple(sorted(self._marked.items())) if self._has_officers else ()
+        box = box_number(event.ballots)
+        self._add(event, slips=in_box, slips_given=event.members, box=box, marked=marked)
 
     def tie_decided(self, event: TieDecided) -> None:
         self._add(event, **_decision(event.decision, self._names))

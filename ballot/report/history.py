@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -100,8 +100,23 @@ def sentence(change: Change, time_zone: str) -> str:
     if by and not names_officers:
         text = say("{text}, by {names}", text=text, names=listing(by))
     if change.reason:
-        return say("{text}: {more}", text=text, more=visible(change.reason))
-    return f"{text}."
+        text = say("{text}: {more}", text=text, more=visible(change.reason))
+    if not change.reason or (change.box and not text.endswith(".")):
+        text = f"{text}."
+    return " ".join((text, *_about_box(change)))
+
+
+def _about_box(change: Change) -> Iterator[str]:
+    """Yields the sentences with which officers check the ballots on paper."""
+    if change.box:
+        yield say("The number of the box is {number}.", number=change.box)
+    for name, members in change.marked:
+        yield say_count(
+            members,
+            "{name} has marked {n} member as voting on paper.",
+            "{name} has marked {n} members as voting on paper.",
+            name=visible(name),
+        )
 
 
 def _values(change: Change, time_zone: str) -> dict[str, str]:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from ballot.election.audit import BrokenRule, audit
 from ballot.election.codes import code_hash, code_hashes, new_code
 from ballot.election.history import History
 from ballot.election.messages import (
@@ -25,7 +26,7 @@ from ballot.election.rules import ballots_counted, scheduled
 from ballot.election.slips import ON_PAPER, box_number
 from ballot.report.history import sentence
 from tests.ballot.election.test_candidates import CODES, Meeting
-from tests.ballot.samples import AT, chosen, ranked, refuse, spoilt
+from tests.ballot.samples import AT, KEY, chosen, ranked, refuse, spoilt
 from tests.ballot.secret import Vote
 
 HASHES = [code_hash(code) or b"" for code in CODES]
@@ -178,7 +179,8 @@ def test_the_history_names_ballots_on_paper_only_after_their_count() -> None:
     asked = meeting.does(CountSlips, **slips((1, ranked("a"))), lasting=True)
     meeting.does(ConfirmAction, command_id=asked.command_id, actor="Ben")
     assert [sentence(each, "") for each in meeting.project(History())[len(before) :]] == [
-        "1 ballot on paper was counted (members who had got one: 1), by Ann and Ben.",
+        "1 ballot on paper was counted (members who had got one: 1), by Ann and Ben. The "
+        "number of the box is 62d4-e415-a8ec-9111. Ann has marked 1 member as voting on paper.",
     ]
 
 
@@ -247,7 +249,8 @@ def test_an_envelope_of_a_member_on_paper_is_not_opened() -> None:
     for code in MANY[6:8]:
         vote.state.present.pop(code_hashes([code], "secret")[0].hex(), None)
         vote.cast(code, [1, 2, 0])
-    assert len(vote.found("outer")[1]) == 7
+    with pytest.raises(BrokenRule, match="this member votes on paper"):
+        audit(KEY, vote.log)
 
 
 def test_the_number_of_a_box_depends_only_on_its_ballots():

@@ -113,7 +113,7 @@ def test_the_log_of_an_earlier_version_has_repeated_commands():
 def test_the_guide_lists_all_kinds_of_changes():
     guide = Path(__file__).parents[3] / "docs/guides/use-results.md"
     # In the history, each request is `action_requested`, and ballots and keys are not there.
-    kinds = {*EVENT_KINDS} & {*vars(History)} - {RequestAdded.kind} | {RECOVERED}
+    kinds = {*EVENT_KINDS} & {*vars(History)} - {RequestAdded.kind, "slips_given"} | {RECOVERED}
     text = guide.read_text()
     assert [kind for kind in sorted(kinds) if f"`{kind}`" not in text] == []
     given = {"by": ("Ann",), "officers": ("Ann",)}

@@ -16,12 +16,7 @@ from ballot.report.stages import stage_of
 from ballot.web.office.vote_page import STEP_OF
 
 NOT_IN_HISTORY = {
-    *(
-        "ballot_casted",
-        "ballot_replaced",
-        "envelope_casted",
-        "slips_given",
-    ),  # they would show who votes when
+    *("ballot_casted", "ballot_replaced", "envelope_casted"),  # they would show who votes when
     *("key_asked", "key_made", "key_confirmed", "envelopes_opened"),  # sites do this by themselves
 }
 

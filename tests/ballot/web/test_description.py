@@ -14,8 +14,8 @@ from ballot.election.messages import EVENT_KINDS, RequestAdded, Roll
 from ballot.election.state import Status
 from ballot.web.reader import Reader
 
-KINDS = {*EVENT_KINDS} & {*vars(History)} - {RequestAdded.kind} | {RECOVERED}
-"""A request that was added later has the kind of the others."""
+KINDS = {*EVENT_KINDS} & {*vars(History)} - {RequestAdded.kind, "slips_given"} | {RECOVERED}
+"""A request that was added later has the kind of the others. Marks for paper have no line."""
 
 
 @pytest.fixture(scope="module")

@@ -150,9 +150,8 @@ def test_the_same_result_from_another_log_is_not_the_same_count() -> None:
     basis = Basis("aa", 10, "a lot")
     mine = replace(own(), basis=basis)
     for other, differs in ((basis, ""), (replace(basis, lot="another"), marks.OTHER_LOG)):
-        assert (
-            mark(http(msgspec.json.encode(replace(answer(), basis=other))), mine).differs == differs
-        )
+        head = msgspec.to_builtins(SignedCount(KEY, "closed", answer().count, other))
+        assert mark(http(msgspec.json.encode({**head, "result": RESULT})), mine).differs == differs
 
 
 def test_pages_and_the_api_say_which_rule_is_broken(monkeypatch: pytest.MonkeyPatch) -> None:
