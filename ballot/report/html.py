@@ -68,7 +68,7 @@ language_script = partial(_file, "web/templates/language.js")
 @cache
 def secret_script() -> str:
     """Returns the scripts that only the pages of secret votes have."""
-    return _file("web/templates/envelopes.js") + _file("web/templates/secret.js")
+    return "".join(_file(f"web/templates/{name}.js") for name in ("envelopes", "secret", "look"))
 
 
 office_style = partial(_file, "web/templates/office.css")

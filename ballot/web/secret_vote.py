@@ -2,8 +2,8 @@
 
 The voter is the public key that belongs to the code. The page "Is this your ballot?" has the ids of
 the ballots that the new ones replace, and the script adds the choices and the envelopes. "Is my
-ballot in the box?" is answered from the copy of this community: a dishonest writer would always say
-yes.
+ballot in the box?" and the number of the ballot come from the copy of this community: a dishonest
+writer would always say what the member expects.
 """
 
 from __future__ import annotations
@@ -12,12 +12,16 @@ import asyncio
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 
 import msgspec
 from litestar import Response
+from litestar.exceptions import ServiceUnavailableException
 
-from ballot.election.envelopes import envelope_bytes, voter_hash
-from ballot.election.messages import COMMAND_ID_BYTES, CastEnvelope, Step
+from ballot.election.envelopes import envelope_bytes, short_number, voter_hash
+from ballot.election.messages import COMMAND_ID_BYTES, CastEnvelope, Contest, Step
+from ballot.election.slips import ON_PAPER
+from ballot.election.validation import KIND_OF_METHOD
 from ballot.report.html import Site, fill
 from ballot.report.language import Spoken, say
 from ballot.report.names import candidate_names, visible
@@ -25,12 +29,40 @@ from ballot.web import voter_texts as texts
 from ballot.web.ballot_form import Form, FormError, kind_of, most_marks
 from ballot.web.lookup import NO_CACHE, html
 from ballot.web.reader import Known
-from ballot.web.vote import VOTER, Booth, Question, Shown, Vote, note_of
+from ballot.web.vote import VOTER, Booth, Number, Question, Shown, Vote, note_of
 
 ARRIVES_SECONDS = 0.3
 ARRIVES_TRIES = 10
 """A ballot that was just cast can reach the copy of this community a moment later."""
+MARK_MAX = 255
+"""A mark in an envelope is one byte."""
 _PUBLIC_KEY = re.compile("[0-9a-f]{64}")
+
+
+class MarkLimits(msgspec.Struct, frozen=True):
+    """The marks that `envelopes.choice_of` accepts, for a browser that looks into an envelope.
+
+    - candidates: the number of marks
+    - highest: the limit of each one
+    - chosen, different: how many may be above 0, and how many different values these may have
+    """
+
+    candidates: int
+    highest: int
+    chosen: int
+    different: int
+
+
+def mark_limits(contest: Contest) -> MarkLimits:
+    """Returns the limits of a contest as it was sealed."""
+    count = len(contest.candidates)
+    match KIND_OF_METHOD[contest.method]:
+        case "r":
+            return MarkLimits(count, MARK_MAX, count, contest.max_ranks or count)
+        case "s":
+            return MarkLimits(count, most_marks(contest), count, count)
+        case _:
+            return MarkLimits(count, 1, contest.choices_limit, 1)
 
 
 class SecretQuestion(msgspec.Struct, frozen=True):
@@ -39,6 +71,7 @@ class SecretQuestion(msgspec.Struct, frozen=True):
     - ids, names: the candidates, in the order of the marks
     - most: the limit of ranks or choices, or the best score
     - too_many, same_rank: what is wrong with a ballot that has too many marks, or a rank twice
+    - limits: what the count accepts, which is more than the ballot page does
     - outer, inner: the public keys of the envelopes
     """
 
@@ -50,6 +83,7 @@ class SecretQuestion(msgspec.Struct, frozen=True):
     names: tuple[str, ...]
     too_many: str
     same_rank: str
+    limits: MarkLimits
     outer: str
     inner: str
 
@@ -78,29 +112,46 @@ class SecretVote(Vote):
         return key
 
     async def _status(self) -> Response[str]:
-        """Says whether the own copy has the ballot, and whether it is the one of the link."""
+        """Says which ballots the own copy has, and whether they are those of the link."""
         voter = voter_hash(bytes.fromhex(self._valid_code()))
-        await self._voters()  # whether the code is valid
-        cast = [self._bytes("id", each.number) for each in self.questions]
+        present = await asyncio.gather(*(self._ballot(each, voter) for each in self.questions))
+        if not any(present):
+            await self._voters()  # whether the code is valid
+        elif any(each.stage.group != "Results" for each in self.questions):
+            with suppress(FormError, ServiceUnavailableException):  # no writer can hide a number
+                await self._voters()  # whether voting has opened or closed
+        # After the close, nobody can look into an envelope, or vote again.
+        cast = [self._bytes("id", q.number) if q.stage.is_open else b"" for q in self.questions]
         present = await asyncio.gather(
             *(
-                self._present(each.known, voter, id)
-                for each, id in zip(self.questions, cast, strict=True)
+                self._arrived(each, voter, found, wanted)
+                for each, found, wanted in zip(self.questions, present, cast, strict=True)
             )
         )
+        self._numbers = [
+            Number(each.number, each.sealed.title, short_number(id))
+            for each, id in zip(self.questions, present, strict=True)
+            if id and each.stage.present
+        ]
         if any(cast) and any(present):
             same = all(a == b for a, b in zip(cast, present, strict=True) if a)
             return self.choose(present=say(texts.SAME_THERE if same else texts.OTHER_THERE))
         return self._present_page([bool(each) for each in present])
 
-    async def _present(self, known: Known, voter: bytes, wanted: bytes) -> bytes:
-        """Returns the ballot that counts in the own copy. Waits a moment for the wanted one."""
-        found = b""
+    async def _ballot(self, question: Question, voter: bytes) -> bytes:
+        """Returns the id of the ballot that counts in the own copy, or nothing."""
+        found = await self._booth.present(question.known, voter)
+        return b"" if found == ON_PAPER else found
+
+    async def _arrived(
+        self, question: Question, voter: bytes, found: bytes, wanted: bytes
+    ) -> bytes:
+        """Returns the same, but waits a moment if another ballot is wanted than was found."""
         for _ in range(ARRIVES_TRIES):
-            found = await self._booth.present(known, voter)
             if not wanted or found == wanted:
                 break
             await asyncio.sleep(ARRIVES_SECONDS)
+            found = await self._ballot(question, voter)
         return found
 
     async def _check(self) -> Response[str]:
@@ -128,13 +179,17 @@ class SecretVote(Vote):
         return found
 
     def look(self) -> Response[str]:
-        """The page that shows what is in an envelope. The link has the marks, behind its `#`."""
+        """The page that shows what is in an envelope, until voting closes.
+
+        The link has the marks, behind its `#`.
+        """
+        has_ended = all(each.stage.group == "Results" for each in self.questions)
         page = fill(
             "look.html",
             site=Site(self._booth.community),
             t=Spoken(texts),
             secret=self.secret,
-            shown=self.shown(self.questions),
+            shown=[] if has_ended else self.shown(self.questions),
         )
         return html(page, headers=NO_CACHE)
 
@@ -164,6 +219,11 @@ class SecretVote(Vote):
             sent = [f"{name}{each.number}" for each in asked for name in names]
             hidden = [("voter", voter), *((name, self._form[name][0]) for name in sent)]
             return self._ask(asked, hidden, again=True)
+        self._numbers = [
+            Number(each.number, each.sealed.title)
+            for each, fate in zip(asked, fates, strict=True)
+            if fate.counts
+        ]
         return self._page("done", outcomes=fates, counts=all(fate.counts for fate in fates))
 
     def _command(self, question: Question, voter: bytes) -> CastEnvelope:
@@ -206,6 +266,7 @@ def _question(question: Question, keys: Mapping[Step, bytes]) -> SecretQuestion:
         names=tuple(visible(names[each.id].full) for each in sealed.candidates),
         too_many=texts.too_many(title, most),
         same_rank="" if contest.rules.ties_allowed else texts.rank_twice(title),
+        limits=mark_limits(sealed),
         outer=keys["outer"].hex(),
         inner=keys["inner"].hex(),
     )

@@ -215,6 +215,14 @@ class Shown(msgspec.Struct, frozen=True):
     notes: str = ""
 
 
+class Number(msgspec.Struct, frozen=True):
+    """The number of a secret ballot for one question. Without a `text`, the browser computes it."""
+
+    question: int
+    title: str
+    text: str = ""
+
+
 def note_of(contest: Contest, marks: int, blank: str) -> str:
     """Returns what a voter should know about a ballot with so many marks."""
     left = len(contest.candidates) - marks if kind_of(contest) == "ranked" else 0
@@ -251,6 +259,8 @@ class Vote:
         self._code = "".join(form.get("code", ())[:1])[:100]
         self._share = ""
         """Says how many votes this member has, as soon as the code is known."""
+        self._numbers: Sequence[Number] = ()
+        """Those of the secret ballots of this member, on the pages that show them."""
         self._seed = "".join(form.get("seed", ())[:1])[:16] or secrets.token_hex(4)
 
     # ------------------------------------------------------------ the three steps
@@ -298,15 +308,17 @@ class Vote:
     def _present_page(self, present: Sequence[bool]) -> Response[str]:
         """Returns the first step, which says whether there is a ballot for each question."""
         is_open = any(each.stage.is_open for each in self.questions)
-        there = [
-            found
-            for each, found in zip(self.questions, present, strict=True)
-            if each.stage.is_open == is_open
+        found = [
+            (each.stage, is_there)
+            for each, is_there in zip(self.questions, present, strict=True)
+            if each.stage.present and each.stage.is_open == is_open
         ]
-        stage = next(each.stage for each in self.questions if each.stage.is_open == is_open)
+        if not found:  # each question is void, or not open yet
+            return self.choose()
+        stage, there = found[0][0], [is_there for _, is_there in found]
         partly = texts.PARTLY_THERE if is_open else texts.PARTLY_WAS_THERE
         text = stage.present if all(there) else partly if any(there) else stage.missing
-        return self.choose(present=say(text) if stage.present else "")
+        return self.choose(present=say(text))
 
     async def _check(self) -> Response[str]:
         """The second step: "Is this your ballot?"."""
@@ -488,15 +500,17 @@ class Vote:
             secret=self.secret,
             secrecy=say(self._secrecy()),
             share=self._share,
+            numbers=self._numbers,
+            has_several=len(self.questions) > 1,
             **values,
         )
         return html(page, headers=NO_CACHE)
 
     def _secrecy(self) -> str:
-        """Returns who can read the ballots."""
-        if self.questions[0].sealed.by_share:
+        """Returns who can read the ballots, for the question that hides them least."""
+        if any(each.sealed.by_share for each in self.questions):
             return texts.BY_SHARE
-        if self.questions[0].sealed.secrecy == "named":
+        if any(each.sealed.secrecy == "named" for each in self.questions):
             return texts.NOT_SECRET
         opener = self._booth.opener
         return texts.ONE_COMPUTER if opener is not None and opener.has_all_keys else texts.SECRET

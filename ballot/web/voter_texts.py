@@ -57,6 +57,19 @@ REPLACES = "This replaces the ballot that you have cast before."
 
 IN_THE_BOX = "Your ballot is in the box"
 IN_THE_BOX_MORE = "Thank you. You can close this page."
+NUMBER = "The number of your ballot"
+KEEP_NUMBER = (
+    "Write down each number, or take a picture. A number does not show your choice. After voting "
+    "has closed, open your link again. If it shows another number, or none, tell the officers."
+)
+COMPARE_NUMBER = (
+    "Each number must be the one that you saw when you last cast your ballot. If it is not, or if "
+    "you have not voted, tell the officers."
+)
+COMMUNITIES = (
+    "Several groups, called communities, run this vote together. Each has its own site and its own "
+    "copy of the ballot box."
+)
 LOOK_AGAIN = "Your link shows at each community whether your ballot is there, but not your choice:"
 LAST_COUNTS = (
     "Until voting closes, you can open your link and vote again. Only your last ballot counts."
@@ -83,10 +96,26 @@ OTHER_INSIDE = (
 )
 LOOKING = "Looking into the box…"
 LOOK_NO_ANSWER = "This site does not answer. Load this page again, or look at another community."
+LOOK_CODE = (
+    "Enter the code from your invitation, so that this page looks into your own envelope. The code "
+    "does not leave your device."
+)
 LOOK_MEANS = (
-    "This page has sealed your ballot again, with the same random numbers as your browser. The "
-    "result is the envelope that this community has. So the page on which you have voted did not "
-    "exchange your choice."
+    "This is what your envelope at this community contains. If it is what you chose, the page on "
+    "which you voted did not change it. If not, vote again at another community, and tell the "
+    "officers."
+)
+NOT_VALID_INSIDE = (
+    "This envelope has marks that are not valid, so they would not count. Vote again at another "
+    "community, and tell the officers."
+)
+NOT_IN_LINK = (
+    "This link does not show your envelope for this question. Vote again at another community, and "
+    "tell the officers."
+)
+LOOK_ENDED = (
+    "You can look into your envelope only while voting is open. The link in your invitation shows "
+    "the number of your ballot, also after the close."
 )
 WITHDRAWN = "A candidate on your ballot has withdrawn. Please look at your ballot again."
 ON_PAPER = (

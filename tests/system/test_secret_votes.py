@@ -300,8 +300,8 @@ def test_a_secret_vote_in_a_browser(cluster):
         check_page(page)
         step(page, texts.CAST, texts.IN_THE_BOX)
         with context.expect_page() as opened:
-            page.get_by_text(texts.LOOK).click()
             page.locator("a.look").first.click()
+        enter_code(opened.value, code)
         opened.value.get_by_text(texts.INSIDE).wait_for()
         assert opened.value.locator(".chosen").all_inner_texts() == ["1\nb\n2\na", "no"]
         check_page(opened.value)
@@ -321,6 +321,12 @@ def test_a_secret_vote_in_a_browser(cluster):
     ranked, motion = vote.results()
     assert ranked.rounds[0].tally == {"a": 0, "b": 5, "c": 1}, ranked
     assert motion.tally == {"yes": 5, "no": 0, "abstain": 1}
+
+
+def enter_code(look, code):
+    """Answers the page that looks into an envelope."""
+    look.locator("#code").fill(code)
+    look.locator("#code").press("Enter")
 
 
 def choose(page, ranked, answer):
@@ -361,12 +367,14 @@ def test_a_secret_vote_keeps_code_choice_and_envelope_in_other_languages(cluster
         check_page(page)
         page.get_by_role("button", name=arabic("Cast my ballot")).click()
         page.get_by_role("heading", name=arabic("Your ballot is in the box")).wait_for()
-        page.get_by_text(arabic("Look into your envelope")).click()
         with context.expect_page() as opened:
             page.locator("a.look").first.click()
         look = opened.value
+        enter_code(look, vote.codes[0])
         look.get_by_text(arabic("The envelope that is in the box here has this ballot:")).wait_for()
         look.get_by_text("العربية").click()
         look.get_by_role("link", name="Français").click()
+        look.locator("html[lang=fr]").wait_for()
+        enter_code(look, vote.codes[0])
         look.get_by_text("urne contient ce bulletin").wait_for()
         assert look.locator(".chosen").all_inner_texts() == ["1\nb", "no"]

@@ -71,3 +71,14 @@ export async function sealBallot({ key, outer, inner }, voterKey, marks, [outerS
 export async function signBallot(secret, key, replaces, id) {
   return toHex(await signAsync(utf8(`ballot-vote/1\n${key}\n${replaces}\n${id}`), secret));
 }
+
+// Returns the number of the ballot with this id, as `short_number` does.
+export const shortNumber = id => id.slice(0, 16).match(/..../g).join("-");
+
+// Returns whether the count takes these marks, as `choice_of` does. The limits are `MarkLimits` of
+// ballot/web/secret_vote.py.
+export function isValid({ candidates, highest, chosen, different }, marks) {
+  const given = marks.filter(mark => mark);
+  return marks.length === candidates && given.every(mark => mark <= highest)
+    && given.length <= chosen && new Set(given).size <= different;
+}

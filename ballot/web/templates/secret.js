@@ -13,10 +13,8 @@ window.secretBallots = (() => {
   let chosen = null, sealed = {};
 
   const normal = text => text.replace(/[\s\u200b\ufeff\u2010-\u2015-]/g, "").toUpperCase().replace(/O/g, "0").replace(/[IL]/g, "1");
-  async function know(text) {
-    const found = /^[0-9A-HJKMNP-TV-Z]{16}$/.test(normal(text)) ? await envelopes.voterOf(normal(text)) : null;
-    [code, voter] = [text, found];
-  }
+  // Returns the keys that belong to a code as a person has typed it, null if it cannot be one.
+  const voterOf = async text => /^[0-9A-HJKMNP-TV-Z]{16}$/.test(normal(text)) ? envelopes.voterOf(normal(text)) : null;
   // Shows what pages hide from browsers that cannot seal a ballot. The site does not know the code.
   function reveal() {
     for (const each of document.querySelectorAll("#needs")) each.remove();
@@ -42,7 +40,8 @@ window.secretBallots = (() => {
     if (action === "change") return [["seed", chosen.elements.seed.value]];  // for the same order of candidates
     const fields = [...form.elements].filter(field => field.name && field.type !== "submit").map(field => [field.name, field.value]);
     if (!form.elements.code) return fields;  // a mail address, or envelopes
-    await know(form.elements.code.value);
+    const typed = form.elements.code.value;
+    [code, voter] = [typed, await voterOf(typed)];
     const asked = fields.filter(([name]) => name === "asked");
     if (action === "check") {
       chosen = form;
@@ -63,11 +62,12 @@ window.secretBallots = (() => {
       const name = row.appendChild(page.createElement("span"));
       name.textContent = names[at];
       name.lang = "";
+      name.dir = "auto";
       name.translate = false;
     }
     section.querySelector(".muted").textContent = JSON.parse(section.dataset.notes)[rows.length];
   }
-  // Fills in "Is this your ballot?", and adds the envelopes.
+  // Fills in "Is this your ballot?", and adds the envelopes. On the last page, adds their numbers and links.
   async function complete(page) {
     const form = page.querySelector("form.ballot");
     for (const section of page.querySelectorAll("section.question")) {
@@ -86,49 +86,16 @@ window.secretBallots = (() => {
       }
     }
     if (form) form.made = [chosen, sealed];
-    for (const link of page.querySelectorAll("a.look")) {
+    for (const place of page.querySelectorAll(".numbers [data-cast]")) {
+      place.textContent = envelopes.shortNumber(sealed[place.dataset.cast].id);
+    }
+    for (const link of page.querySelectorAll("a.look")) {  // only sites of an older version read the voter
       link.hash = [`voter=${voter.key}`, ...Object.entries(sealed).map(([number, {look}]) => `q${number}=${look}`)].join("&");
     }
   }
-  // Seals the ballot of the link again. With the same random numbers, this is the same envelope.
-  // Shows the ballot only if this envelope is in the box.
-  async function lookInside(place) {
-    const given = new Map(location.hash.slice(1).replace(/&amp;/g, "&").split("&").map(part => part.split("=")));
-    const fields = [["voter", given.get("voter")], ["action", "status"]], marks = new Map();
-    for (const question of questions.filter(({number}) => given.has(`q${number}`))) {
-      const envelope = given.get(`q${question.number}`), [chosen, ...seeds] = envelope.split(".");
-      if (!/^([0-9a-f]{2})+(\.[0-9a-f]{64}){2}$/.test(envelope)) return place.dataset.noLink;  // a part of the link
-      marks.set(question, [...envelopes.fromHex(chosen)]);
-      const ballot = await envelopes.sealBallot(question, given.get("voter"), marks.get(question), seeds);
-      fields.push([`id${question.number}`, ballot.id]);
-    }
-    if (!marks.size) return place.dataset.noLink;
-    const answer = await fetch(location.pathname.replace(/\/look$/, "") + location.search, {method: "POST", body: new URLSearchParams(fields)}).catch(() => null);
-    if (!answer || !answer.ok) return place.dataset.noAnswer;
-    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    if (page.querySelector("form .problem")) return place.dataset.noLink;  // nobody has this code here
-    if (!page.querySelector("[data-same]")) return page.querySelector("[data-other]") ? place.dataset.other : page.querySelector(".present, main p").textContent;
-    for (const [question, chosen] of marks) {
-      const section = place.querySelector(`[data-number="${question.number}"]`);
-      showMarks(section, question, chosen);
-      section.hidden = false;
-    }
-    place.querySelector(".means").hidden = false;
-    return place.dataset.inside;
-  }
-  const place = document.getElementById("look");
-  if (place) {
-    const say = text => { place.querySelector("[role=status]").textContent = text; };
-    place.hidden = false;
-    needs.remove();
-    lookInside(place).then(say, error => {  // a damaged link has no keys or numbers
-      console.warn(error);
-      say(place.dataset.noLink);
-    });
-  }
   const ids = () => Object.entries(sealed).map(([number, {id}]) => `id${number}=${id}`).join("&");
   return {
-    Problem, failed, fieldsOf, complete, reveal,
+    Problem, failed, questions, voterOf, fieldsOf, showMarks, complete, reveal,
     get code() { return code; },
     get chosen() { return chosen; },
     get cast() { return ids(); },

@@ -15,6 +15,7 @@ const wholeCode = new RegExp(`(?:^|[^0-9a-z])([0-9a-z](?:${SEPARATORS}[0-9a-z]){
 const linkCode = wholeCode ? wholeCode[1] : decoded(linkStart);
 const earlier = [];  // the steps before this one, for the back button
 const place = `ballot ${location.pathname} ${linkCode}`;  // of what this tab keeps of the ballot
+let lastKept = null;  // what this page has put there, or found there
 
 function decoded(text) {
   try {
@@ -80,11 +81,12 @@ function keep() {
   const form = document.querySelector("form.ballot");
   if (!form || !form.querySelector(".question")) return;
   const order = [...form.querySelectorAll(".rows > li")].map(row => row.dataset.key);
-  storage(kept => kept.setItem(place, JSON.stringify({marks: marksOf(form), seed: form.elements.seed.value, order})));
+  lastKept = JSON.stringify({marks: marksOf(form), seed: form.elements.seed.value, order});
+  storage(kept => kept.setItem(place, lastKept));
 }
 // Puts the candidates in the order that the tab has kept. Returns the marks.
 function kept(form) {
-  const found = storage(kept => JSON.parse(kept.getItem(place)));
+  const found = storage(kept => JSON.parse(lastKept = kept.getItem(place)));
   if (!found || !form.querySelector(".question")) return [];
   for (const list of form.querySelectorAll(".rows")) {
     const rows = [...list.children].sort((a, b) => found.order.indexOf(a.dataset.key) - found.order.indexOf(b.dataset.key));
@@ -92,6 +94,32 @@ function kept(form) {
   }
   form.elements.seed.value = found.seed;
   return found.marks.split("&");
+}
+// Takes the choice out of a step: the next person at this device must not find it.
+function empty(main) {
+  for (const field of main.querySelectorAll("input[name^=q]")) {
+    if (["radio", "checkbox"].includes(field.type)) field.checked = field.defaultChecked = false;
+    else field.value = field.defaultValue = "";
+  }
+  for (const list of main.querySelectorAll(".ranked .rows")) list.dispatchEvent(new Event("restored"));
+  for (const said of main.querySelectorAll(".said")) said.textContent = "";
+  for (const link of main.querySelectorAll(".away a")) link.hash = link.hash.split("&")[0];
+  for (const link of main.querySelectorAll("a.look")) link.hash = "";  // of an earlier ballot
+  for (const each of main.querySelectorAll("section.question, button[value=cast], .problem:not([data-offline])")) each.remove();
+}
+const steps = () => [...earlier, document.querySelector("main")];
+// After a ballot was sent, the steps before the last page say only what has become of it.
+function forgetChoice(lastPage) {
+  storage(kept => kept.removeItem(place));
+  lastKept = null;
+  const heading = lastPage.querySelector("main h1"), numbers = lastPage.querySelector(".numbers");
+  for (const main of steps()) {
+    const asks = main.querySelector("button[value=cast]");  // the second step
+    empty(main);
+    if (!asks) continue;
+    main.querySelector("h1").textContent = heading.textContent;
+    if (numbers) main.insertBefore(numbers.cloneNode(true), main.querySelector("form"));
+  }
 }
 // The code and the marks travel to another community behind the "#", which browsers never send. For
 // another language, the code is enough: the tab keeps the marks.
@@ -133,6 +161,8 @@ async function status(form) {
     return;
   }
   form.querySelector(".present").textContent = said.textContent;
+  const numbers = page.querySelector(".numbers");
+  if (numbers) form.querySelector(".numbers").replaceWith(numbers);
   if (problem) form.querySelector(".code").hidden = false;
   else if (!form.querySelector(".question")) form.querySelector(".actions").hidden = true;  // this was the question
 }
@@ -223,8 +253,9 @@ document.addEventListener("visibilitychange", () => {  // who comes back to the 
   look();
 });
 
-// A reload asks for the last ballot, and not for the one of the link.
-history.replaceState({step: 0}, "", secret && /^id\d/.test(linkMarks[0]) ? `#${linkStart}` : location.href);
+// The address keeps only the code. So it shows no choice, and a reload asks for the last ballot, not for
+// the one of the link.
+history.replaceState({step: 0}, "", linkMarks.length ? `#${linkStart}` : location.href);
 const firstText = document.querySelector("main").textContent;
 const isNew = fillIn();
 const marks = isNew ? kept(document.querySelector("form.ballot")) : [];
@@ -232,6 +263,7 @@ start();
 if (isNew) {
   const form = document.querySelector("form.ballot");
   restore(form, linkMarks.length ? linkMarks : marks);
+  if (linkMarks.length && marksOf(form)) keep();
   status(form);
 }
 wait();
@@ -252,6 +284,16 @@ addEventListener("popstate", event => {  // the back button shows the step befor
   const form = main.querySelector("form.ballot");
   if (form.querySelector(".present") && form.elements.code.value) status(form);  // a ballot may be there now
 });
+// A secret ballot can be cast on another page: in another language, or at another community. The back
+// button must not find the choice on this one then.
+if (secret) {
+  document.addEventListener("click", event => {
+    if (event.target.closest(".away a")) storage(kept => kept.removeItem(place));  // the link has the marks
+  });
+  addEventListener("pageshow", event => {
+    if (event.persisted && storage(kept => kept.getItem(place)) !== lastKept) steps().forEach(empty);
+  });
+}
 let pressed = null;  // old browsers do not say which button has sent a form; Enter presses the first one
 document.addEventListener("click", event => { pressed = event.target.closest("button"); });
 document.addEventListener("submit", async event => {
@@ -270,11 +312,7 @@ document.addEventListener("submit", async event => {
       if (next) restore(next, marksOf(document.querySelector(".chosen") ? secret.chosen : form).split("&"));
       for (const old of form.querySelectorAll(".problem")) old.remove();
     }
-    if (button.value === "cast" && !page.querySelector(".chosen")) {
-      storage(kept => kept.removeItem(place));
-      document.querySelector("main h1").textContent = page.querySelector("main h1").textContent;  // for the back button
-      button.remove();
-    }
+    if (button.value === "cast" && !page.querySelector(".chosen")) forgetChoice(page);
     show(page);
   } catch (error) {
     console.warn(error);

@@ -4,13 +4,31 @@ from __future__ import annotations
 
 import json
 from importlib.resources import files
+from itertools import product
 
+import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, derive_private_key
 
-from ballot.election.envelopes import ballot_id, ballot_text, info, open_envelopes, voter_key
+from ballot.election.envelopes import (
+    INFORMAL,
+    ballot_id,
+    ballot_text,
+    choice_of,
+    info,
+    open_envelopes,
+    short_number,
+    voter_key,
+)
+from ballot.election.messages import Rules
+from ballot.election.validation import KIND_OF_METHOD
 from ballot.web.key_file import public_part
+from tests.ballot.samples import contest
 from tests.browser import firefox, in_node
+
+pytest.importorskip("litestar")
+
+from ballot.web.secret_vote import mark_limits
 
 SCRIPT = files("ballot").joinpath("web/templates/envelopes.js").read_text(encoding="utf-8")
 KEY, VOTER, MARKS = "lake/board", bytes(range(32)), bytes([2, 0, 1])
@@ -88,6 +106,44 @@ def test_the_rule_of_safari_refuses_a_key_without_its_point():
         "pkcs8", Buffer.from("{bare}", "hex"), {{name: "ECDH", namedCurve: "P-256"}}, true,
         ["deriveBits"])"""
     assert "lacks its public point" in in_node(SAFARI, f"await {imported}.catch(String)")
+
+
+def test_the_browser_and_the_sites_give_a_ballot_the_same_number():
+    number = in_node(SCRIPT, f"envelopes.shortNumber('{KNOWN_ID}')")
+    assert number == short_number(bytes.fromhex(KNOWN_ID))
+
+
+TABLE = [
+    (contest("motion"), [0, 1, 0], True),
+    (contest("motion"), [2, 0, 0], False),
+    (contest("plurality"), [0, 0, 0], True),
+    (contest("plurality"), [1, 1, 0], False),
+    (contest("plurality", seats=2), [1, 1, 0], True),
+    (contest("approval", max_choices=2), [1, 1, 1], False),
+    (contest("irv"), [9, 0, 255], True),
+    (contest("irv"), [1, 2], False),
+    (contest("irv"), [1, 2, 3, 0], False),
+    (contest("irv", max_ranks=2), [1, 2, 2], True),
+    (contest("irv", max_ranks=2), [1, 2, 3], False),
+    (contest("star"), [5, 0, 5], True),
+    (contest("star"), [6, 0, 0], False),
+    (contest("star", rules=Rules(max_score=9)), [6, 0, 0], True),
+]
+"""Marks in an envelope, and whether they count."""
+
+
+def test_the_look_page_takes_the_marks_that_the_count_takes():
+    """The table, and then all small marks for its contests and for each method."""
+    assert [choice_of(each, bytes(marks)) != INFORMAL for each, marks, _ in TABLE] == [
+        counts for *_, counts in TABLE
+    ]
+    contests = {*(each for each, *_ in TABLE), *map(contest, KIND_OF_METHOD)}
+    rows = [(each, marks) for each, marks, _ in TABLE]
+    rows += product(contests, product((0, 1, 2, 5, 6), repeat=3))
+    given = msgspec.json.encode([(mark_limits(each), marks) for each, marks in rows]).decode()
+    found = in_node(SCRIPT, f"{given}.map(row => envelopes.isValid(...row))")
+    for (each, marks), is_valid in zip(rows, found, strict=True):
+        assert is_valid == (choice_of(each, bytes(marks)) != INFORMAL), (each, marks)
 
 
 @pytest.mark.long

@@ -107,12 +107,27 @@ def test_members_vote_on_the_questions_that_are_open(status: Status) -> None:
     assert STAGES["open"].missing in asyncio.run(vote(writers, FORM).answer("status")).content
     page = asyncio.run(vote(writers, FORM).answer("cast")).content
     assert writers.cast == [KEYS[0]]
-    assert f"<strong>{KEYS[0]}</strong> {texts.IN_THE_BOX}" in page
+    assert f">{KEYS[0]}</strong> {texts.IN_THE_BOX}" in page
     assert f'<h1 tabindex="-1">{texts.IN_THE_BOX}' not in page
     assert (
         texts.IS_THIS_IT
         not in asyncio.run(vote(Writers(status, status), FORM).answer("check")).content
     )
+
+
+def test_a_void_first_question_does_not_hide_the_ballot_of_the_second() -> None:
+    writers = Writers("voided", "closed")
+    writers.cast.append(KEYS[1])
+    assert STAGES["counted"].present in asyncio.run(vote(writers, FORM).answer("status")).content
+
+
+def test_the_page_names_the_least_secret_of_its_questions() -> None:
+    site = vote(Writers("open", "open"), {})
+    first, second = (each.known for each in site.questions)
+    first.definition = msgspec.structs.replace(first.sealed, secrecy="secret")
+    assert texts.NOT_SECRET in site.choose().content
+    second.definition = msgspec.structs.replace(second.sealed, roll="shares")
+    assert texts.BY_SHARE in site.choose().content
 
 
 def test_a_question_without_a_choice_leaves_the_others_as_they_are() -> None:
@@ -139,13 +154,9 @@ def test_who_has_chosen_a_candidate_that_withdraws_looks_again(
     again = asyncio.run(site.answer("cast")).content
     assert texts.NOT_SURE in again and '<span lang="" dir="auto" translate="no">c</span>' in again
     writers.silent = False  # a ballot from before that is in the box, and a new one is refused
-    assert (
-        f"<strong>{KEYS[0]}</strong> {texts.IN_THE_BOX}" in asyncio.run(site.answer("cast")).content
-    )
+    assert f">{KEYS[0]}</strong> {texts.IN_THE_BOX}" in asyncio.run(site.answer("cast")).content
     writers.refusal = Refused("unknown_candidate", "a candidate has withdrawn")
-    assert (
-        f"<strong>{KEYS[0]}</strong> {texts.WITHDRAWN}" in asyncio.run(site.answer("cast")).content
-    )
+    assert f">{KEYS[0]}</strong> {texts.WITHDRAWN}" in asyncio.run(site.answer("cast")).content
 
 
 def test_a_refusal_is_shown_if_the_writer_is_lost_right_after_it() -> None:
@@ -404,6 +415,7 @@ def test_who_comes_back_to_the_page_does_not_wait_for_the_ballot(
 def test_the_back_button_does_not_offer_a_ballot_that_was_cast(site: tuple[Page, Answers]) -> None:
     page, _ = site
     page.goto(f"{ADDRESS}#{CODE}")
+    page.check("input[name=q1][value=yes]")
     page.click(f"text={texts.CHECK}")
     page.click(f"text={texts.CAST}")
     page.wait_for_selector(f"text={texts.IN_THE_BOX_MORE}")
@@ -411,6 +423,10 @@ def test_the_back_button_does_not_offer_a_ballot_that_was_cast(site: tuple[Page,
     page.wait_for_selector(f"{IN_BOX} >> visible=true")
     assert page.get_by_text(texts.CHANGE, exact=True).is_visible()
     assert not page.get_by_text(texts.CAST).count()
+    assert not page.locator(".chosen, input[value=yes]").count()
+    page.go_back()
+    page.wait_for_selector(f"text={STAGES['open'].present}")
+    assert not page.locator("input:checked").count()
 
 
 def test_the_writer_knows_first_that_voting_has_closed(site: tuple[Page, Answers]) -> None:
