@@ -5,6 +5,7 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from urllib.request import urlopen
 
 import pytest
@@ -70,10 +71,15 @@ class FirefoxTab(Tab):
         self._element(selector).send_keys(text)
 
 
-@pytest.fixture(params=["Firefox", "Chromium"])
-def tab(request, cluster) -> Iterator[Tab]:
+@pytest.fixture(scope="module")
+def officers(cluster) -> list[Browser]:
     pytest.importorskip("litestar")
     cluster.wait_for_sites()
+    return [Browser(cluster, "MI", officer(cluster, name, "MI")) for name in ("Ida", "Ivo")]
+
+
+@pytest.fixture(params=["Firefox", "Chromium"])
+def tab(request) -> Iterator[Tab]:
     if request.param == "Firefox":
         with firefox() as driver:
             yield FirefoxTab(driver)
@@ -109,9 +115,8 @@ def vote(tab: Tab, link: str, answer: str, first: str) -> list[str]:
     return tab.all(".numbers code")
 
 
-def test_a_whole_secret_vote(cluster, tab, tmp_path):
-    names = (f"{name} of {type(tab).__name__}" for name in ("Ida", "Ivo"))
-    ida, ivo = (Browser(cluster, "MI", officer(cluster, name, "MI")) for name in names)
+def test_a_whole_secret_vote(cluster, officers, tab, tmp_path):
+    ida, ivo = officers
     path = ida.new_vote("Summer", secret="1", contact="board@x.example", **QUESTIONS)
     key, sites = path.removeprefix("/office/"), cluster.sites.urls
     ida.send(f"{path}/members", {"revision": "1"}, file=MEMBERS.encode())
@@ -163,7 +168,8 @@ def test_a_whole_secret_vote(cluster, tab, tmp_path):
         def is_verified(question: str = question) -> bool:
             file = tmp_path / "export.zip"
             file.write_bytes(read(f"{sites['TX']}api/elections/{question}/export.zip"))
-            done = ballot("verify", str(file), "--all", "--code", code)
+            with ThreadPoolExecutor(1) as thread:  # Playwright has an event loop in this one
+                done = thread.submit(ballot, "verify", str(file), "--all", "--code", code).result()
             assert done.returncode == 0 and "This code has a ballot" in done.stdout, done
             return True
 
