@@ -45,7 +45,7 @@ from ballot.report.html import Site, fill
 from ballot.report.language import Spoken, address, current, say
 from ballot.report.names import with_usual_answers
 from ballot.report.shares import votes
-from ballot.report.stages import STAGES, Stage, stage_of
+from ballot.report.stages import STAGES, Stage
 from ballot.requests import Outcome, VoterStatus
 from ballot.web import voter_texts as texts
 from ballot.web.ballot_form import (
@@ -181,15 +181,9 @@ class Question(msgspec.Struct):
 
     def follow(self, status: Status, closes: int, *, is_counted: bool = True) -> None:
         """Sets the stage, for what the site or the writer knows."""
-        planned, now = self.sealed.closes or 0, int(time.time() * 1000)
         figures = msgspec.structs.replace(self.known.figures, status=status, closes=closes)
-        self.stage = stage_of(
-            status,
-            closes=closes,
-            planned=planned,
-            is_counted=is_counted,
-            counts_slips=figures.counts_slips(now),
-        )
+        known = msgspec.structs.replace(self.known, figures=figures)
+        self.stage = known.stage(is_counted=is_counted)
         if self.stage.group == "Not yet open":
             self.at = self.sealed.opens or 0
         elif self.stage.is_open:
