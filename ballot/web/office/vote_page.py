@@ -414,8 +414,9 @@ async def vote_page(
     read: FromQuery[str] = "",
 ) -> Response[Any]:
     """The state of the vote, and the next step. `read`: the revision of the list just checked."""
-    has_changed = read and not vote.sealed and revision_of(read) != vote.revision
-    return await _show(office, counts, officer, vote, say(LOOK_AGAIN) if has_changed else "")
+    if read and (vote.sealed or revision_of(read) == vote.revision):
+        return go(f"/office/{vote.key}")
+    return await _show(office, counts, officer, vote, say(LOOK_AGAIN) if read else "")
 
 
 @post(PATH, include_in_schema=False, status_code=200)

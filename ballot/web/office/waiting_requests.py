@@ -265,6 +265,9 @@ class _Words:
                         facts.append(say("New name: {name}.", name=visible(owner.name)))
                     if address := member.offers[code]:
                         facts.append(say("New address: {address}.", address=address))
+                    if member.proxy and owner and owner.keeps_proxy:
+                        proxy = visible(member.proxy.name)
+                        facts.append(say("{name} votes for this member.", name=proxy))
             old = member.share if member else 0
             share = shares.get(hashed, old)
             if share != old:

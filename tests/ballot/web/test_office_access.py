@@ -24,6 +24,7 @@ from tests.ballot.web.board_site import (
 pytest.importorskip("litestar")
 
 from ballot.web import site
+from ballot.web.lookup import SCHEMA
 from ballot.web.office import home
 
 VOTE = "/office/{facility:str}/{id:str}"
@@ -60,27 +61,29 @@ OF_SITE = {
     ("POST", "/office/restore"): ANY,
 }
 """The routes that others can use, too. They must leave the vote out."""
+ONE = "{facility:str}/{id:str}"
+PUBLIC = {
+    *("/", "/health", "/secrecy", "/api", "/api/community", "/api/elections", "/api/events"),
+    *(f"/vote/{ONE}{more}" for more in ("", "/look")),
+    *(f"/elections/{ONE}{more}" for more in ("", "/frame", "/map")),
+    *(f"/api/elections/{ONE}{more}" for more in ("", "/events", "/history", "/map", "/results")),
+    *(f"/api/elections/{ONE}/{name}" for name in ("ballots.blt", "ballots.csv", "results.csv")),
+    *(f"/api/elections/{ONE}/{name}" for name in ("export.zip", "figures", "figures/{name:str}")),
+}
+"""The routes that answer everybody alike. They get neither the officers' file nor a session."""
 SECRETS = re.compile("|".join([*NAMES, r"\d@lake\.example", "could vote", r"\d+ of \d+"]))
 
 
 def routes(board):
-    """Returns method and path of each route that knows who is signed in, or reads the store.
-
-    Public routes get neither. They run in the other process, and answer everybody alike.
-    """
-    app = site.pages(
-        board.office.reader,
-        (*site.PUBLIC_ROUTES, *site.OFFICE_ROUTES),
-        sites={},
-        office=board.office,
-    )
+    """Returns what each route of the application gets, by its method and path."""
+    handlers = (*site.PUBLIC_ROUTES, *site.OFFICE_ROUTES)
+    app = site.pages(board.office.reader, handlers, sites={}, office=board.office)
     return {
-        (method, route.path)
+        (method, route.path): {*handler.parsed_fn_signature.parameters}
         for route in app.routes
         for handler in route.route_handlers
         for method in handler.http_methods - {"OPTIONS"}
-        if route.path.startswith("/office")
-        or {"office", "officer", "vote"} & {*handler.parsed_fn_signature.parameters}
+        if not route.path.startswith(SCHEMA)
     }
 
 
@@ -125,7 +128,11 @@ def closed(tmp_path_factory):
 
 
 def test_each_route_is_known(closed):
-    assert routes(closed) == {*OF_VOTE, *OF_SITE}, "add the route to OF_VOTE or to OF_SITE"
+    found = routes(closed)
+    public = {(method, path) for method, path in found if path in PUBLIC}
+    assert found.keys() - public == {*OF_VOTE, *OF_SITE}, "add it to OF_VOTE, OF_SITE or PUBLIC"
+    for route in public:
+        assert not found[route] & {"office", "officer", "vote"}, route
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ballot.election import messages as m
 from ballot.election.codes import code_hash
 from ballot.election.slips import box_number
-from ballot.office.database import NewOwner
+from ballot.office.database import NewOwner, Proxy
 from ballot.office.desk import View
 from ballot.office.mail_texts import Template
 from ballot.office.mailings import mailing_of
@@ -224,6 +224,14 @@ def test_nobody_agrees_to_a_new_link_whose_address_has_changed_since_then(board)
         assert LOOK_AGAIN in board.press("Bob", action="confirm", **fields).text
     board.store.save_members(KEY, [zoe])
     assert board.press("Bob", action="confirm", **fields).status_code == 303
+
+
+def test_the_page_says_that_a_proxy_gets_the_new_links_of_others(board):
+    zoe, yan, _ = board.store.members(KEY)
+    board.store.save_members(KEY, [replace(yan, proxy=Proxy(zoe.number, zoe.name, zoe.email))])
+    (mark,) = re.findall(r'name="member1" value="(\w+)"', board.send("Ann", f"{PATH}/members").text)
+    board.press("Ann", f"{PATH}/members", action="new-link", member1=mark, address="z@lake.example")
+    assert "Yan Rook. Zoe Quill votes for this member." in board.requests("Bob")[0][0]
 
 
 def test_a_member_who_waits_to_be_added_gets_no_proxy_meanwhile(board):
