@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from ballot.election.history import Change
 from ballot.election.messages import Definition
 from ballot.report.history import Line, history_lines, sentence
-from ballot.report.language import later, say
+from ballot.report.language import say
 from ballot.report.names import question_titles
 from ballot.report.numbers import listing
 from ballot.web.api import HistoryChange
@@ -30,7 +30,6 @@ BETWEEN, NOTHING = ".", "-"
 """In the id of a paper: between its questions, and for one without a change."""
 TOGETHER_MS = 60_000
 """Equal changes of several questions within this time are one change of the vote."""
-UNREADABLE = later("This site cannot read the history of this vote now. Load this page again.")
 
 
 def _in_order(changes: Mapping[str, Sequence[Change]]) -> list[tuple[str, Change]]:

@@ -68,9 +68,9 @@ from ballot.report.stages import AFTER_CLOSE
 from ballot.web import voter_texts as texts
 from ballot.web.ballot_form import Form
 from ballot.web.counts import Counts
-from ballot.web.election_pages import NOT_CONNECTED
+from ballot.web.election_pages import NO_HISTORY, NOT_CONNECTED
 from ballot.web.exports import Exports, signed_counts
-from ballot.web.histories import UNREADABLE, vote_history
+from ballot.web.histories import vote_history
 from ballot.web.lookup import NO_CACHE, download, field, form_data, result_of
 from ballot.web.marks import OtherSites
 from ballot.web.office.home import Office, Officer, go, revision_of, steps
@@ -212,7 +212,7 @@ async def _sealed(
         all_officers=sorted({*officers, *(o.name for o in office.store.officers())}),
         away=await _away(office, vote),
         history=history,
-        no_history=say(UNREADABLE) if history is None else "",
+        no_history=say(NO_HISTORY) if history is None else "",
         box=_entered_box(office, officer, vote, view),
         invited=office.store.has_mail(vote.key, "invitation"),
         candidates=_candidates(vote, view),
@@ -545,7 +545,7 @@ async def minutes_file(
     if not answers:
         raise ServiceUnavailableException(AFTER_CLOSE)
     if (history := await vote_history(office.reader, vote.sealed)) is None:
-        raise ServiceUnavailableException(UNREADABLE)
+        raise ServiceUnavailableException(NO_HISTORY)
     found = [each for each, _ in answers]
     voters = [say_count(n, "{n} member could vote.", "{n} members could vote.") for _, n in answers]
     eligible = voters[0]

@@ -320,12 +320,23 @@ def test_the_second_officer_sees_the_number_and_the_totals_of_the_box(board):
     board.both(action="open")
     enter_box(board)
     ((text, fields),) = board.requests("Bob")
-    assert f"Chair: Number of the box: {NUMBERS[0]}" in text
-    assert f"Treasurer: Number of the box: {NUMBERS[1]}" in text
+    assert f"Chair: The number of the box is {NUMBERS[0]}." in text
+    assert f"Treasurer: The number of the box is {NUMBERS[1]}." in text
     assert "Chair: Totals: Jon 2, Kim 0, Nothing chosen 1" in text
     assert "Write this down" in board.send("Ann").text
     board.press("Bob", action="decline", **fields)
     assert "Write this down" not in board.send("Ann").text
+
+
+def test_the_minutes_have_the_numbers_that_the_officer_has_written_down(board):
+    board.both(action="open")
+    enter_box(board)
+    ((_, fields),) = board.requests("Bob")
+    board.press("Bob", action="confirm", **fields)
+    for writer in board.writers.values():
+        writer.commands.follow_schedule(AT)
+    minutes = words(board.send("Ann", f"{PATH}/minutes").text)
+    assert all(f"The number of the box is {each}." in minutes for each in NUMBERS)
 
 
 def test_one_officer_gets_the_number_of_the_form_whatever_the_writer_records(tmp_path, monkeypatch):
@@ -342,7 +353,7 @@ def test_one_officer_gets_the_number_of_the_form_whatever_the_writer_records(tmp
         enter_box(board)
         assert [*board.state(TREASURER).choices] == [vote_for("nia")]
         page = words(board.send("Ann").text)
-        assert f"Treasurer: Number of the box: {NUMBERS[1]} Write this down" in page
+        assert f"Treasurer: The number of the box is {NUMBERS[1]}. Write this down" in page
 
 
 @pytest.mark.parametrize(

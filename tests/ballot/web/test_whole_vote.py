@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from ballot.election.history import Change
 from ballot.election.messages import CloseElection, ConfirmAction, RemoveVoters
-from ballot.web.histories import TOGETHER_MS, UNREADABLE, vote_history
+from ballot.web.election_pages import NO_HISTORY
+from ballot.web.histories import TOGETHER_MS, vote_history
 from ballot.web.reader import Reader
 from tests.ballot.samples import definition
 from tests.ballot.web.board_site import CHAIR, KEY, PATH, TREASURER, board_site, words
@@ -49,7 +50,7 @@ def test_without_the_history_of_a_question_the_page_says_so_and_there_are_no_min
     board, monkeypatch
 ):
     board.both(action="close")
-    assert UNREADABLE not in board.send("Ann").text
+    assert NO_HISTORY not in board.send("Ann").text
     read = Reader.history
 
     async def history(reader, key):
@@ -58,7 +59,7 @@ def test_without_the_history_of_a_question_the_page_says_so_and_there_are_no_min
     monkeypatch.setattr(Reader, "history", history)
     page, minutes = board.send("Ann"), board.send("Ann", f"{PATH}/minutes")
     assert (page.status_code, minutes.status_code) == (200, 503)
-    assert UNREADABLE in page.text and UNREADABLE in minutes.text
+    assert NO_HISTORY in page.text and NO_HISTORY in minutes.text
 
 
 def test_the_list_of_votes_has_the_status_of_the_question_that_is_behind(board):
