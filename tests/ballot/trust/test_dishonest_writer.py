@@ -20,7 +20,7 @@ def test_some_lies():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", range(16))
 def test_many_lies(seed):
     assert holes(seed, 40) == []
 

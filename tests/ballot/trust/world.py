@@ -25,9 +25,10 @@ from ballot.election.envelopes import choice_of
 from ballot.election.history import HISTORY, Change, History
 from ballot.election.opening import ABSENT_MS, STEPS, keys_of
 from ballot.election.projections import SUMMARY, Summary
-from ballot.election.rules import evolve, scheduled
+from ballot.election.rules import ballots_counted, evolve, scheduled
 from ballot.election.slips import ON_PAPER
 from ballot.election.state import Election
+from ballot.election.tally import count
 from ballot.replication.messages import START, Record, batch, entry_after
 from ballot.report.history import history_lines
 from ballot.requests import Projected
@@ -310,8 +311,18 @@ class World:
         await self.open_envelopes()
         if self.kind == "named" and self.dice.random() < 0.3:
             await self.officer(m.InvalidateBallot, credential=self.hashes(VOTERS[0])[0].hex())
+        await self.decide_tie()
         if self.dice.random() < 0.3:
             await self.officer(m.ValidateElection)
+
+    async def decide_tie(self):
+        dice, state = random.Random(self.dice.random()), self.state
+        if state.status == "closed" and self.contest.rules.tie == "officers":
+            result = count(state.definition, ballots_counted(state), changes=state.candidates)
+            if result.undecided:
+                tied = result.undecided.candidates
+                decision = m.TieDecision(tied, (dice.choice(tied),), "by lot")
+                await self.officer(m.DecideTie, decision=decision)
 
     def history(self):
         """Returns the sentences that everybody reads, None if the page says that it has none."""
