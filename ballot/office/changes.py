@@ -30,6 +30,7 @@ from ballot.office.mail_texts import new_mails
 from ballot.office.mailings import write_recorded
 from ballot.office.member_list import mail_address
 from ballot.office.member_shares import in_words
+from ballot.office.paper import length_fault
 from ballot.office.post import now_ms
 from ballot.office.proxies import refreshed, represented_by
 from ballot.office.sealing import random_code
@@ -188,6 +189,8 @@ class Changes:
         So do a name and a share, such as after a flat was sold: see `owner`. Who has read the mails
         of these members also had the links with which they vote for others, so these get new codes.
         """
+        if fault := length_fault(owner.name):
+            raise OfficeError(fault)
         view, found = await self._chosen(click)
         if owner != SAME and len(found) > 1:
             raise OfficeError(say("Choose one member for a new name or share."))

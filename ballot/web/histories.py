@@ -128,6 +128,8 @@ class Topic:
             own_text=change.own_text,
             new_codes=change.new_codes,
             repeated=change.repeated,
+            box=change.box,
+            marked=dict(change.marked),
         )
 
     def _events(self, after: Mapping[str, int]) -> Iterator[bytes]:

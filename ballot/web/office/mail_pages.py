@@ -38,6 +38,7 @@ from ballot.office.sealing import check_versions
 from ballot.report.language import language, languages, later, say, say_count
 from ballot.report.stages import stage_of
 from ballot.web.ballot_form import Form
+from ballot.web.guard import UPLOAD_BYTES_MAX
 from ballot.web.lookup import field, form_data
 from ballot.web.office.home import Office, Officer, admitted, go
 
@@ -156,7 +157,7 @@ async def mail_page(
     return _page(office, officer, vote, view, chosen, text, to)
 
 
-@post(PATH, include_in_schema=False, status_code=200)
+@post(PATH, include_in_schema=False, status_code=200, request_max_body_size=UPLOAD_BYTES_MAX)
 async def mail_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],

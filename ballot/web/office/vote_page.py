@@ -41,7 +41,6 @@ from ballot.election.messages import (
     WithdrawCandidate,
 )
 from ballot.election.messages import Officer as OfficerEntry
-from ballot.election.opening import waits_for_key
 from ballot.election.quorum import quorum_number
 from ballot.files.local_time import BadTime, time_ms
 from ballot.files.machine_zone import machine_zone
@@ -61,7 +60,6 @@ from ballot.report.minutes import Question, minutes, question
 from ballot.report.names import candidate_names, question_titles, visible, with_usual_answers
 from ballot.report.notes import reason_text
 from ballot.report.numbers import listing
-from ballot.report.opening_news import News, opening_news
 from ballot.report.sentences import answer, method_sentences, result_status
 from ballot.report.shares import members_sentence
 from ballot.report.stages import AFTER_CLOSE
@@ -74,8 +72,9 @@ from ballot.web.histories import vote_history
 from ballot.web.lookup import NO_CACHE, download, field, form_data, result_of
 from ballot.web.marks import OtherSites
 from ballot.web.office.home import Office, Officer, go, revision_of, steps
+from ballot.web.office.vote_trouble import broken_rules, changed_key, envelope_news
 from ballot.web.office.waiting_requests import Waiting, as_shown, box_line, waiting_requests
-from ballot.web.reader import Known, opening_of
+from ballot.web.reader import Known
 from ballot.web.work import CountError
 
 PATH = "/office/{facility:str}/{id:str}"
@@ -187,7 +186,11 @@ async def _sealed(
     zone = first.time_zone or ""
     officers = {each.name for each in view.any_officers}
     waiting = _waiting(office, officer, vote, view, members)
-    history = await vote_history(office.reader, vote.sealed)
+    history, broken, key_problem = await asyncio.gather(
+        vote_history(office.reader, vote.sealed),
+        broken_rules(office, counts, vote),
+        changed_key(office, vote, view),
+    )
     return office.vote_page(
         "office_vote.html",
         officer,
@@ -220,7 +223,9 @@ async def _sealed(
         is_over=view.counts_slips(now_ms()),
         ties=await _ties(office, counts, vote, view),
         can_withdraw=vote.secrecy == "named" or view.status == "sealed",
-        envelopes=await _envelopes(office, vote, view) if vote.secrecy == "secret" else None,
+        envelopes=await envelope_news(office, view) if vote.secrecy == "secret" else None,
+        broken=broken,
+        changed_key=key_problem,
         problem=problem,
     )
 
@@ -333,23 +338,6 @@ def _candidates(vote: Vote, view: View) -> list[tuple[str, list[tuple[str, str]]
             rows = [(f"{key} {each.id}", names[each.id].full) for each in contest.candidates]
             found.append((sealed.title, rows))
     return found
-
-
-async def _envelopes(office: Office, vote: Vote, view: View) -> News | None:
-    """Returns what the communities do for the envelopes, if a question waits for that."""
-    text = "This site does not know the state of the envelopes yet. Load this page again."
-    for key, writer in view.questions.items():
-        known = office.reader.known(key)
-        if writer.status not in ("sealed", "opening"):
-            continue
-        if known is None or (opening := await opening_of(office.reader, known)) is None:
-            return News(say(text))
-        if writer.status == "opening":
-            return opening_news(opening, known.figures.casted_ballots)
-        if community := waits_for_key(opening):
-            text = "Voting can open as soon as the site of {community} has made its key."
-            return News(say(text, community=community))
-    return None
 
 
 def _quorums(vote: Vote, eligible: int, voted: int) -> list[str]:

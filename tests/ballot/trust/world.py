@@ -310,7 +310,8 @@ class World:
         await self.close()
         await self.open_envelopes()
         if self.kind == "named" and self.dice.random() < 0.3:
-            await self.officer(m.InvalidateBallot, credential=self.hashes(VOTERS[0])[0].hex())
+            kind = self.dice.choice([m.ValidateBallot, m.InvalidateBallot])
+            await self.officer(kind, credential=self.hashes(VOTERS[0])[0].hex())
         await self.decide_tie()
         if self.dice.random() < 0.3:
             await self.officer(m.ValidateElection)

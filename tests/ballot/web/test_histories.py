@@ -139,3 +139,9 @@ def test_the_questions_of_a_paper_have_one_history_whatever_their_order() -> Non
         await reader.leave()
 
     asyncio.run(run())
+
+
+def test_programs_get_the_number_of_the_box_and_who_has_marked_members() -> None:
+    box = Change(1, "a", 1000, "slips_counted", box="7f3a-9c21-04be-88d1", marked=(("Ann", 3),))
+    (found,) = asyncio.run(Site(**{"lake/one": [box]}).histories.once("lake/one", ["lake/one"]))
+    assert (found.box, found.marked) == (box.box, {"Ann": 3})

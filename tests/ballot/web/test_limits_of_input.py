@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from ballot.election.messages import COMMAND_BYTES_MAX, Choice
+from ballot.election.officers import TEXT_CHARS_MAX
 from ballot.election.validation import CANDIDATES_MAX
 from ballot.files import people
 from ballot.office import backup
@@ -23,6 +24,7 @@ from ballot.web import guard
 from ballot.web.ballot_form import fields
 from ballot.web.lookup import FIELDS_MAX
 from ballot.web.office import backup_page, new_list
+from tests.ballot.web.board_site import PATH, board_site, words
 from tests.ballot.web.test_office_pages import site  # noqa: F401
 
 PAGE = f"/office/{KEY}"
@@ -233,3 +235,16 @@ def test_a_backup_with_all_ballots_of_10000_members_and_a_very_long_name_is_read
     form = {"token": "link", "passphrase": phrase}
     ann[0].post("/office/restore", data=form, files={"file": ("board.ballot-backup", file)})
     assert restored == members
+
+
+def test_after_sealing_a_long_mail_fits_and_a_long_name_does_not(tmp_path):
+    with board_site(tmp_path) as board:
+        mail = {
+            "kind": "invitation",
+            "subject": "A",
+            "text": "{link} " + "я" * (TEXT_CHARS_MAX - 99),
+        }
+        board.press("Ann", f"{PATH}/mail", action="send", **mail)
+        assert len(board.requests("Bob")) == 1
+        page = board.press("Ann", f"{PATH}/members", action="new-link", member1="", name="x" * 257)
+        assert "256" in words(page.text) and len(board.requests("Bob")) == 1

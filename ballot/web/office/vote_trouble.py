@@ -1,0 +1,89 @@
+"""What a vote waits for, or what stops it, apart from its officers: keys, envelopes, the audit."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from ballot.actors.commands import ABSENT_MS
+from ballot.election.opening import present_step, waits_for_key
+from ballot.election.state import Status
+from ballot.office.communities import other_key, public_key
+from ballot.office.database import Vote
+from ballot.office.desk import View
+from ballot.office.post import now_ms
+from ballot.report.language import say
+from ballot.report.names import question_titles
+from ballot.report.opening_news import News, opening_news
+from ballot.web.counts import Counts
+from ballot.web.office.home import Office
+from ballot.web.reader import opening_of
+from ballot.web.work import broken_text
+
+KEY_SECONDS_MAX = 1.0
+"""How long the page waits for the key of a site. One that is slower is taken to have its own."""
+
+
+async def broken_rules(office: Office, counts: Counts, vote: Vote) -> list[str]:
+    """Says of each question whose log has failed the audit which rule it breaks."""
+    questions = [k for k in map(office.reader.known, vote.sealed) if k and k.definition]
+    found = await asyncio.gather(*(counts.broken(each, will_count=False) for each in questions))
+    titles = question_titles(vote.sealed)
+    return [
+        say("{text}: {more}", text=titles[known.key], more=broken_text(broken))
+        if len(titles) > 1
+        else broken_text(broken)
+        for known, broken in zip(questions, found, strict=True)
+        if broken is not None
+    ]
+
+
+async def changed_key(office: Office, vote: Vote, view: View) -> str:
+    """Says which community cannot do its part in a secret vote, because it was set up anew."""
+    if vote.secrecy != "secret" or view.status not in ("sealed", "open", "opening"):
+        return ""
+    keys: dict[str, str] = {}
+
+    async def ask(name: str, url: str) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(KEY_SECONDS_MAX):
+                if (key := await public_key(name, url)) is not None:
+                    keys[name] = key
+
+    await asyncio.gather(*(ask(*each) for each in office.sites.items()))
+    problem = next(filter(None, (other_key(each, keys) for each in vote.sealed.values())), "")
+    what_now = say(
+        "Its site takes no ballots and opens no envelopes. If voting can open, go on with the "
+        "other three sites. If not, declare the vote void."
+    )
+    return f"{problem} {what_now}" if problem else ""
+
+
+async def envelope_news(office: Office, view: View) -> News | None:
+    """Returns what the communities do for the envelopes, if some question waits for that."""
+    asked = (_news(office, key, each.status) for key, each in view.questions.items())
+    found = [each for each in await asyncio.gather(*asked) if each is not None]
+    if not found:
+        return None
+    if without_result := [each for each in found if each.only_void]:
+        return without_result[0]
+    missing = dict.fromkeys(name for each in found for name in each.missing)
+    return News(" ".join(dict.fromkeys(each.text for each in found)), tuple(missing))
+
+
+async def _news(office: Office, key: str, status: Status) -> News | None:
+    if status not in ("sealed", "opening"):
+        return None
+    known = office.reader.known(key)
+    if known is None or (opening := await opening_of(office.reader, known)) is None:
+        text = "This site does not know the state of the envelopes yet. Load this page again."
+        return News(say(text))
+    if status == "sealed":
+        text = "Voting can open as soon as the site of {community} has made its key."
+        community = waits_for_key(opening)
+        return News(say(text, community=community)) if community else None
+    if known.figures.status not in ("opening", "closed"):  # it lacks the last ballots
+        return News(say("The list of ballots is being recorded."))
+    news, step = opening_news(opening, known.figures.casted_ballots), present_step(opening)
+    is_overdue = step is not None and now_ms() >= opening.step(step).since + ABSENT_MS
+    return news if is_overdue else News(news.text, only_void=news.only_void)
