@@ -5,16 +5,25 @@ Each node has one such process. It reads the log of the copy on its node.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from hashlib import sha256
 from pathlib import Path
 
 from msgspec.structs import replace
 
 import otp
-from ballot.actors.ledger import decode_events
+from ballot.actors.ledger import decode_all
 from ballot.actors.plugins import Projections
 from ballot.election import tally
-from ballot.election.messages import Definition, ElectionClosed, Event, Refused, Retry
+from ballot.election.messages import (
+    Definition,
+    ElectionClosed,
+    EpochStarted,
+    Event,
+    LogEvent,
+    Refused,
+    Retry,
+)
 from ballot.election.opening import notes
 from ballot.election.projections import SUMMARY, Summary
 from ballot.election.result import Result
@@ -49,8 +58,11 @@ class Count:
 
     def add(self, entry: Entry) -> None:
         """Adds the next entry of the log."""
+        self._add(entry, [event for _, event in decode_all(entry)])
+
+    def _add(self, entry: Entry, content: Sequence[LogEvent]) -> None:
         self.last = entry.id
-        events = [event for _, event in decode_events(entry)]
+        events = [event for event in content if not isinstance(event, EpochStarted)]
         for event in events:
             self._apply(event)
             if isinstance(event, ElectionClosed):

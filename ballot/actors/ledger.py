@@ -30,22 +30,18 @@ class UnknownEvent(Exception):
     """A newer version of `ballot` has written an event that this one does not know."""
 
 
-def epochs_of(entry: Entry) -> Iterator[EpochStarted]:
-    """Yields the beginnings of epochs in an entry. Raises `UnknownEvent`."""
-    return (event for _, event in _decode_all(entry) if isinstance(event, EpochStarted))
-
-
 def decode_events(entry: Entry) -> Iterator[tuple[int, Event]]:
     """Yields the events of an entry that change the election, with their numbers in it.
 
     Raises `UnknownEvent`.
     """
-    for leaf, event in _decode_all(entry):
+    for leaf, event in decode_all(entry):
         if not isinstance(event, EpochStarted):
             yield leaf, event
 
 
-def _decode_all(entry: Entry) -> Iterator[tuple[int, LogEvent]]:
+def decode_all(entry: Entry) -> Iterator[tuple[int, LogEvent]]:
+    """Yields the same, and the beginnings of epochs."""
     for leaf, raw in enumerate(events_of(entry)):
         try:
             event = _decode(raw)
@@ -103,7 +99,7 @@ class Ledger:
 
     def fold(self, entry: Entry) -> None:
         """Adds the next entry of the log. Raises `UnknownEvent`, and then adds nothing."""
-        for leaf, event in [*_decode_all(entry)]:
+        for leaf, event in [*decode_all(entry)]:
             if not isinstance(event, EpochStarted):
                 self.apply(event, entry.position, leaf)
             elif event.recovered:  # ballots may be missing, which the history says

@@ -11,6 +11,7 @@ from ballot.cli.console import ConsoleError
 from ballot.election.codes import code_hash
 from ballot.election.envelopes import short_number
 from ballot.election.result import Result
+from ballot.election.validation import HOLDERS
 from ballot.files.dataset import Dataset
 from ballot.files.opening_proof import OpeningProof, ProofError, check_proof
 from ballot.files.voter_lines import VoterLine, decode_voters, voters_fault
@@ -77,19 +78,19 @@ def secret_lines(
     proof = None if signed.opening is UNSET else signed.opening
     if data.count > data.slips:
         yield from (note for note in signed.result.notes if note not in counted.notes)
-        yield from _who_has_opened(data, proof)
+        yield from _who_has_opened(proof)
     yield from _changes_of_roll(data, proof)
     if code is not None:
-        is_proved = proof is not None and proof.names_ballots
+        is_proved = proof is not None and proof.names_ballots and len(proof.reports) == HOLDERS
         yield _ballot_of(code, lines, " from a browser" if data.slips else "", is_proved)
 
 
-def _who_has_opened(data: Dataset, proof: OpeningProof | None) -> Iterator[str]:
+def _who_has_opened(proof: OpeningProof | None) -> Iterator[str]:
     if proof is None:
         yield "This file does not prove who has opened the envelopes."
         return
     names = sorted(each.community for each in proof.reports)
-    if len(names) == len(data.definition.holders or ()):
+    if len(names) == HOLDERS:
         yield f"{listing(names)} have opened the envelopes together."
     else:
         yield f"Only {listing(names)} have signed what they found in the envelopes."
@@ -114,7 +115,7 @@ def _changes_of_roll(data: Dataset, proof: OpeningProof | None) -> Iterator[str]
 
 
 def _ballot_of(code: str, lines: Sequence[VoterLine], kind: str, is_proved: bool) -> str:
-    """`is_proved`: the communities have signed that they opened the ballots in `lines`."""
+    """`is_proved`: all communities have signed that they opened the ballots in `lines`."""
     hashed = code_hash(code, "secret")
     if hashed is None:
         raise ConsoleError("--code: a code has 16 letters and digits")

@@ -100,9 +100,9 @@ class Audit:
             return "this command was carried out before"
         if isinstance(event, m.ElectionCreated) and event.key != self._key:
             return "this is the log of another election"
-        if not 0 <= event.at < TIME_MAX:
-            return "no clock shows this time"
-        rule, voter = "", _voter(state, event)
+        if rule := time_fault(event.at):
+            return rule
+        voter = _voter(state, event)
         for command in _commands(self._key, state, event):
             at, digest = event.at, event.payload_hash
             decided = decide(state, command, at, digest, absent_ms=self._absent_ms, voter=voter)
@@ -123,6 +123,11 @@ def audit(key: str, log: Iterable[m.Event], absent_ms: int = ABSENT_MS) -> Elect
     for event in log:
         checked.add(event)
     return checked.state
+
+
+def time_fault(at: int) -> str:
+    """Returns what is wrong with the time of an event, or nothing. The history must show it."""
+    return "" if 0 <= at < TIME_MAX else "no clock shows this time"
 
 
 def _voter(state: Election, event: m.Event) -> bytes | None:

@@ -126,7 +126,10 @@ def _agreed_reports(
     ballots = ballots_hash(definition, ids)
     found: dict[Step, dict[str, Report]] = {step: {} for step in STEPS}
     for each in proof.reports:
-        name, text = each.community, signed_text(key, OpeningReported.kind, each.step, each.report)
+        name = each.community
+        if not 0 <= each.report.envelopes <= len(voters):
+            raise ProofError(f"a report of {name[:40]} has an impossible number of envelopes")
+        text = signed_text(key, OpeningReported.kind, each.step, each.report)
         if name not in opening.pair(each.step) or name in found[each.step]:
             raise ProofError(f"a report of {name[:40]} is not in its place")
         if not is_from(definition, name, each.signature, text):

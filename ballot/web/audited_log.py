@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import traceback
+from collections.abc import Sequence
 
 from ballot.actors.commands import ABSENT_MS
 from ballot.actors.counting import Count
-from ballot.actors.ledger import epochs_of
-from ballot.election.audit import Audit, BrokenRule
-from ballot.election.messages import Event
+from ballot.election.audit import Audit, BrokenRule, time_fault
+from ballot.election.messages import EpochStarted, Event, LogEvent
 from ballot.election.opening import BallotBox
 from ballot.replication.messages import Entry
 from ballot.web.api import Broken
@@ -26,7 +26,7 @@ class BrokenLog(Exception):
 
 
 class AuditedLog(Count):
-    """The state, the result and the envelopes of election `key`."""
+    """The state, the result and the envelopes of election `key`. `add` raises BrokenLog."""
 
     def __init__(self, key: str) -> None:
         super().__init__()
@@ -35,12 +35,15 @@ class AuditedLog(Count):
         self.box = BallotBox(key)
         self._epoch, self._writer = 0, ""
 
-    def add(self, entry: Entry) -> None:
-        """Adds the next entry of the log. Raises BrokenLog, and `UnknownEvent`."""
+    def _add(self, entry: Entry, content: Sequence[LogEvent]) -> None:
+        epochs = [each for each in content if isinstance(each, EpochStarted)]
         if entry.epoch != self._epoch:  # later entries could blame another node
-            writers = (each.writer for each in epochs_of(entry) if each.epoch == entry.epoch)
+            writers = (each.writer for each in epochs if each.epoch == entry.epoch)
             self._epoch, self._writer = entry.epoch, next(writers, "")
-        super().add(entry)
+        for each in epochs:  # the history has those of recoveries
+            if rule := time_fault(each.at):
+                raise self._broken(each, rule)
+        super()._add(entry, content)
 
     def _apply(self, event: Event) -> None:
         try:
@@ -53,6 +56,6 @@ class AuditedLog(Count):
         if self.election.opening is not None:
             self.box.add(event)
 
-    def _broken(self, event: Event, rule: str) -> BrokenLog:
+    def _broken(self, event: LogEvent, rule: str) -> BrokenLog:
         broken = Broken(event.kind, rule[:TEXT_CHARS_MAX], self._writer[:TEXT_CHARS_MAX])
         return BrokenLog(broken, self._epoch)

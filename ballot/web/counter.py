@@ -61,7 +61,14 @@ from ballot.report.shares import without_figures
 from ballot.report.tables import result_csv
 from ballot.web import api
 from ballot.web.audited_log import AuditedLog, BrokenLog
-from ballot.web.key_file import KeyFile, KeyFileError, definition_differs, load_key, seconds_to_wait
+from ballot.web.key_file import (
+    KeyFile,
+    KeyFileError,
+    definition_differs,
+    load_key,
+    note_steps,
+    seconds_to_wait,
+)
 from ballot.web.signatures import SignedCount, SignedCounts
 
 SECONDS_MAX = 300
@@ -191,7 +198,7 @@ class Counted(msgspec.Struct, frozen=True, tag="counted"):
     - table: the file results.csv. By share, there is none
     - figures: the whole result, if only officers may see it
     - eligible: how many people could vote, if there is a list
-    - status: that of the election in the counted log
+    - status, opening: those of the election in the counted log
     """
 
     count: api.Count
@@ -205,6 +212,7 @@ class Counted(msgspec.Struct, frozen=True, tag="counted"):
     figures: bytes = b""
     eligible: int | None = None
     status: Status = "closed"
+    opening: Opening | None = None
 
 
 class Content(msgspec.Struct, frozen=True, tag="content"):
@@ -319,7 +327,7 @@ def _count(task: Task, log: AuditedLog, result: Result, hash: str) -> Counted:
     )
     definition = present(log.definition, state.candidates)
     made = counted(task.key, state.status, how, definition, result, log.closed_at, log.eligible)
-    ballots = ballots_counted(state)
+    made, ballots = replace(made, opening=state.opening), ballots_counted(state)
     if len(ballots) > DIFFERENT_MAX:  # no site exports them
         return made
     voters = None if state.opening is None else encode_voters(voter_lines(log.box))
@@ -364,6 +372,7 @@ def _open_envelopes(task: OpenTask, log: AuditedLog) -> Opened | Failed:
         file = KeyFile(Path(task.file))
         if definition_differs(file, key, log.definition):
             return Failed("this community has made its key for another vote", for_all=True)
+        note_steps(file, key, opening)
         if seconds_to_wait(file, key, opening) > 0:
             return Failed("it is too early to go on without a community", for_all=True)
         if not refused and file.first(key, f"opened {step}", lambda: digest) != digest:

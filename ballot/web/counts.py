@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from math import inf
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -19,6 +21,8 @@ from ballot.report.sentences import headline, result_status
 from ballot.web.api import Basis, Broken, Count, ElectionResult
 from ballot.web.audits import Audits
 from ballot.web.counter import Counted, Pages, PageTask, Task
+from ballot.web.key_file import KeyFileError
+from ballot.web.opener import Opener
 from ballot.web.reader import Known, Reader, is_own
 from ballot.web.signatures import SignedCount, Signer
 from ballot.web.work import CountError, SharedWork, run, run_nearest
@@ -79,6 +83,8 @@ class _Kept(msgspec.Struct, frozen=True):
     at: float
     ballots: tuple[int, ...]
     status: Status
+    signs_at: float = inf
+    """When a result that came too early can be signed."""
 
     def size(self) -> int:
         return len(self.result.answer) + len(self.result.table) + self.result.pages.size()
@@ -106,8 +112,11 @@ class Counts:
     It remembers the winners of all of them: lists show many elections, and must not wait.
     """
 
-    def __init__(self, reader: Reader, signer: Signer, code: str = "") -> None:
-        """`code` is that of the language of the site."""
+    def __init__(
+        self, reader: Reader, signer: Signer, code: str = "", opener: Opener | None = None
+    ) -> None:
+        """`code` is that of the language of the site. `opener` knows when envelopes were opened."""
+        self._opener = opener
         self._reader, self._signer, self._language = reader, signer, language(code)
         self._pages = SharedWork[Pages](
             at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=Pages.size
@@ -216,7 +225,7 @@ class Counts:
     async def _is_current(self, known: Known, kept: _Kept) -> bool:
         if kept.status != known.figures.status:
             return False  # the page speaks of a final result, and so does the signature
-        if kept.ballots != _ballots(known):
+        if kept.ballots != _ballots(known) or time.monotonic() >= kept.signs_at:
             return False
         if time.monotonic() - kept.at < AGAIN_SECONDS:
             return True
@@ -236,6 +245,13 @@ class Counts:
         own = self._signer.community
         return bool(other_key(known.sealed, {own.name: own.public_key or ""}))
 
+    def _seconds_to_wait(self, known: Known, counted: Counted) -> float:
+        """Returns how long the day has still to last after which a community was left out."""
+        if self._opener is not None:
+            with suppress(KeyFileError):  # without the file, it has not seen the day begin
+                return self._opener.seconds_to_wait(known.key, counted.opening)
+        return 0.0
+
     async def _count(self, known: Known) -> _Kept:
         """Counts in a task of its own, and signs a count of the own copy. Raises CountError."""
         ballots = _ballots(known)
@@ -254,7 +270,8 @@ class Counts:
             counted.eligible,
         )
         signed = SignedCount(known.key, status, counted.count, counted.basis)
-        if self._is_own(counted.count.node) and not self._has_new_key(known):
+        wait = self._seconds_to_wait(known, counted)
+        if self._is_own(counted.count.node) and not (wait or self._has_new_key(known)):
             signed = self._signer.sign(signed)
         # This is an `api.ElectionResult`. The site never decodes a result, which can be large.
         head = msgspec.json.encode(signed)[:-1]
@@ -270,7 +287,9 @@ class Counts:
             counted.figures,
             counted.eligible,
         )
-        return _Kept(result, time.monotonic(), ballots, task.status)
+        return _Kept(
+            result, time.monotonic(), ballots, task.status, time.monotonic() + (wait or inf)
+        )
 
 
 async def _translated(known: Known, published: Published) -> Pages:

@@ -29,7 +29,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from ballot.actors.commands import ABSENT_MS
-from ballot.election.messages import Definition, definition_hash
+from ballot.election.messages import Definition, Step, definition_hash
 from ballot.election.opening import STEPS
 from ballot.election.state import Opening
 
@@ -84,19 +84,29 @@ def definition_differs(file: KeyFile, election: str, definition: Definition) -> 
     return file.get(election, DEFINITION) not in (None, definition_hash(definition))
 
 
+def note_steps(file: KeyFile, election: str, opening: Opening) -> None:
+    """Notes when this community first sees each step of the opening, by its own clock."""
+    for name in _beginnings(opening).values():
+        file.first_time(election, name)
+
+
 def seconds_to_wait(file: KeyFile, election: str, opening: Opening) -> float:
     """Returns how long a community must still wait before it goes on without another one.
 
-    The writer chooses all times in the log, so it could invent the day that must pass. So the first
-    call in each step notes its beginning, by the clock of this machine.
+    The writer chooses all times in the log, so it could invent the day that must pass. A step that
+    the community has not seen began no earlier than the one before.
     """
-    left = 0.0
-    for name in STEPS:
-        if since := opening.step(name).since:
-            began = file.first_time(election, f"began {name} {since}")
-            if any(each in opening.skipped for each in opening.pair(name)):
-                left = max(left, began + ABSENT_MS / 1000 - time.time())
+    began = left = 0.0
+    for step, name in _beginnings(opening).items():
+        began = float(file.get(election, name) or began)
+        if any(each in opening.skipped for each in opening.pair(step)):
+            left = max(left, began + ABSENT_MS / 1000 - time.time())
     return left
+
+
+def _beginnings(opening: Opening) -> dict[Step, str]:
+    """Returns the name under which each step that has begun is noted. A recovery can repeat it."""
+    return {step: f"began {step} {at}" for step in STEPS if (at := opening.step(step).since)}
 
 
 class KeyFile:

@@ -27,7 +27,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import (
 )
 
 from ballot.client import RETRYABLE, CommandTimeout, Elections
-from ballot.cluster.versions import REPORT_OF_BALLOTS
+from ballot.cluster.versions import REPORT_OF_BALLOTS, ask_site, level_of
 from ballot.election.envelopes import SUITE, parts_of
 from ballot.election.messages import (
     COMMAND_ID_BYTES,
@@ -53,8 +53,8 @@ from ballot.election.opening import (
     signed_text,
 )
 from ballot.election.state import Opening, StepState
-from ballot.office.communities import other_key, public_key
-from ballot.report.language import say
+from ballot.office.communities import other_key
+from ballot.report.language import later, say
 from ballot.web.counter import Audited, Opened, OpenTask
 from ballot.web.key_file import (
     DEFINITION,
@@ -65,6 +65,7 @@ from ballot.web.key_file import (
     has_all_keys,
     load_key,
     new_key,
+    note_steps,
     public_part,
     seconds_to_wait,
 )
@@ -86,6 +87,9 @@ AT_ONCE_MAX = 2
 KEPT_SECONDS = 90 * 86_400
 """Keys are deleted so long after the close, also if nobody has declared the result final, or
 after a failed audit."""
+ALL_NEW = "all sites audit"
+"""In the key file: no site was older when the keys of this vote were made."""
+CANNOT_CHECK = later("This site cannot check the keys of secret votes now.")
 
 
 class MessageError(Exception):
@@ -105,6 +109,8 @@ class Opener:
         self._keys = {self._name: signer.community.public_key or ""}
         """The public keys that the sites have shown last, without those that did not answer."""
         self._keys_at = float("-inf")
+        self._older = set[str]()
+        """The sites that could not read a report that names its ballots, at their last answer."""
         self._lists: dict[tuple[str, Step, int], Opened] = {}
         """What was in the envelopes, by election, step, and the time at which the step began. After
         a recovery, the log can have other envelopes, and the step begins again."""
@@ -147,7 +153,13 @@ class Opener:
         """
         if known.broken is not None:
             return broken_text(known.broken)
-        return self._doubt(known)
+        problem = self._doubt(known)
+        is_checked = self._checked.get(known.key) is known.sealed or self._has_all_public_keys
+        return problem or ("" if is_checked else say(CANNOT_CHECK))
+
+    def seconds_to_wait(self, key: str, opening: Opening | None) -> float:
+        """Returns how long it is too early to go on without a community. Raises KeyFileError."""
+        return 0.0 if opening is None else seconds_to_wait(self._file, key, opening)
 
     def _doubt(self, known: Known) -> str:
         """Returns why the site takes no part in a vote. Once it has, it needs no other site."""
@@ -180,19 +192,29 @@ class Opener:
 
     def _is_unchecked(self, known: Known) -> bool:
         """Returns whether the site needs the keys of the others for an election."""
+        if known.figures.status == "open":  # only if it has lost its file
+            return bool(self._doubt(known)) or self._checked.get(known.key) is not known.sealed
         return known.figures.status == "sealed" and self._file.get(known.key, DEFINITION) is None
 
+    @property
+    def _has_all_public_keys(self) -> bool:
+        return {*self._sites} <= {*self._keys}
+
     async def _ask_for_keys(self) -> None:
-        if time.monotonic() - self._keys_at < KEYS_SECONDS and len(self._keys) > len(self._sites):
+        if time.monotonic() - self._keys_at < KEYS_SECONDS and self._has_all_public_keys:
             return
         self._keys_at = time.monotonic()
         await asyncio.gather(*(self._ask_for_key(*each) for each in self._sites.items()))
 
     async def _ask_for_key(self, name: str, url: str) -> None:
-        if (key := await public_key(name, url)) is not None:
-            self._keys[name] = key
-        else:
+        _, site = await ask_site(url)
+        if site is None or site.name != name:
             self._keys.pop(name, None)
+            return
+        self._keys[name] = site.public_key or ""
+        self._older.discard(name)
+        if site.level < level_of(REPORT_OF_BALLOTS):
+            self._older.add(name)
 
     # ------------------------------------------------------------ one election
 
@@ -239,7 +261,7 @@ class Opener:
 
     def _is_next(self, known: Known, opening: Opening, name: Step) -> bool:
         """Returns whether the exchange of keys waits for this community, and it can take part."""
-        if self._is_unchecked(known) and not {*self._sites} <= {*self._keys}:
+        if self._is_unchecked(known) and not self._has_all_public_keys:
             return False
         step = opening.step(name)
         if step.confirmed:
@@ -265,6 +287,8 @@ class Opener:
         key, step, (first, second) = known.key, state.opening.step(name), state.opening.pair(name)
         if self._name not in (first, second) or not self._is_next(known, state.opening, name):
             return
+        if not self._older and self._is_unchecked(known):
+            self._file.first(key, ALL_NEW, bytes)
         self._file.first(key, DEFINITION, partial(definition_hash, state.definition))
         send = partial(self._send, elections, known)
         if self._name == first:
@@ -290,10 +314,10 @@ class Opener:
     async def _open(self, elections: Elections, known: Known, shown: Opening, name: Step) -> None:
         """Opens the own envelopes, reports what is inside, and records the list."""
         key, step = known.key, shown.step(name)
-        is_early = seconds_to_wait(self._file, key, shown) > 0  # also notes when a step begins
+        note_steps(self._file, key, shown)
         if present_step(shown) != name or self._name in shown.skipped:
             return
-        if is_early:
+        if self.seconds_to_wait(key, shown) > 0:
             raise MessageError(
                 "officers go on without a community; this site does so when it has waited a day"
                 " by its own clock"
@@ -326,6 +350,11 @@ class Opener:
         if known.broken is not None:
             await audited(self._reader, known)  # raises: the list is older than this finding
         send = partial(self._send, elections, known, ReportOpening, OpeningReported.kind, name)
+        if report.ballots and self._file.get(known.key, ALL_NEW) is None:
+            # An older site would find no valid report, and end the vote. A silent one may be older.
+            await self._ask_for_keys()
+            if self._older or not self._has_all_public_keys:
+                report = report.findings
         refused = await send(report=report)
         is_old = refused is not None and refused.reason == "older_version"
         # A writer could only say so, to get a report that fits other logs, too.
@@ -339,7 +368,8 @@ class Opener:
         state = await self._audited(known, shown)
         if state is None or (opening := state.opening) is None:
             return
-        is_early = seconds_to_wait(self._file, known.key, opening) > 0
+        note_steps(self._file, known.key, opening)
+        is_early = self.seconds_to_wait(known.key, opening) > 0
         if is_early or agreed(opening, name) != found.report.findings:
             return
         for number, contents in enumerate(parts_of(found.contents)):
@@ -380,10 +410,9 @@ class Opener:
         known = self._reader.known(key)
         if known is None or known.definition is None:
             return
-        since = known.figures.closed_at / 1000
-        if known.broken is not None:  # then its times mean nothing
-            since = self._file.first_time(key, "broken")
-        is_old = 0 < since < time.time() - KEPT_SECONDS
+        has_ended = known.figures.closed_at or known.broken is not None
+        # By the own clock: the writer could record any time, and deleted keys never come back.
+        is_old = has_ended and self._file.first_time(key, "ended") < time.time() - KEPT_SECONDS
         if is_old or await self._is_over(known):
             self._file.forget(key)
             self._audits.pop(key, None)
@@ -398,7 +427,8 @@ class Opener:
         if status == "certified":
             with suppress(CountError):
                 state = await self._audited(known, None)
-                return state is not None and state.status == status
+                if state is not None and state.status == status:
+                    return not self.seconds_to_wait(known.key, state.opening)  # it needs the times
         return status == "voided" and is_own(known.node, self._name)
 
     def _say(self, key: str, text: str) -> None:

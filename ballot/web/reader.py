@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
+from litestar.exceptions import ServiceUnavailableException
+from msgspec import UNSET, UnsetType
 
 import otp
 from ballot.client import RETRYABLE, Elections
@@ -23,8 +25,12 @@ from ballot.election.history import HISTORY, TURNOUT_STEP, Change
 from ballot.election.messages import Definition, Paper
 from ballot.election.opening import ENVELOPES
 from ballot.election.projections import SUMMARY, Figures
+from ballot.election.rules import TIME_MAX
 from ballot.election.state import Opening
 from ballot.replication.messages import Record
+from ballot.report.language import say
+from ballot.report.names import visible
+from ballot.report.numbers import listing
 from ballot.report.stages import STAGES, Stage, stage_of
 from ballot.requests import HOST, CopyStatus, Projected
 from ballot.web.api import Broken, CopyInfo, ElectionInfo, Turnout
@@ -44,6 +50,9 @@ TURNOUT_READ_SECONDS = 5
 show several numbers in a minute."""
 LAG_MAX = 1_000
 """Entries that a complete copy may lack while ballots arrive: it gets them within moments."""
+
+KEYS_SHOWN_MAX = 60
+"""More than the questions of one vote, so that one of another vote is among them."""
 
 UNANSWERED = (*RETRYABLE, otp.Undecodable)
 """What a request raises without an answer, or with one that only a newer version can read."""
@@ -129,6 +138,30 @@ class Known(msgspec.Struct):
         return ElectionInfo(self.key, title, self.figures.status, self.turnout)
 
 
+class Contested(ServiceUnavailableException):
+    """These elections belong to different votes that claim the same address."""
+
+    def __init__(self, keys: Sequence[str]) -> None:
+        text = (
+            "Several votes claim this address: {keys}. Tell the officers: the wrong one must be "
+            "declared void."
+        )
+        super().__init__(say(text, keys=listing([visible(key) for key in keys[:KEYS_SHOWN_MAX]])))
+
+
+def _claim(known: Known, key: str) -> Paper | UnsetType | None:
+    """Returns the paper of an election that claims this key; UNSET: it has the key itself."""
+    paper = known.sealed.paper
+    if paper and paper.key == key:
+        return paper
+    return UNSET if known.key == key and known.sealed.has_codes else None
+
+
+def _first_questions(key: str) -> tuple[str, str]:
+    """Returns the key of the first question of a paper: if it is the only one, and if not."""
+    return key, f"{key}-1"
+
+
 class Reader:
     """Knows all elections of a cluster, and publishes their changes in `feed`.
 
@@ -162,15 +195,28 @@ class Reader:
         return self._known.get(key)
 
     def paper(self, key: str) -> Paper | None:
-        """Returns the paper with this key: the questions that people answer together."""
-        papers = (known.definition.paper for known in self.elections() if known.definition)
-        return next((paper for paper in papers if paper and paper.key == key), None)
+        """Returns the paper with this key: the questions that people answer together.
+
+        Raises Contested. Any election can name any key as that of its paper, so with the token of
+        the cluster, one community could lead the links of a vote to a ballot of its own.
+        """
+        claims = [(k, paper) for k in self.elections() if (paper := _claim(k, key)) is not None]
+        running = [each for each in claims if each[0].figures.status not in ("certified", "voided")]
+        if len({paper for _, paper in running}) > 1:
+            raise Contested([known.key for known, _ in running])
+        return next((paper or None for _, paper in running or claims), None)
 
     async def find_paper(self, key: str) -> Paper | None:
         """Returns the paper with this key, also if the site has just learnt of its questions."""
-        if self.paper(key) is None:
-            await asyncio.gather(*(self.election(known.key) for known in self._unread(key)))
+        unread = self._unread(key)
+        if self.paper(key) is not None:
+            unread = [known for known in unread if known.key in _first_questions(key)]
+        await asyncio.gather(*(self.election(known.key) for known in unread))
         return self.paper(key)
+
+    def may_be_contested(self, key: str) -> bool:
+        """Returns whether the first question of a paper with this key was never read."""
+        return any(known.key in _first_questions(key) for known in self._unread(key))
 
     def has_unread(self, key: str) -> bool:
         """Returns whether this election, or a question of this paper, exists but was never read.
@@ -218,7 +264,7 @@ class Reader:
         for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
             answer = await self._project(key, HISTORY, node)
             changes = _converted(known, answer, list[Change])
-            if changes is None:
+            if changes is None or not all(map(_has_dates, changes)):
                 continue
             if changes and changes[-1].id != known.last_change:
                 known.last_change, known.changed_at = changes[-1].id, time.monotonic()
@@ -413,6 +459,11 @@ def _converted(known: Known, answer: Projected | None, type: type[T]) -> T | Non
             text = f"cannot read {known.key}: {problem}; this site needs the version of its nodes"
             print(text, file=sys.stderr, flush=True)
         return None
+
+
+def _has_dates(change: Change) -> bool:
+    """Returns whether a page can show the times of a change. The writer could record any."""
+    return 0 <= change.at < TIME_MAX and 0 <= change.closes < TIME_MAX
 
 
 def _may_read_turnout() -> bool:

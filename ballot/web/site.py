@@ -227,7 +227,7 @@ def pages(
 ) -> Litestar:
     """Returns an application with these routes, without the guard. It runs reader and office."""
     signer = signer or Signer(reader.community)
-    counts = Counts(reader, signer, language)
+    counts = Counts(reader, signer, language, opener)
     others = OtherSites(reader.community, sites)
     exports = Exports(reader)
     maps, booth = Maps(reader), Booth(reader, sites, opener)

@@ -21,7 +21,6 @@ from litestar import Response
 from litestar.exceptions import ServiceUnavailableException
 
 from ballot.client import RETRYABLE, CommandTimeout, Elections, new_id
-from ballot.cluster.topology import parse_node
 from ballot.election.candidates import sentences, with_names
 from ballot.election.codes import normal_code
 from ballot.election.messages import (
@@ -62,7 +61,7 @@ from ballot.web.ballot_form import Question as FormQuestion
 from ballot.web.election_pages import NOT_CONNECTED
 from ballot.web.lookup import NO_CACHE, html
 from ballot.web.opener import Opener
-from ballot.web.reader import LONG_AGO, Known, Reader, opening_of
+from ballot.web.reader import LONG_AGO, Known, Reader, is_own, opening_of
 
 WRITER_SECONDS_MAX = 8.0
 """How long a request waits for the writers. Then the voter learns that the outcome is not known."""
@@ -84,7 +83,7 @@ class Booth:
         self, reader: Reader, sites: Mapping[str, str], opener: Opener | None = None
     ) -> None:
         self._reader, self.opener = reader, opener
-        self._keys = dict[str, dict[Step, bytes]]()
+        self._keys = dict[str, tuple[Definition, dict[Step, bytes]]]()
         self.community, self._sites = reader.community, sites
         self._folders: tuple[str, ...] = ()
         self._elections = Elections([])
@@ -113,14 +112,16 @@ class Booth:
 
     async def envelope_keys(self, known: Known) -> tuple[dict[Step, bytes], str]:
         """Returns the public keys of the envelopes, or the community whose part is missing."""
-        if known.key not in self._keys:
+        definition = known.sealed
+        signed_by, keys = self._keys.get(known.key, (None, {}))
+        if signed_by is not definition:  # another community may have said who the holders are
             if (opening := await opening_of(self._reader, known)) is None:
                 raise ServiceUnavailableException(NOT_CONNECTED)
-            keys = keys_of(known.key, known.sealed, opening)
+            keys = keys_of(known.key, definition, opening)
             if len(keys) < len(STEPS):
                 return {}, waits_for_key(opening)
-            self._keys[known.key] = keys  # they never change after that
-        return self._keys[known.key], ""
+            self._keys[known.key] = definition, keys  # they never change after that
+        return keys, ""
 
     async def present(self, known: Known, voter: bytes) -> bytes:
         """Returns the ballot of a voter that the copy of this community has, or nothing.
@@ -128,7 +129,7 @@ class Booth:
         Raises ServiceUnavailableException if it does not answer.
         """
         for node in self._reader.nearest(known.record):
-            if parse_node(node).data_centre != self.community:
+            if not is_own(node, self.community):
                 break
             with suppress(*RETRYABLE):
                 found = await self.elections().present(known.key, node, voter)

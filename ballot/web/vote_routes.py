@@ -12,6 +12,8 @@ from litestar.di import NamedDependency
 from litestar.exceptions import NotFoundException, ServiceUnavailableException
 from litestar.params import FromPath
 
+from ballot.election.messages import Step
+from ballot.election.opening import STEPS
 from ballot.office.link_again import LinkRequests
 from ballot.report.html import Site, fill
 from ballot.report.language import say
@@ -22,6 +24,7 @@ from ballot.web.counts import Counts
 from ballot.web.election_pages import NOT_CONNECTED, message_page
 from ballot.web.key_file import KeyFileError
 from ballot.web.lookup import form_data, html
+from ballot.web.opener import CANNOT_CHECK
 from ballot.web.reader import Known, Reader
 from ballot.web.secret_vote import SecretVote
 from ballot.web.vote import Booth, Vote
@@ -39,7 +42,7 @@ async def find_vote(
     keys = paper.questions if paper is not None else (key,)
     found = [known for each in keys if (known := await reader.election(each)) is not None]
     unread = len(found) < len(keys) and any(map(reader.has_unread, keys))
-    if unread or not (found or reader.connected):
+    if unread or reader.may_be_contested(key) or not (found or reader.connected):
         raise ServiceUnavailableException(NOT_CONNECTED)  # browsers send the ballot again
     if not found:
         raise NotFoundException(say(texts.NO_SUCH_VOTE))
@@ -60,19 +63,27 @@ async def _secret_vote(
     is_counted: Callable[[Known], bool],
 ) -> Vote | str:
     """Returns a vote with the keys of its envelopes, or why this site takes no ballots."""
-    for known in questions:
-        if known.figures.status in ("sealed", "open") and (problem := _refusal(booth, known)):
-            return f"{problem} {say(texts.NO_BALLOTS_HERE)}"
-    found = await asyncio.gather(*map(booth.envelope_keys, questions))
-    for known, (keys, missing) in zip(questions, found, strict=True):
-        if not keys and known.figures.status == "voided":
-            return say(STAGES["void"].untimed)
-        if not keys and missing:
-            return texts.waits_for_key(missing)
-        if not keys:
-            problem = say("The communities have not signed the keys of this vote.")
-            return f"{problem} {say(texts.NO_BALLOTS_HERE)}"
-    return SecretVote(key, questions, booth, form, [keys for keys, _ in found], is_counted)
+    found = await asyncio.gather(*(_keys(booth, known) for known in questions))
+    if problem := next((each for each in found if isinstance(each, str)), ""):
+        return problem
+    keys = [each for each in found if not isinstance(each, str)]
+    return SecretVote(key, questions, booth, form, keys, is_counted)
+
+
+async def _keys(booth: Booth, known: Known) -> dict[Step, bytes] | str:
+    """Returns the keys for which a browser may seal a ballot, or why there are none."""
+    if known.figures.status not in ("sealed", "open"):
+        return dict.fromkeys(STEPS, b"")  # the page only shows the number of a ballot
+    asked = known.sealed
+    keys, missing = await booth.envelope_keys(known)
+    if known.sealed is not asked:  # the own copy has just answered for the first time
+        raise ServiceUnavailableException(NOT_CONNECTED)
+    if missing and known.broken is None:
+        return texts.waits_for_key(missing)
+    problem = _refusal(booth, known)
+    if not (problem or keys):
+        problem = say("The communities have not signed the keys of this vote.")
+    return f"{problem} {say(texts.NO_BALLOTS_HERE)}" if problem else keys
 
 
 def _refusal(booth: Booth, known: Known) -> str:
@@ -80,7 +91,7 @@ def _refusal(booth: Booth, known: Known) -> str:
     if booth.opener is not None:
         with suppress(KeyFileError):  # the log of the site says why
             return booth.opener.refusal(known)
-    return say("This site cannot check the keys of secret votes now.")
+    return say(CANNOT_CHECK)
 
 
 @route(

@@ -88,7 +88,10 @@ def test_it_says_what_is_proved(vote, tmp_path, capsys):
 
 def test_it_says_what_is_not_proved(vote, tmp_path, capsys):
     _, files = vote
-    code, text = verify(tmp_path, capsys, with_proof(files, lambda p: p["reports"].pop()))
+    code, text = verify(
+        tmp_path, capsys, with_proof(files, lambda p: p["reports"].pop()), "--code", VOTERS[0]
+    )
+    assert "has a ballot in the box" in text
     assert code == 0 and "together" not in text and "Only CA, MI and NY have signed" in text
     older = json.loads(files["counts.json"])
     del older["opening"]
@@ -135,6 +138,7 @@ def test_a_vote_that_is_not_secret_says_if_it_has_other_voters(tmp_path, capsys)
 
 DAMAGE = {
     "all chose the same": lambda p: p.update(marks=[[p["marks"][0][0], len(VOTERS)]]),
+    "a huge number": lambda p: p["reports"][0]["report"].update(envelopes=10**30),
     "no marks": lambda p: p.update(marks=[]),
     "very many marks": lambda p: p["marks"].extend([["", 10**15], ["", -(10**15)]]),
     "another signature": lambda p: p["reports"][0].update(signature=p["reports"][1]["signature"]),

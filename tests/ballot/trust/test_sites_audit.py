@@ -22,6 +22,7 @@ from ballot.web.counts import Counts
 from ballot.web.key_file import DEFINITION
 from ballot.web.reader import Known
 from ballot.web.signatures import Signer
+from ballot.web.vote import Booth
 from ballot.web.work import CountError, LogIsBroken
 from tests.ballot.samples import KEY
 from tests.ballot.secret import NAMES, holders, signer
@@ -106,6 +107,31 @@ async def test_each_question_needs_the_right_holders_and_a_site_that_has_checked
     assert "TX has another key" in await page_of(site, first, second)
     changed = replace(first, definition=replace(first.sealed, title="Another question"))
     assert "its key for another vote" in await page_of(site, changed)
+
+
+@in_loop
+async def test_a_site_without_its_key_file_asks_the_others_before_it_takes_ballots(world):
+    await world.seal()
+    await world.open()
+    world.files["NY"].forget(KEY)
+    site, known = world._site("NY"), world.reads("NY")
+    assert site._is_unchecked(known) and site.refusal(known) == ""
+    del site._keys["TX"]
+    assert site.refusal(known) == opener.CANNOT_CHECK
+
+
+@in_loop
+async def test_keys_that_other_holders_have_signed_do_not_stay(world):
+    """After a restart, the copy of another community can be the first to answer."""
+    await world.seal()
+    await world.open()
+    site, known = world.sites["NY"], world.reads("NY")
+    booth = Booth(site._reader, {}, site)
+    assert len((await booth.envelope_keys(known))[0]) == 2
+    known.definition = replace(known.sealed, holders=holders(("A", "B", "C", "D")))
+    assert (await booth.envelope_keys(known))[0] == {}
+    known.figures = Figures("opening")
+    assert await vote_routes._keys(booth, known) == {"outer": b"", "inner": b""}
 
 
 @pytest.mark.parametrize("is_older", [False, True])
@@ -212,6 +238,31 @@ async def test_the_writer_cannot_invent_the_day_before_a_skip(world):
     world.now += ABSENT_MS
     await world.sites_work(away="MI")
     assert world.state.status == "closed"
+
+
+@in_loop
+async def test_no_site_signs_before_the_day_of_an_inner_community_has_passed(world):
+    await closed(world)
+    await world.sites_work(away="TX")
+    really = world.now
+    world.away = "TX"
+    await world.open_envelopes()
+    await world.officer(m.ValidateElection)
+    site, known = world.sites["MI"], world.reads("MI")
+    for world.now, is_signed in ((really, False), (really + ABSENT_MS, True)):
+        await site._forget(KEY)
+        counts = Counts(site._reader, site._signer, opener=site)
+        assert bool((await counts.result(known)).count.signature) == is_signed
+
+
+@in_loop
+async def test_an_epoch_with_an_impossible_time_breaks_a_rule(world):
+    """It is no event of the election, but the history has it."""
+    await closed(world)
+    began = msgspec.msgpack.encode(m.EpochStarted(1, "CA-A-1", 1 << 62, recovered=True))
+    world.entries.append(entry_after(world.entries[-1].id, 1, batch([began])))
+    with pytest.raises(LogIsBroken, match="epoch_started: no clock"):
+        await world.task("NY", counter.AuditTask)
 
 
 @pytest.mark.parametrize("is_true", [True, False])

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import closing
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from ballot.client import CommandTimeout
+from ballot.cluster.versions import LEVEL, SiteInfo
 from ballot.election.codes import code_hash
 from ballot.election.messages import (
     AskForKey,
@@ -43,7 +45,7 @@ FIVE = CODES[:5]
 SECONDS_MAX = 60.0
 LOOKS = 5
 """After so many looks at all elections, a site has done what it can."""
-DAY_MS = 86_400_000
+DAY_SECONDS = 86_400
 NODES = ("CA-A-1", "CA-B-1", "MI-A-1", "NY-A-1", "TX-A-1")
 RECORD = Record(1, NODES[0], NODES, "active", None, 1, "x")
 
@@ -65,6 +67,7 @@ class Cluster:
         """What the sites read of the election, if it is not what the log says."""
         self.keys = {name: signer(name).public_key().public_bytes_raw().hex() for name in NAMES}
         """What the sites say, None if one does not answer."""
+        self.levels = dict.fromkeys(NAMES, LEVEL)
         self.looks = dict.fromkeys(NAMES, 0)
         self.openers = {}
         self.tasks = self.asked = 0
@@ -113,9 +116,11 @@ class Cluster:
     def log(self):
         return self.vote.log
 
-    async def public_key(self, name, url):
+    async def ask_site(self, url):
         self.asked += 1
-        return self.keys[name]
+        name = url.removeprefix("https://")[:2]
+        info = SiteInfo(name, level=self.levels[name], public_key=self.keys[name])
+        return (0, None) if self.keys[name] is None else (200, info)
 
     async def run_task(self, task):
         """Does in this process what a site gives to another one."""
@@ -201,7 +206,7 @@ def cluster(tmp_path, monkeypatch):
     made = Cluster(tmp_path, Vote())
     monkeypatch.setattr(opener, "Elections", made)
     monkeypatch.setattr(counter, "Elections", made)
-    monkeypatch.setattr(opener, "public_key", made.public_key)
+    monkeypatch.setattr(opener, "ask_site", made.ask_site)
     monkeypatch.setattr(work, "run", made.run_task)
     for name in ("LOOK_SECONDS", "KEYS_SECONDS", "PARTNER_SECONDS"):
         monkeypatch.setattr(opener, name, 0)
@@ -294,6 +299,23 @@ def test_a_site_asks_nobody_for_the_key_of_a_vote_with_a_result(cluster):
     assert cluster.asked == 0
 
 
+@pytest.mark.parametrize(
+    ("before", "at_the_close", "names_ballots"),
+    [(LEVEL, None, True), (6, None, False), (6, 6, False), (6, LEVEL, True)],
+)
+def test_reports_name_their_ballots_unless_a_site_may_be_older(
+    cluster, before, at_the_close, names_ballots
+):
+    """`None`: the site does not answer. An older one would refuse such a report for good."""
+    cluster.levels["NY"] = before
+    hold(cluster)
+    cluster.levels["NY"] = at_the_close
+    cluster.keys["NY"] = at_the_close and cluster.keys["NY"]
+    reports = cluster.vote.state.opening.outer.reports
+    cluster.run(lambda: "CA" in reports, ["CA"])
+    assert bool(reports["CA"].ballots) == names_ballots
+
+
 # --- the file ------------------------------------------------------------------------------------
 
 
@@ -310,15 +332,19 @@ def test_a_site_asks_nobody_for_the_key_of_a_vote_with_a_result(cluster):
         ("voided", 0, False),  # before it has opened
     ],
 )
-def test_when_keys_are_deleted(cluster, status, days, is_kept):
+def test_when_keys_are_deleted(cluster, monkeypatch, status, days, is_kept):
     hold(cluster)
     private = {name: cluster.kept(name) for name in NAMES}
     assert all(private.values())
     if status == "certified":  # the site believes that only after its audit
         cluster.run(lambda: cluster.vote.state.status == "closed")
         cluster.vote.officer(ValidateElection)
-    closed_at = int(time.time() * 1000) - days * DAY_MS if days else 0
-    cluster.figures = {"status": status, "closed_at": closed_at}
+    cluster.figures = {"status": status, "closed_at": 1 if days else 0}  # the writer says 1970
+    cluster.run()
+    then = time.time() + days * DAY_SECONDS
+    monkeypatch.setattr(
+        opener, "time", SimpleNamespace(time=lambda: then, monotonic=time.monotonic)
+    )
     cluster.run()
     for name in NAMES:
         assert (cluster.kept(name) is not None) == is_kept
