@@ -70,7 +70,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     parser.add_argument("file", type=Path, metavar="FILE")
     parser.add_argument("--fingerprints", type=Path, metavar="LIST", help="those that you trust")
     parser.add_argument("--all", action="store_true", help="no signature may be missing")
-    about = "show the number of the secret ballot of this code"
+    about = "show the number of the secret ballot of this code, or link"
     parser.add_argument("--code", help=about)
     parser.set_defaults(run=_run)
 

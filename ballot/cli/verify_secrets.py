@@ -116,7 +116,7 @@ def _changes_of_roll(data: Dataset, proof: OpeningProof | None) -> Iterator[str]
 
 def _ballot_of(code: str, lines: Sequence[VoterLine], kind: str, is_proved: bool) -> str:
     """`is_proved`: all communities have signed that they opened the ballots in `lines`."""
-    hashed = code_hash(code, "secret")
+    hashed = code_hash(code.rpartition("#")[2], "secret")  # also from a whole link
     if hashed is None:
         raise ConsoleError("--code: a code has 16 letters and digits")
     found = next((line for line in lines if line.voter == hashed.hex()), None)

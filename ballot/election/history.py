@@ -115,6 +115,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     - slips, slips_given: how many ballots on paper were in the box, and how many members had one
     - box: the `slips.box_number` of these ballots
     - marked: each officer who has marked members as voting on paper, and how many
+    - after_box: voting has closed because the ballots on paper were counted
     - tied, winners, how: the candidates with equal votes, who of them has won, and how officers
       have decided that
     """
@@ -145,6 +146,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     how: str = ""
     box: str = ""
     marked: tuple[tuple[str, int], ...] = ()
+    after_box: bool = False
 
 
 class History(Projection):
@@ -159,7 +161,7 @@ class History(Projection):
         self._added, self._removed = set[bytes](), set[bytes]()
         self._names = dict[str, str]()
         """Of the candidates, by their ids."""
-        self._marked = Counter[str]()
+        self._marked, self._has_box = Counter[str](), False
 
     def value(self) -> list[Change]:
         return self._changes
@@ -219,7 +221,10 @@ class History(Projection):
     def election_opened(self, event: Event) -> None:
         self._add(event)
 
-    election_closed = election_validated = election_invalidated = election_opened
+    def election_closed(self, event: ElectionClosed) -> None:
+        self._add(event, after_box=self._has_box and event.actor == SCHEDULE)
+
+    election_validated = election_invalidated = election_opened
     ballot_validated = ballot_invalidated = election_opened
 
     def links_downloaded(self, event: LinksDownloaded | BackupMade) -> None:
@@ -251,7 +256,7 @@ class History(Projection):
         """Until now, ballots on paper were not public: that would show who votes when."""
         in_box = sum(number for number, _ in event.ballots)
         marked = tuple(sorted(self._marked.items())) if self._has_officers else ()
-        box = box_number(event.ballots)
+        box, self._has_box = box_number(event.ballots), True
         self._add(event, slips=in_box, slips_given=event.members, box=box, marked=marked)
 
     def tie_decided(self, event: TieDecided) -> None:

@@ -12,8 +12,9 @@ from ballot.files.local_time import time_text
 from ballot.follow.following import replace_file
 from ballot.follow.site_client import Sites, Unavailable
 from ballot.office.election_file import QUESTIONS_MAX
-from ballot.report.history import Line
+from ballot.report.history import Line, merged_lines
 from ballot.report.minutes import minutes, question
+from ballot.report.names import question_titles
 from ballot.report.result_page import ResultPage, render
 from ballot.report.sentences import result_status
 from ballot.web.api import ElectionDetails, ElectionHistory, ElectionResult
@@ -45,7 +46,12 @@ def write_folder(folder: Path, sites: Sites) -> str:
             table = sites.text(f"/api/elections/{key}/results.csv")
             replace_file(folder / f"{name}.csv", table)
         replace_file(folder / f"{name}.json", msgspec.json.encode(results[key]))
-    lines = tuple(Line(time_text(change.at * 1000, ""), change.text) for change in history.changes)
+    changes = (
+        (each.election, each.at * 1000, Line(time_text(each.at * 1000, ""), each.text))
+        for each in history.changes
+    )
+    titles = question_titles({each.election.key: each.definition for each in details})
+    lines = tuple(merged_lines(changes, titles))
     if len(results) == len(details) == 1:
         ((result,), (only,)) = results.values(), details
         page = render(

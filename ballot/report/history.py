@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -12,6 +12,10 @@ from ballot.files.local_time import time_text
 from ballot.report.language import say, say_count
 from ballot.report.names import visible
 from ballot.report.numbers import listing
+from ballot.report.sentences import answer
+
+TOGETHER_MS = 60_000
+"""Equal changes of several questions within this time are one change of the vote."""
 
 _SENTENCES = {
     "election_created": "Sealed: questions and rules cannot change any more",
@@ -89,8 +93,34 @@ def history_lines(changes: Iterable[Change], time_zone: str) -> list[Line]:
     return [Line(time_text(each.at, time_zone), sentence(each, time_zone)) for each in changes]
 
 
+def merged_lines(changes: Iterable[tuple[str, int, Line]], titles: Mapping[str, str]) -> list[Line]:
+    """Returns the history of a whole vote. What has happened to all questions stands once.
+
+    `changes` have their question and their time in ms, the oldest first. A line stands where the
+    last of its questions has it, so that no question has a change after the common close.
+    """
+    groups: list[dict[str, tuple[int, int, Line]]] = []
+    recent: dict[str, list[dict[str, tuple[int, int, Line]]]] = {}
+    for place, (key, at, line) in enumerate(changes):
+        same = [g for g in recent.get(line.text, ()) if at - min(g.values())[1] <= TOGETHER_MS]
+        if (group := next((each for each in reversed(same) if key not in each), None)) is None:
+            groups.append(group := {})
+            same.append(group)
+        group[key], recent[line.text] = (place, at, line), same
+    lines = []
+    for group in sorted(groups, key=lambda each: max(each.values())[0]):
+        line = max(group.values())[2]
+        if len(group) < len(titles):
+            where = listing(title for key, title in titles.items() if key in group)
+            line = Line(line.at, answer(where, line.text))
+        lines.append(line)
+    return lines
+
+
 def sentence(change: Change, time_zone: str) -> str:
     """Returns what happened, by whom and why. A kind of a newer version has a neutral sentence."""
+    if change.after_box:  # the writer does that at once, whatever the schedule says
+        return say("Voting closed, because the ballots on paper were counted.")
     by = [visible(name) for name in change.by if name not in (SCHEDULE, CLUSTER)]
     text, names_officers = _happened(change, _values(change, time_zone), listing(by) if by else "")
     if SCHEDULE in change.by:

@@ -13,10 +13,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from ballot.election.history import Change
 from ballot.election.messages import Definition
-from ballot.report.history import Line, history_lines, sentence
-from ballot.report.language import say
+from ballot.report.history import Line, history_lines, merged_lines, sentence
 from ballot.report.names import question_titles
-from ballot.report.numbers import listing
 from ballot.web.api import HistoryChange
 from ballot.web.reader import POLL_SECONDS, Reader
 from ballot.web.streams import EventStream, TooManyReaders, event
@@ -28,8 +26,6 @@ LATE_SECONDS = 10.0
 ID_CHARS_MAX = 4_000
 BETWEEN, NOTHING = ".", "-"
 """In the id of a paper: between its questions, and for one without a change."""
-TOGETHER_MS = 60_000
-"""Equal changes of several questions within this time are one change of the vote."""
 
 
 def _in_order(changes: Mapping[str, Sequence[Change]]) -> list[tuple[str, Change]]:
@@ -39,31 +35,15 @@ def _in_order(changes: Mapping[str, Sequence[Change]]) -> list[tuple[str, Change
 
 
 async def vote_history(reader: Reader, sealed: Mapping[str, Definition]) -> list[Line] | None:
-    """Returns the history of a whole vote for people, or None if that of a question is missing.
-
-    What has happened to all questions stands once. Other lines name their questions.
-    """
+    """Returns the history of a whole vote for people, or None if that of a question is missing."""
     found = await asyncio.gather(*map(reader.history, sealed))
     if not all(found):
         return None
-    lines: list[tuple[Line, set[str]]] = []
-    by_text: dict[str, list[tuple[int, set[str]]]] = {}
-    for key, change in _in_order(dict(zip(sealed, found, strict=True))):
-        (line,) = history_lines([change], sealed[key].time_zone or "")
-        recent = [e for e in by_text.get(line.text, ()) if change.at - e[0] <= TOGETHER_MS]
-        keys = next((keys for _, keys in reversed(recent) if key not in keys), set())
-        if not keys:
-            recent.append((change.at, keys))
-            lines.append((line, keys))
-        keys.add(key)
-        by_text[line.text] = recent
-    titles = question_titles(sealed)
-
-    def named(line: Line, keys: set[str]) -> Line:
-        where = listing(title for key, title in titles.items() if key in keys)
-        return Line(line.at, say("{text}: {more}", text=where, more=line.text))
-
-    return [line if len(keys) == len(sealed) else named(line, keys) for line, keys in lines]
+    lines = (
+        (key, change.at, history_lines([change], sealed[key].time_zone or "")[0])
+        for key, change in _in_order(dict(zip(sealed, found, strict=True)))
+    )
+    return merged_lines(lines, question_titles(sealed))
 
 
 class Topic:

@@ -112,7 +112,7 @@ def vote(tab: Tab, link: str, answer: str, first: str) -> list[str]:
     tab.click("button[value=check]")
     tab.click("button[value=cast]")
     tab.wait_for("h1", texts.IN_THE_BOX)
-    return tab.all(".numbers code")
+    return tab.all(".ballot-numbers code")
 
 
 def test_a_whole_secret_vote(cluster, officers, tab, tmp_path):
@@ -147,7 +147,7 @@ def test_a_whole_secret_vote(cluster, officers, tab, tmp_path):
             address = f"{url}vote/{key}"
             eventually(lambda at=address: sentence.encode() in read(at), within=SECONDS_MAX)
             tab.open(f"{address}#{code}")
-            assert tab.wait_for(".numbers code") == numbers[-1], url
+            assert tab.wait_for(".ballot-numbers code") == numbers[-1], url
 
     each_site_shows_the_numbers(texts.CHECK)
     ask_and_agree(ida, ivo, path, {"action": "close"})

@@ -539,7 +539,7 @@ async def minutes_file(
     eligible = voters[0]
     if len({*voters}) > 1:
         pairs = zip(question_titles(vote.sealed).values(), voters, strict=True)
-        eligible = " ".join(say("{text}: {more}", text=title, more=text) for title, text in pairs)
+        eligible = " ".join(answer(title, text) for title, text in pairs)
     proxies = sentences(office.store.members(vote.key))
     text = minutes(vote.paper.title, found, history, eligible=eligible, proxies=proxies)
     return download(text, f"{vote.key}.html", MediaType.HTML, NO_CACHE)

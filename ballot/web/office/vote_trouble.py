@@ -15,6 +15,7 @@ from ballot.office.post import now_ms
 from ballot.report.language import say
 from ballot.report.names import question_titles
 from ballot.report.opening_news import News, opening_news
+from ballot.report.sentences import answer
 from ballot.web.counts import Counts
 from ballot.web.office.home import Office
 from ballot.web.reader import opening_of
@@ -30,9 +31,7 @@ async def broken_rules(office: Office, counts: Counts, vote: Vote) -> list[str]:
     found = await asyncio.gather(*(counts.broken(each, will_count=False) for each in questions))
     titles = question_titles(vote.sealed)
     return [
-        say("{text}: {more}", text=titles[known.key], more=broken_text(broken))
-        if len(titles) > 1
-        else broken_text(broken)
+        answer(titles[known.key], broken_text(broken)) if len(titles) > 1 else broken_text(broken)
         for known, broken in zip(questions, found, strict=True)
         if broken is not None
     ]

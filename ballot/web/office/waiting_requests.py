@@ -43,6 +43,7 @@ from ballot.office.slips import OTHERS, Ballots
 from ballot.report.language import ENGLISH, current, say, say_count, speaking
 from ballot.report.names import question_titles, visible, with_usual_answers
 from ballot.report.numbers import listing, number
+from ballot.report.sentences import answer
 from ballot.report.shares import votes
 from ballot.web.ballot_form import TOO_MANY
 from ballot.web.office.home import Officer
@@ -349,7 +350,7 @@ def _of_question(key: str, lines: list[str], sealed: Mapping[str, Definition]) -
     if len(sealed) < 2:
         return lines
     title = question_titles(sealed)[key]
-    return [say("{text}: {more}", text=title, more=line) for line in lines]
+    return [answer(title, line) for line in lines]
 
 
 def _ballot(contest: Contest, choice: Choice, names: Mapping[str, str]) -> str:

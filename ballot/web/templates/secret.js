@@ -86,7 +86,7 @@ window.secretBallots = (() => {
       }
     }
     if (form) form.made = [chosen, sealed];
-    for (const place of page.querySelectorAll(".numbers [data-cast]")) {
+    for (const place of page.querySelectorAll(".ballot-numbers [data-cast]")) {
       place.textContent = envelopes.shortNumber(sealed[place.dataset.cast].id);
     }
     for (const link of page.querySelectorAll("a.look")) {  // only sites of an older version read the voter

@@ -103,7 +103,7 @@ function empty(main) {
   }
   for (const list of main.querySelectorAll(".ranked .rows")) list.dispatchEvent(new Event("restored"));
   for (const said of main.querySelectorAll(".said")) said.textContent = "";
-  for (const link of main.querySelectorAll(".away a")) link.hash = link.hash.split("&")[0];
+  for (const link of main.querySelectorAll("a.other")) link.hash = link.hash.split("&")[0];
   for (const link of main.querySelectorAll("a.look")) link.hash = "";  // of an earlier ballot
   for (const each of main.querySelectorAll("section.question, button[value=cast], .problem:not([data-offline])")) each.remove();
 }
@@ -112,10 +112,12 @@ const steps = () => [...earlier, document.querySelector("main")];
 function forgetChoice(lastPage) {
   storage(kept => kept.removeItem(place));
   lastKept = null;
-  const heading = lastPage.querySelector("main h1"), numbers = lastPage.querySelector(".numbers");
+  const heading = lastPage.querySelector("main h1"), numbers = lastPage.querySelector(".ballot-numbers");
   for (const main of steps()) {
     const asks = main.querySelector("button[value=cast]");  // the second step
     empty(main);
+    const replaced = main.querySelector("[data-cast]");  // the number of an earlier ballot
+    if (replaced && numbers) replaced.closest(".ballot-numbers").replaceWith(numbers.cloneNode(true));
     if (!asks) continue;
     main.querySelector("h1").textContent = heading.textContent;
     if (numbers) main.insertBefore(numbers.cloneNode(true), main.querySelector("form"));
@@ -161,8 +163,8 @@ async function status(form) {
     return;
   }
   form.querySelector(".present").textContent = said.textContent;
-  const numbers = page.querySelector(".numbers");
-  if (numbers) form.querySelector(".numbers").replaceWith(numbers);
+  const numbers = page.querySelector(".ballot-numbers");
+  if (numbers) form.querySelector(".ballot-numbers").replaceWith(numbers);
   if (problem) form.querySelector(".code").hidden = false;
   else if (!form.querySelector(".question")) form.querySelector(".actions").hidden = true;  // this was the question
 }

@@ -94,6 +94,7 @@ def test_ballots_on_paper_have_no_signature_of_a_voter(tmp_path, capsys):
 def test_a_member_finds_the_own_ballot(tmp_path, capsys, export):
     for code, answer in (
         (CODES[0].lower(), "has a ballot, which is counted"),
+        (f"https://ca.example.org/vote/lake/1#{CODES[0]}", "has a ballot, which is counted"),
         (CODES[8], "has no ballot"),
         ("0000-0000-0000-0000", "does not entitle"),
     ):

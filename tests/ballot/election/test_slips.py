@@ -253,6 +253,15 @@ def test_an_envelope_of_a_member_on_paper_is_not_opened() -> None:
         audit(KEY, vote.log)
 
 
+def test_the_history_says_that_the_box_has_closed_the_vote():
+    meeting = hall("Ann")
+    meeting.does(GiveSlips, credentials=(HASHES[0],))
+    meeting.does(CountSlips, **slips((1, chosen("v", "a"))))
+    closes_by_schedule(meeting)
+    last = sentence(meeting.project(History())[-1], "")
+    assert last == "Voting closed, because the ballots on paper were counted."
+
+
 def test_the_number_of_a_box_depends_only_on_its_ballots():
     yes, no = Choice("v", (("yes",),)), Choice("v", (("no",),))
     number = box_number([(5, yes), (1, no)])

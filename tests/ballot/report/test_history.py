@@ -18,7 +18,7 @@ from ballot.election.messages import (
     VotersRemoved,
 )
 from ballot.election.state import Election
-from ballot.report.history import sentence
+from ballot.report.history import Line, merged_lines, sentence
 from tests.ballot.samples import accept, command, definition
 
 
@@ -127,3 +127,10 @@ def test_a_reminder_does_not_tell_how_many_have_voted(mail, shown):
     history = History()
     history.mails_sent(MailsSent(1, 0, b"id", "Ann", b"", mail, 11, "", ""))
     assert history.value()[0].members == shown
+
+
+def test_a_common_line_stands_after_what_each_question_had_before_it():
+    said = [("1", "Box 1."), ("1", "Closed."), ("2", "Box 2."), ("2", "Closed.")]
+    changes = [(key, at, Line("", text)) for at, (key, text) in enumerate(said)]
+    lines = merged_lines(changes, {"1": "Who?", "2": "Roof"})
+    assert [line.text for line in lines] == ["Who? Box 1.", "Roof: Box 2.", "Closed."]

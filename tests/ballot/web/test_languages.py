@@ -16,7 +16,7 @@ from ballot.report.minutes import minutes, question
 from ballot.report.names import with_usual_answers
 from ballot.report.result_page import Link, ResultPage, SiteCount, render
 from ballot.report.stages import STAGES
-from ballot.web import counts, marks, work
+from ballot.web import counts, marks, voter_texts, work
 from ballot.web.api import CopyInfo, Count, ElectionDetails, ElectionInfo, Turnout
 from ballot.web.counter import PageTask, Task, _work, counted
 from ballot.web.election_pages import (
@@ -93,7 +93,7 @@ def pages():
     yield asyncio.run(vote(Writers("open", "open"), {"code": ["x"]}).answer("status")).content
     closed = Writers("closed", "closed")
     yield asyncio.run(vote(closed, {}, status="closed").answer("")).content
-    yield fill("secrecy.html", site=Site("MI"))
+    yield fill("secrecy.html", site=Site("MI"), warning=say(voter_texts.ONE_COMPUTER))
 
 
 def test_members_read_one_language_and_officers_texts():

@@ -209,7 +209,7 @@ def marks_on(tab):
 
 def numbers_on(page):
     page.get_by_text(texts.NUMBER, exact=True).wait_for()
-    return page.locator(".numbers code").all_inner_texts()
+    return page.locator(".ballot-numbers code").all_inner_texts()
 
 
 def test_members_see_the_numbers_of_their_ballot_and_whether_it_was_replaced(site):
@@ -297,6 +297,23 @@ def test_after_casting_neither_the_back_button_nor_the_address_shows_the_choice(
     assert not has_choice(page)
     page.reload()
     assert not has_choice(page)
+
+
+@pytest.mark.long
+def test_the_back_button_shows_no_number_of_a_replaced_ballot(site):
+    page, _ = site
+    page.goto(f"{ADDRESS}#{CODE}")
+    cast(page)
+    first = numbers_on(page)
+    press(page, texts.VOTE_AGAIN, texts.CHECK)
+    cast(page)
+    last = numbers_on(page)
+    assert last != first
+    for button in (texts.CHANGE, texts.CHECK, texts.VOTE_AGAIN):
+        page.go_back()
+        page.get_by_role("button", name=button).first.wait_for()
+    assert numbers_on(page) == last
+    assert "&" not in page.locator("a.other").first.get_attribute("href")
 
 
 @pytest.mark.long

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from ballot.election.history import Change
 from ballot.election.messages import CloseElection, ConfirmAction, RemoveVoters
+from ballot.report.history import TOGETHER_MS
 from ballot.web.election_pages import NO_HISTORY
-from ballot.web.histories import TOGETHER_MS, vote_history
+from ballot.web.histories import vote_history
 from ballot.web.reader import Reader
 from tests.ballot.samples import definition
 from tests.ballot.web.board_site import CHAIR, KEY, PATH, TREASURER, board_site, words
