@@ -255,8 +255,7 @@ def test_an_envelope_of_a_member_on_paper_is_not_opened() -> None:
 
 def test_the_history_says_that_the_box_has_closed_the_vote():
     meeting = hall("Ann")
-    meeting.does(GiveSlips, credentials=(HASHES[0],))
-    meeting.does(CountSlips, **slips((1, chosen("v", "a"))))
+    meeting.does(CountSlips, **slips((1, ranked("a"))))
     closes_by_schedule(meeting)
     last = sentence(meeting.project(History())[-1], "")
     assert last == "Voting closed, because the ballots on paper were counted."

@@ -83,8 +83,10 @@ def test_elections_without_officers(roll, seed):
 @pytest.mark.long
 def test_these_logs_have_all_kinds_of_events():
     missing = {*get_args(m.Event)}
-    for seed in range(2_000):  # ties are rare, and votes with a script alone are quick
-        world = asyncio.run(held(Busy(seed) if seed < 60 else World(seed, "named")))
+    for seed in range(2_000):  # few busy votes reach their end, where ties and skips are
+        world = Busy(seed) if seed % 4 == 0 else World(seed, "named" if seed % 2 else "secret")
+        asyncio.run(held(world))
+        asyncio.run(world.officer(m.InvalidateElection))
         assert audit(KEY, world.log) == world.state
         if not (missing := missing - {*map(type, world.log)}):
             return
