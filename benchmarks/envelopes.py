@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from msgspec import UNSET
 
 from ballot.client import new_id
-from ballot.election.audit import Audit
+from ballot.election.audit import Auditor
 from ballot.election.codes import code_hashes, new_code, normal_code
 from ballot.election.envelopes import SUITE, ballot_id, ballot_text, info, voter_key
 from ballot.election.messages import (
@@ -178,7 +178,7 @@ def measure(quick: bool) -> Results:
     log += carried_out(log, [CloseElection(**sent_by("Ann"))])
 
     def open_all() -> None:
-        audit, box = Audit(KEY), BallotBox(KEY)
+        audit, box = Auditor(KEY), BallotBox(KEY)
         for event in log:
             audit.add(event)
             box.add(event)

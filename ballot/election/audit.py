@@ -73,7 +73,7 @@ class BrokenRule(Exception):
         self.kind, self.rule = event.kind, rule
 
 
-class Audit:
+class Auditor:
     """The state of election `key`, folded only from events that keep the rules.
 
     `absent_ms` must be that of the writer: see `decide`.
@@ -119,7 +119,7 @@ class Audit:
 
 def audit(key: str, log: Iterable[m.Event], absent_ms: int = ABSENT_MS) -> Election:
     """Returns the state of an election after its whole log. Raises BrokenRule."""
-    checked = Audit(key, absent_ms)
+    checked = Auditor(key, absent_ms)
     for event in log:
         checked.add(event)
     return checked.state

@@ -29,7 +29,7 @@ from ballot.files.voter_lines import VoterLine
 
 
 class SignedReport(msgspec.Struct, frozen=True):
-    """What a community has found in its envelopes: see `ballot.election.opening.signed_text`."""
+    """The report of a community, with its signature: see `ballot.election.opening.signed_text`."""
 
     community: str
     step: Step

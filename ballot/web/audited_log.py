@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from ballot.actors.commands import ABSENT_MS
 from ballot.actors.counting import Count
-from ballot.election.audit import Audit, BrokenRule, time_fault
+from ballot.election.audit import Auditor, BrokenRule, time_fault
 from ballot.election.messages import EpochStarted, Event, LogEvent
 from ballot.election.opening import BallotBox
 from ballot.replication.messages import Entry
@@ -30,7 +30,7 @@ class AuditedLog(Count):
 
     def __init__(self, key: str) -> None:
         super().__init__()
-        self._audit = Audit(key, ABSENT_MS)
+        self._audit = Auditor(key, ABSENT_MS)
         self.election = self._audit.state
         self.box = BallotBox(key)
         self._epoch, self._writer = 0, ""

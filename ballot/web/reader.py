@@ -20,12 +20,12 @@ from msgspec import UNSET, UnsetType
 import otp
 from ballot.client import RETRYABLE, Elections
 from ballot.cluster.topology import parse_node
+from ballot.election.audit import time_fault
 from ballot.election.candidates import present
 from ballot.election.history import HISTORY, TURNOUT_STEP, Change
 from ballot.election.messages import Definition, Paper
 from ballot.election.opening import ENVELOPES
 from ballot.election.projections import SUMMARY, Figures
-from ballot.election.rules import TIME_MAX
 from ballot.election.state import Opening
 from ballot.replication.messages import Record
 from ballot.report.language import say
@@ -209,7 +209,7 @@ class Reader:
     async def find_paper(self, key: str) -> Paper | None:
         """Returns the paper with this key, also if the site has just learnt of its questions."""
         unread = self._unread(key)
-        if self.paper(key) is not None:
+        if unread and self.paper(key) is not None:
             unread = [known for known in unread if known.key in _first_questions(key)]
         await asyncio.gather(*(self.election(known.key) for known in unread))
         return self.paper(key)
@@ -463,7 +463,7 @@ def _converted(known: Known, answer: Projected | None, type: type[T]) -> T | Non
 
 def _has_dates(change: Change) -> bool:
     """Returns whether a page can show the times of a change. The writer could record any."""
-    return 0 <= change.at < TIME_MAX and 0 <= change.closes < TIME_MAX
+    return not (time_fault(change.at) or time_fault(change.closes))
 
 
 def _may_read_turnout() -> bool:

@@ -78,7 +78,7 @@ class Waiting(msgspec.Struct, frozen=True):
 
 
 class Details(msgspec.Struct):
-    """What the first line of a request does not say.
+    """The parts of a request that its first line does not say.
 
     `members` says about whom it is, or which ballots on paper an officer has entered. `summary`
     stands before this list. `warnings` are about what no page of this site would have asked for.

@@ -16,7 +16,7 @@ from cryptography.exceptions import InvalidTag
 from msgspec.structs import replace
 
 from ballot.election import messages as m
-from ballot.election.audit import Audit
+from ballot.election.audit import Auditor
 from ballot.election.envelopes import SUITE, choice_of, part_hash, parts_of
 from ballot.election.opening import STEPS, signed_text
 from ballot.web import counter
@@ -140,7 +140,7 @@ class Dishonest(World):
 
     def _best(self, make, true=None):
         """Returns a made-up event. Mostly, the writer tries until the audit has no objection."""
-        audit = Audit(KEY)
+        audit = Auditor(KEY)
         audit.state = self.state
         for _ in range(TRIES_MAX if self._own_dice.random() < 0.7 else 1):
             event = replace(self._signed(make()), version=self.state.version + 1)

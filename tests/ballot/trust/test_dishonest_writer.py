@@ -6,7 +6,7 @@ import pytest
 
 pytest.importorskip("litestar")
 
-from ballot.election.audit import Audit
+from ballot.election.audit import Auditor
 from tests.ballot.trust import dishonest
 from tests.ballot.trust.dishonest import HOLES, verdicts
 
@@ -27,7 +27,7 @@ def test_many_lies(seed):
 
 @pytest.mark.long
 def test_without_the_audit_lies_have_their_effect(monkeypatch):
-    monkeypatch.setattr(Audit, "fault", lambda audit, event: "")
+    monkeypatch.setattr(Auditor, "fault", lambda audit, event: "")
     monkeypatch.setattr(dishonest, "LIES", ("change", "insert"))
     found = set()
     for seed in range(100):

@@ -29,9 +29,9 @@ from ballot.office.slips import EnteredBoxes
 from ballot.requests import GetOffice, GetProjection
 from ballot.web.counts import Counts
 from ballot.web.reader import Known, Reader
-from tests.ballot.actors.memory_writer import TOKEN, Caller, MemoryWriter
+from tests.ballot.actors.memory_writer import TOKEN, MemoryWriter
+from tests.ballot.actors.test_officers import ask
 from tests.ballot.office.mails import SITES, member
-from tests.ballot.samples import AT
 from tests.ballot.web.sites import RECORD
 
 pytest.importorskip("litestar")
@@ -67,14 +67,6 @@ class Writer(MemoryWriter):
         self.commands = Commands(key, self, self.ledger, officers=Officers(TOKEN), count=print)
         self.serve()
 
-    def read_now(self, request):
-        caller = Caller()
-        self.commands.handle(request, caller, AT)
-        self.propose()
-        self.confirm()
-        self.commit()
-        return caller.answer
-
 
 class Client:
     """Stands in for `Elections`, with one token."""
@@ -88,7 +80,7 @@ class Client:
         return self._writers[key]
 
     async def office(self, key, codes=(), *, timeout):
-        return self._writer(key).read_now(GetOffice(key, self._token, tuple(codes)))
+        return ask(self._writer(key), GetOffice(key, self._token, tuple(codes)))
 
     async def command(self, command, *, timeout):
         return self._writer(command.key).done(command, self._token)
@@ -171,9 +163,7 @@ def board_site(folder, officers=("Ann", "Bob", "Cat"), questions=QUESTIONS, *, c
         yield Client(writers, token)
 
     async def history(reader, key):
-        return msgspec.convert(
-            writers[key].read_now(GetProjection(key, HISTORY)).value, list[Change]
-        )
+        return msgspec.convert(ask(writers[key], GetProjection(key, HISTORY)).value, list[Change])
 
     def known(reader, key):
         if key not in writers or (ledger := writers[key].ledger).election.definition is None:

@@ -22,6 +22,7 @@ from ballot.office.paper import QuestionForm
 from ballot.office.request_mails import write_request_mails
 from ballot.requests import GetOffice
 from tests.ballot.actors.memory_writer import TOKEN
+from tests.ballot.actors.test_officers import ask
 from tests.ballot.office.mails import SITES, member
 from tests.ballot.samples import AT
 from tests.ballot.web.board_site import (
@@ -167,9 +168,7 @@ def test_each_of_two_requests_with_one_id_is_shown_and_answered_by_itself(board)
 def test_each_of_two_requests_with_one_id_has_a_mail(board):
     board.store.set_officer_email("Bob", "bob@lake.example")
     hide_a_request(board)
-    statuses = {
-        key: each.read_now(GetOffice(key, TOKEN, ())) for key, each in board.writers.items()
-    }
+    statuses = {key: ask(each, GetOffice(key, TOKEN, ())) for key, each in board.writers.items()}
     for _ in range(2):
         write_request_mails(board.store, KEY, View(statuses, {}), SITES[0], AT)
     first, second = (mail.subject for mail in board.store.request_mails(KEY))
