@@ -8,6 +8,7 @@ from typing import Annotated, Any, Literal, Protocol, TypeAlias
 import msgspec
 
 import otp
+from ballot.election.counting.result import Result
 from ballot.election.messages import (
     UNCHANGED,
     Action,
@@ -19,7 +20,6 @@ from ballot.election.messages import (
     Retry,
 )
 from ballot.election.projections import Figures
-from ballot.election.result import Result
 from ballot.election.state import Slips, Status
 from ballot.replication.messages import Entry, EntryId, Record
 

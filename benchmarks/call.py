@@ -18,8 +18,8 @@ from time import perf_counter
 from typing import Final
 
 import otp
-from benchmarks.floors import pipe_ping_pong
 from benchmarks.report import Results, Row, at_least, at_most_times, percentile, run, spread
+from benchmarks.support.floors import pipe_ping_pong
 
 TARGET_RATIO: Final = 2.5
 TARGET_LANE_RATIO: Final = 1.3

@@ -21,7 +21,7 @@ from ballot.client import Elections, new_id
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.node import ClusterError
 from ballot.election.messages import CreateElection, Recorded
-from ballot.files import directory
+from ballot.files.export import folder
 from ballot.requests import HOST
 from benchmarks.commands import (
     BASE_PORT,
@@ -97,7 +97,7 @@ def idle_gib(nodes: int) -> float:
 
 async def create(cluster: Cluster, count: int) -> None:
     """Creates elections, and returns when each of them has its writer."""
-    definition = directory.load(directory.SAMPLE).definition
+    definition = folder.load(folder.SAMPLE).definition
     numbers = iter(range(count))
     sockets = [cluster.socket_dir(node) for node in cluster.nodes]
     async with Elections(sockets, token=cluster.token) as elections:

@@ -27,9 +27,9 @@ from ballot.cluster.embedded import Cluster
 from ballot.cluster.node import ClusterError
 from ballot.cluster.topology import embedded_members, place
 from ballot.election.messages import Ballot, CastBallot, CreateElection, OpenElection, Recorded
-from ballot.files import dataset, directory
+from ballot.files import dataset
+from ballot.files.export import folder
 from ballot.requests import slug
-from benchmarks.floors import WritePath, write_path
 from benchmarks.report import (
     Results,
     Row,
@@ -40,6 +40,7 @@ from benchmarks.report import (
     run,
     spread,
 )
+from benchmarks.support.floors import WritePath, write_path
 
 TARGET_RATIO: Final = 0.5
 TARGET_COMMANDS_S: Final = 30_000
@@ -98,7 +99,7 @@ class ClientJob(msgspec.Struct, frozen=True):
 
 def ballots(prefix: str) -> Iterator[Ballot]:
     """Repeats the choices of the sample election; each ballot has its own credential."""
-    choices = [ballot.choice for ballot in dataset.ballots(directory.load(directory.SAMPLE))]
+    choices = [ballot.choice for ballot in dataset.ballots(folder.load(folder.SAMPLE))]
     for number, choice in zip(count(), cycle(choices), strict=False):
         yield Ballot(f"{prefix}-{number:08d}", choice)
 
@@ -142,7 +143,7 @@ def run_clients(jobs: list[ClientJob]) -> list[tuple[float, float]]:
 
 async def open_election(cluster: Cluster, key: str) -> OpenElection:
     """Creates and opens an election with the definition of the sample. Returns the last command."""
-    definition = directory.load(directory.SAMPLE).definition
+    definition = folder.load(folder.SAMPLE).definition
     nodes = [cluster.socket_dir(cluster.nodes[0])]
     async with Elections(nodes, token=cluster.token) as elections:
         create = CreateElection(

@@ -30,7 +30,6 @@ from ballot.demo.kills import Killer
 from ballot.demo.load import Load
 from ballot.replication.messages import Record
 from ballot.requests import MoveWriter, copy_address, slug
-from benchmarks import nats
 from benchmarks.commands import (
     BASE_PORT,
     FREE_BYTES_MIN,
@@ -44,10 +43,11 @@ from benchmarks.commands import (
     per_second,
     run_clients,
 )
-from benchmarks.floors import append_through_socket, read_log
-from benchmarks.redis import Redis, installed, redis_with_replicas
 from benchmarks.report import Results, Row, at_least_times, at_most_times, percentile, run, spread
 from benchmarks.restart import restart_worker, workers
+from benchmarks.support import nats
+from benchmarks.support.floors import append_through_socket, read_log
+from benchmarks.support.redis import Redis, installed, redis_with_replicas
 from tests.etcd import etcd_members
 from tests.etcd import installed as etcd_installed
 

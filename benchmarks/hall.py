@@ -24,9 +24,9 @@ from urllib.parse import urlencode, urlsplit
 
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.node import ClusterError
-from ballot.files import directory
+from ballot.files.export import folder as directory
 from ballot.report.stages import STAGES
-from ballot.web import voter_texts as texts
+from ballot.web.voting import voter_texts as texts
 from benchmarks.commands import BASE_PORT, FREE_BYTES_MIN
 from benchmarks.report import Results, Row, at_least, at_most, percentile, run
 from benchmarks.votes import connect, open_election

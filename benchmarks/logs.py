@@ -20,8 +20,8 @@ from typing import Final, Literal
 import psutil
 
 import otp
-from benchmarks.programs import SHUTDOWN_S_MAX, installed
 from benchmarks.report import Results, Row, at_most_times, percentile, run, spread
+from benchmarks.support.programs import SHUTDOWN_S_MAX, installed
 
 TEXT_TARGET_RATIO: Final = 2.5
 JSON_TARGET_RATIO: Final = 6.0

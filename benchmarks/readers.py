@@ -148,9 +148,9 @@ async def _lines() -> asyncio.StreamReader:
 
 
 async def _site() -> None:
-    from ballot.web.reader import Reader
-    from ballot.web.server import serving
-    from ballot.web.site import application
+    from ballot.web.app import application
+    from ballot.web.base.cluster_view import Reader
+    from ballot.web.base.server import serving
 
     reader = Reader("MI", Path(os.devnull))
     listener = socket.create_server(("127.0.0.1", 0), backlog=READERS)

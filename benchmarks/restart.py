@@ -18,10 +18,10 @@ from time import perf_counter
 from typing import Final
 
 import otp
-from benchmarks.floors import fork_and_byte
-from benchmarks.programs import PEERS, Tiny, installed, supervised_by, tiny_programs
 from benchmarks.report import Results, Row, at_most_more, at_most_times, percentile, run, spread
-from benchmarks.workers import GetPid, Worker, affordable
+from benchmarks.support.floors import fork_and_byte
+from benchmarks.support.programs import PEERS, Tiny, installed, supervised_by, tiny_programs
+from benchmarks.support.workers import GetPid, Worker, affordable
 
 TARGET_RATIO: Final = 1.6
 TARGET_ADDED_MS: Final = 3.0
@@ -55,7 +55,7 @@ def workers(siblings: int) -> otp.Supervisor:
 
 def data_worker() -> otp.Supervisor:
     """A worker to kill whose module imports numpy and pandas."""
-    return tree(otp.ChildSpec("worker", "benchmarks.data_worker:DataWorker"), [])
+    return tree(otp.ChildSpec("worker", "benchmarks.support.data_worker:DataWorker"), [])
 
 
 def programs(tiny: Tiny, sibling: Tiny, siblings: int) -> otp.Supervisor:

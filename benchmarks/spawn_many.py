@@ -16,7 +16,7 @@ from typing import Final
 
 import otp
 from benchmarks.report import Results, Row, at_most, at_most_times, run
-from benchmarks.workers import GetPid, Worker, affordable
+from benchmarks.support.workers import GetPid, Worker, affordable
 
 IN_ORDER_RATIO: Final = 2.5
 REPLICAS_RATIO: Final = 1.5

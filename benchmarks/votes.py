@@ -37,7 +37,7 @@ from ballot.election.messages import (
     Recorded,
     credential_hash,
 )
-from ballot.files import directory
+from ballot.files.export import folder
 from benchmarks.commands import BASE_PORT, FREE_BYTES_MIN, INFLIGHT
 from benchmarks.report import Results, at_most_times, percentile, run
 
@@ -62,7 +62,7 @@ async def open_election(
 ) -> tuple[str, list[str]]:
     """Opens an election for so many people. Returns its key and their credentials."""
     key = f"votes/{next(_keys)}"
-    definition = directory.load(directory.SAMPLE).definition
+    definition = folder.load(folder.SAMPLE).definition
     credentials = [str(normal_code(new_code(os.urandom(10)))) for _ in range(count)]
     hashes = tuple(map(credential_hash, credentials))
     commands: tuple[Command, ...] = (
@@ -122,7 +122,7 @@ async def by_http(cluster: Cluster, count: int) -> list[tuple[float, float, floa
     times = []
     async with connect(cluster) as elections:
         key, credentials = await open_election(elections, "codes", 2 * count)
-        candidate = directory.load(directory.SAMPLE).definition.contest.candidates[0].id
+        candidate = folder.load(folder.SAMPLE).definition.contest.candidates[0].id
         browser = Browser(cluster.sites.urls[SITE], key)
         while 'name="code"' not in browser.send({}):
             await asyncio.sleep(0.1)  # the site has not read the new election yet

@@ -26,7 +26,7 @@ from rich.terminal_theme import TerminalTheme
 from rich.text import Text
 
 import otp
-from ballot.files.directory import SAMPLE
+from ballot.files.export.folder import SAMPLE
 
 ROOT = Path(__file__).resolve().parent.parent
 FOLDER = ROOT / "docs" / "pictures"
@@ -302,7 +302,7 @@ def restarts() -> None:
     figures = json.loads(done.stdout)
     missing = [name for key, name in RESTARTS.items() if f"{key}_ms" not in figures]
     if missing:
-        sys.exit(f"not installed: {', '.join(missing)}; see `installed` in benchmarks/programs.py")
+        sys.exit(f"not installed: {', '.join(missing)}; see benchmarks/support/programs.py")
     times = {name: figures[f"{key}_ms"]["p50"] for key, name in RESTARTS.items()}
     bars, longest = "", max(times.values())
     for row, (name, ms) in enumerate(times.items()):

@@ -25,7 +25,7 @@ PRELOAD = (
     "tests.otp.counters",
     "tests.system.workers",
     "tests.system.odd_workers",
-    "tests.system.care_workers",
+    "tests.system.processes.care_workers",
 )
 """Small modules with the classes of workers. A worker of another module imports it."""
 

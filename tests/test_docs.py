@@ -29,7 +29,7 @@ import otp
 from ballot.client import CommandTimeout
 from ballot.cluster.node import SiteOptions
 from ballot.cluster.recovery import lost_record_text
-from ballot.office.election_file import ElectionFile, read_election_file
+from ballot.office.draft.election_file import ElectionFile, read_election_file
 from ballot.replication.writer import NO_QUORUM
 from otp.cli.main import COMMANDS, parser
 from otp.cli.schema import schema

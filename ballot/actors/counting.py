@@ -14,7 +14,8 @@ from msgspec.structs import replace
 import otp
 from ballot.actors.ledger import decode_all
 from ballot.actors.plugins import Projections
-from ballot.election import tally
+from ballot.election.counting import tally
+from ballot.election.counting.result import Result
 from ballot.election.messages import (
     Definition,
     ElectionClosed,
@@ -26,7 +27,6 @@ from ballot.election.messages import (
 )
 from ballot.election.opening import notes
 from ballot.election.projections import SUMMARY, Summary
-from ballot.election.result import Result
 from ballot.election.rules import (
     WITH_ROLL,
     all_votes,

@@ -31,8 +31,8 @@ from ballot.cluster.node import (
 )
 from ballot.cluster.topology import EMBEDDED_MAX, EMBEDDED_MIN
 from ballot.demo.demo import KILLS, DemoOptions, run_demo
-from ballot.election.tally import METHODS
-from ballot.files.directory import SAMPLE
+from ballot.election.counting.tally import METHODS
+from ballot.files.export.folder import SAMPLE
 
 DEMO = """Run an election on eight nodes of this machine. Many clients cast its ballots while some
 processes are killed with kill -9. Then count the ballots and check that none was lost."""

@@ -102,7 +102,7 @@ def _exit_code(error: Exception) -> int | None:
     from ballot.cluster.records import CoordinationError
     from ballot.cluster.topology import TopologyError
     from ballot.demo.demo import DemoError
-    from ballot.office.election_file import BadFile
+    from ballot.office.draft.election_file import BadFile
 
     if isinstance(error, BadFile | otp.SpecError | TopologyError):
         return EXIT_USAGE

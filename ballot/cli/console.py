@@ -24,6 +24,7 @@ from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
 from ballot.cluster.node import CONFIG, load_node
 from ballot.cluster.records import CoordinationError
 from ballot.election.candidates import present
+from ballot.election.counting.result import result_fields
 from ballot.election.messages import (
     UNCHANGED,
     Ballot,
@@ -40,12 +41,11 @@ from ballot.election.messages import (
     ValidateElection,
 )
 from ballot.election.projections import Figures
-from ballot.election.result import result_fields
-from ballot.election.star import scores_to_choice
+from ballot.election.scores import scores_to_choice
 from ballot.election.state import Status
 from ballot.election.validation import KIND_OF_METHOD
-from ballot.files.local_time import BadTime, time_ms, time_text
-from ballot.files.machine_zone import machine_zone
+from ballot.i18n.local_time import BadTime, time_ms, time_text
+from ballot.i18n.machine_zone import machine_zone
 from ballot.report.result_text import result_text
 from ballot.requests import (
     COORDINATION,

@@ -14,9 +14,9 @@ from ballot.actors.counting import Count
 from ballot.cli.console import ConsoleError, Session, checked, connects
 from ballot.client import RETRYABLE
 from ballot.election.opening import OPENS_ENVELOPES
-from ballot.files.directory import save
+from ballot.files.export.folder import save
+from ballot.i18n.numbers import count
 from ballot.replication.messages import Entry, EntryId, verified
-from ballot.report.numbers import count
 
 LOG_SECONDS_MAX = 120.0
 """Limit for reading the whole log."""

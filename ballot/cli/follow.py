@@ -11,7 +11,7 @@ from ballot.cli.console import ConsoleError
 from ballot.follow.folder import write_folder
 from ballot.follow.following import StateError, follow, opened, say
 from ballot.follow.site_client import BadAddress, Sites
-from ballot.web.api import HistoryChange
+from ballot.web.base.api_types import HistoryChange
 
 HELP = """examples:
   ballot follow https://ca.example.org/elections/lake/board --folder public/

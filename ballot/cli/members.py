@@ -36,7 +36,7 @@ from ballot.election.messages import (
     definition_hash,
     roll_hash,
 )
-from ballot.files.links import (
+from ballot.files.lists.links import (
     CODE,
     Links,
     links_of,
@@ -45,13 +45,18 @@ from ballot.files.links import (
     with_members,
     without_members,
 )
-from ballot.files.local_time import time_text
-from ballot.files.people import People, Person, read_people
-from ballot.office.election_file import FILE_EXAMPLE, PaperFile, read_election_file, read_voters
-from ballot.office.member_languages import spoken, unknown
+from ballot.files.lists.people import People, Person, read_people
+from ballot.i18n.local_time import time_text
+from ballot.i18n.numbers import count
+from ballot.office.draft.election_file import (
+    FILE_EXAMPLE,
+    PaperFile,
+    read_election_file,
+    read_voters,
+)
+from ballot.office.members.language_column import spoken, unknown
 from ballot.office.sealing import CODES_IN_COMMAND, random_code
 from ballot.report.names import printable
-from ballot.report.numbers import count
 
 LINKS = "-links.csv"
 """How the name of a links file ends."""

@@ -14,9 +14,9 @@ from ballot.cluster.node import site_addresses
 from ballot.cluster.topology import parse_node
 from ballot.election.messages import ChangeOfficers, Officer, credential_hash
 from ballot.election.officers import officers_fault
+from ballot.i18n.numbers import count
 from ballot.office.database import OfficeError, Store, office_file
-from ballot.office.member_list import mail_address
-from ballot.report.numbers import count
+from ballot.office.members.member_list import mail_address
 from ballot.requests import OfficeStatus
 
 HELP = """examples:

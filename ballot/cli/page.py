@@ -25,8 +25,8 @@ def serve_page(file: Path | None) -> int:
         raise ConsoleError("--page takes no file: drop it on the page")
     if not installed():
         raise ConsoleError("the page needs the extra `web`: pip install '.[web]'")
-    from ballot.web.count_page import PATH, own_page
-    from ballot.web.server import serve
+    from ballot.web.base.server import serve
+    from ballot.web.office.count_page import PATH, own_page
 
     listener = socket.create_server(("127.0.0.1", 0))
     address = f"http://127.0.0.1:{listener.getsockname()[1]}{PATH}"

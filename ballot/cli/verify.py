@@ -16,21 +16,27 @@ from msgspec import UNSET, UnsetType
 from ballot.cli.console import ConsoleError
 from ballot.cli.verify_secrets import secret_faults, secret_lines
 from ballot.cluster.topology import DATA_CENTRES
+from ballot.election.counting.result import Result
 from ballot.election.messages import definition_hash
-from ballot.election.result import Result
 from ballot.files.dataset import Dataset, counted
-from ballot.files.directory import MEMBERS, load
-from ballot.files.local_time import time_text
+from ballot.files.export.folder import MEMBERS, load
 from ballot.files.reading import FILE_BYTES_MAX, RATIO_FREE_BYTES, RATIO_MAX, FileError, read_text
+from ballot.i18n.local_time import time_text
+from ballot.i18n.numbers import count as numbered
+from ballot.i18n.numbers import listing
 from ballot.report.names import candidate_names, printable
-from ballot.report.numbers import count as numbered
-from ballot.report.numbers import listing
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import STATUS_WORDS, Status, difference
 from ballot.report.shares import in_votes
-from ballot.web.api import Basis
-from ballot.web.counter import basis_of, hash_of
-from ballot.web.signatures import SignedCount, SignedCounts, fingerprint, signatures_fit
+from ballot.web.base.api_types import Basis
+from ballot.web.base.signatures import (
+    SignedCount,
+    SignedCounts,
+    basis_of,
+    fingerprint,
+    hash_of,
+    signatures_fit,
+)
 
 SIGNATURES_MIN = 3
 """Communities that must have signed the same result. One of the four may be missing."""

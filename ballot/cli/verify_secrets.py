@@ -9,14 +9,14 @@ from msgspec import UNSET
 
 from ballot.cli.console import ConsoleError
 from ballot.election.codes import code_hash
+from ballot.election.counting.result import Result
 from ballot.election.envelopes import short_number
-from ballot.election.result import Result
 from ballot.election.validation import HOLDERS
 from ballot.files.dataset import Dataset
-from ballot.files.opening_proof import OpeningProof, ProofError, check_proof
-from ballot.files.voter_lines import VoterLine, decode_voters, voters_fault
-from ballot.report.numbers import count, listing
-from ballot.web.signatures import SignedCount, SignedCounts
+from ballot.files.export.opening_proof import OpeningProof, ProofError, check_proof
+from ballot.files.export.voter_lines import VoterLine, decode_voters, voters_fault
+from ballot.i18n.numbers import count, listing
+from ballot.web.base.signatures import SignedCount, SignedCounts
 
 UNSIGNED = "Nobody has signed these changes: compare them with the history of the vote."
 

@@ -18,10 +18,10 @@ from ballot.cluster.sites import installed
 from ballot.cluster.topology import parse_node
 
 if TYPE_CHECKING:
+    from ballot.web.base.cluster_view import Reader
+    from ballot.web.base.signatures import Signer
     from ballot.web.office_process import OfficeProcess
-    from ballot.web.opener import Opener
-    from ballot.web.reader import Reader
-    from ballot.web.signatures import Signer
+    from ballot.web.secret.opener import Opener
 
 CONNECTIONS_WAITING_MAX = 128
 """Connections that the kernel keeps until the site accepts them."""
@@ -60,9 +60,9 @@ def _run(arguments: argparse.Namespace) -> int:
     port = arguments.port or file.web.port
     if not installed():
         raise ConsoleError("web sites need the extra `web`: pip install '.[web]'")
-    from ballot.web.reader import Reader
-    from ballot.web.server import serve
-    from ballot.web.site import application
+    from ballot.web.app import application
+    from ballot.web.base.cluster_view import Reader
+    from ballot.web.base.server import serve
 
     listener = _listen(port)
     reader = Reader(community, Path(file.socket_dir), live=file.web.live)
@@ -85,7 +85,7 @@ def _run(arguments: argparse.Namespace) -> int:
 
 def _language(code: str) -> str:
     """Returns the language of the site. Raises ConsoleError if it has none of this name."""
-    from ballot.report.language import languages
+    from ballot.i18n.language import languages
 
     if code and code not in languages():
         known = ", ".join(languages())
@@ -96,9 +96,9 @@ def _language(code: str) -> str:
 def _office(file: NodeFile, community: str) -> OfficeProcess:
     """Returns the process with the officers' pages of this community."""
     from ballot.office.database import OfficeError
-    from ballot.office.post import mail_server
+    from ballot.office.mail.smtp import mail_server
     from ballot.web.office_process import OfficeProcess
-    from ballot.web.passing import Settings
+    from ballot.web.office_socket import Settings
 
     try:
         mail_server(os.environ)  # the process reads it again; a mistake must end the start
@@ -118,7 +118,7 @@ def _office(file: NodeFile, community: str) -> OfficeProcess:
 
 def _signer(file: NodeFile, community: str) -> Signer:
     """Returns the key of this community. Without a writable folder, the site signs nothing."""
-    from ballot.web.signatures import KeyProblem, Signer, load_signer
+    from ballot.web.base.signatures import KeyProblem, Signer, load_signer
 
     try:
         return load_signer(Path(file.disk_dir), community)
@@ -129,8 +129,8 @@ def _signer(file: NodeFile, community: str) -> Signer:
 
 def _opener(file: NodeFile, reader: Reader, signer: Signer) -> Opener | None:
     """Returns what opens the envelopes of secret votes. Without a writable folder, nothing."""
-    from ballot.web.key_file import KeyFile, KeyFileError, keys_file
-    from ballot.web.opener import Opener
+    from ballot.web.secret.key_file import KeyFile, KeyFileError, keys_file
+    from ballot.web.secret.opener import Opener
 
     if signer.community.public_key is None:
         return None  # it has said why

@@ -21,11 +21,11 @@ from ballot.demo.kills import Killer, KillResult
 from ballot.demo.load import Load
 from ballot.demo.saved_page import PageError, file_name, save_page
 from ballot.demo.view import DemoReport, DemoView
-from ballot.election import tally
+from ballot.election.counting import tally
 from ballot.election.messages import CloseElection, Command, CreateElection, OpenElection, Recorded
 from ballot.files.dataset import Dataset, ballots
-from ballot.files.directory import load
 from ballot.files.expected import compare
+from ballot.files.export.folder import load
 from ballot.files.reading import FileError
 from ballot.report.result_page import ResultPage
 from ballot.report.trial import Trial

@@ -25,13 +25,13 @@ from ballot.cluster.topology import DATA_CENTRES
 from ballot.demo.kills import Killer
 from ballot.demo.load import Load
 from ballot.report.html import Site
-from ballot.web.lookup import html, state_of
-from ballot.web.map import WRITER, Kills, render_map
-from ballot.web.map_reader import MapReader
-from ballot.web.map_state import score_text
-from ballot.web.reader import Reader
-from ballot.web.server import serving
-from ballot.web.site import application
+from ballot.web.app import application
+from ballot.web.base.cluster_view import Reader
+from ballot.web.base.responses import html
+from ballot.web.base.server import serving
+from ballot.web.map.drawing import WRITER, Kills, render_map
+from ballot.web.map.map_state import score_text
+from ballot.web.map.watcher import MapReader, state_of
 
 BALLOTS_PER_SECOND = 5
 POLL_SECONDS = 0.2

@@ -21,7 +21,7 @@ from rich.text import Text
 from ballot.cluster.topology import parse_node
 from ballot.demo.kills import KILLED_NAMES, KillResult
 from ballot.demo.load import Load
-from ballot.election.result import Round, Tie, Votes
+from ballot.election.counting.result import Round, Tie, Votes
 from ballot.files.dataset import Dataset
 from ballot.report.names import printable
 from ballot.requests import CopyStatus

@@ -59,8 +59,8 @@ from ballot.election.messages import (
     WithdrawCandidate,
 )
 from ballot.election.officers import SCHEDULE
+from ballot.election.paper_ballots import box_number
 from ballot.election.projections import Projection
-from ballot.election.slips import box_number
 from ballot.election.waiting import waiting_after
 
 HISTORY = "history"

@@ -58,8 +58,8 @@ from ballot.election.messages import (
     VotersRemoved,
     definition_hash,
 )
+from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.projections import Projection
-from ballot.election.slips import ON_PAPER
 from ballot.election.state import Election, Opening, StepState
 from ballot.election.validation import SECRET_BALLOTS_MIN
 

@@ -27,8 +27,9 @@ from typing import TypeAlias, assert_never
 
 from msgspec import UNSET, UnsetType
 
-from ballot.election import candidates, opening, slips
+from ballot.election import candidates, opening, paper_ballots
 from ballot.election.codes import code_hash
+from ballot.election.counting.ties import decision_fault
 from ballot.election.envelopes import INFORMAL, choice_of, voter_hash
 from ballot.election.messages import (
     COMMAND_ID_BYTES,
@@ -115,7 +116,6 @@ from ballot.election.officers import (
     request_of,
 )
 from ballot.election.state import Election, Status
-from ballot.election.ties import decision_fault
 from ballot.election.validation import NAME_CHARS_MAX, choice_fault, definition_fault, name_fault
 from ballot.election.waiting import POSSIBLE_IN, waiting_after
 
@@ -380,8 +380,8 @@ def _remove_voters(state: Election, command: RemoveVoters, header: EventHeader) 
         if a in state.roll and not any(b in each for each in known)
     }
     added = tuple(replaced)
-    present = (state.present.get(each.hex(), slips.ON_PAPER) for each in old)
-    ballots = sum(ballot != slips.ON_PAPER for ballot in present)
+    present = (state.present.get(each.hex(), paper_ballots.ON_PAPER) for each in old)
+    ballots = sum(ballot != paper_ballots.ON_PAPER for ballot in present)
     removed = tuple(each for each in old if each not in state.removed)
     if by_share(state):
         given = dict(zip(new, command.shares or (), strict=False))
@@ -415,7 +415,7 @@ def _change_status(state: Election, command: StatusCommand, header: EventHeader)
                 return _refuse(command, "bad_state", reason)
             return ElectionOpened(*header, state.round + 1)
         case CloseElection():
-            if slips.are_missing(state.slips):
+            if paper_ballots.are_missing(state.slips):
                 return _refuse(command, "bad_state", SLIPS_MISSING)
             return ElectionClosed(*header)
         case ValidateElection():
@@ -493,17 +493,17 @@ def _on_paper(
     if _is_incomplete(state):
         return _refuse(command, "bad_state", INCOMPLETE)
     if isinstance(command, GiveSlips):
-        if fault := slips.give_fault(state, command):
+        if fault := paper_ballots.give_fault(state, command):
             return _refuse(command, *fault)
         return SlipsGiven(*header, command.credentials)
-    if fault := slips.count_fault(state, command):
+    if fault := paper_ballots.count_fault(state, command):
         return _refuse(command, *fault)
     return SlipsCounted(*header, command.ballots, state.slips.out)
 
 
 def _decide_tie(state: Election, command: DecideTie, header: EventHeader) -> Event | Refused:
     """Counts the ballots, so that nobody decides about others than those who are tied."""
-    from ballot.election.tally import count  # no other command needs all methods
+    from ballot.election.counting.tally import count  # no other command needs all methods
 
     if state.status != "closed" or state.definition is None:
         return _refuse(command, "bad_state", f"the election is {state.status}, not closed")
@@ -545,7 +545,7 @@ def _cast(
     if is_secret(state) != isinstance(command, CastEnvelope):
         needs = "an envelope, which its ballot page makes" if is_secret(state) else "no envelopes"
         return _refuse(command, "bad_ballot", f"this election takes {needs}")
-    if has_codes(state) and (fault := slips.cast_fault(state, header[3], header[1])):
+    if has_codes(state) and (fault := paper_ballots.cast_fault(state, header[3], header[1])):
         return _refuse(command, *fault)
     if isinstance(command, CastEnvelope):
         if bytes.fromhex(header[3]) not in state.roll:
@@ -642,7 +642,9 @@ def evolve(state: Election, event: Event) -> Election:
             state.present[event.actor] = event.command_id
             return state
         case SlipsGiven():  # several desks mark members at the same time, and disturb nobody
-            state.present.update(dict.fromkeys(map(bytes.hex, event.credentials), slips.ON_PAPER))
+            state.present.update(
+                dict.fromkeys(map(bytes.hex, event.credentials), paper_ballots.ON_PAPER)
+            )
             state.slips.given += len(event.credentials)
             return state
         case KeyAsked() | KeyMade() | KeyConfirmed() | OpeningReported() | EnvelopesOpened():
@@ -757,7 +759,7 @@ def _uncount(state: Election, credential: str, number: int) -> None:
 
 
 def _remove_ballot(state: Election, credential: str) -> None:
-    if state.present.pop(credential, None) == slips.ON_PAPER:
+    if state.present.pop(credential, None) == paper_ballots.ON_PAPER:
         state.slips.returned += 1
     if (number := state.cast.pop(credential, None)) is not None:
         _uncount(state, credential, number)
@@ -806,7 +808,7 @@ def next_change(state: Election, now: int) -> int | None:
     if not has_codes(state) or state.definition is None or _not_ready(state):
         return None
     if state.status == "open":
-        if slips.are_missing(state.slips):
+        if paper_ballots.are_missing(state.slips):
             return None  # officers must count them first
         return state.slips.counted_at or state.closes or None
     if state.status != "sealed" or 0 < state.closes <= now:

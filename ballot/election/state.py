@@ -65,7 +65,7 @@ class Opening(msgspec.Struct):
 
 
 class Slips(msgspec.Struct):
-    """Ballots on paper: see `ballot.election.slips`.
+    """Ballots on paper: see `ballot.election.paper_ballots`.
 
     - given: how many members ever got one
     - returned: how many of them have another code now, because they gave it back

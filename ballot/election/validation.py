@@ -20,7 +20,7 @@ from ballot.election.messages import (
     RefusalReason,
 )
 from ballot.election.quorum import quorum_number, ratio, share
-from ballot.election.star import scores_to_choice
+from ballot.election.scores import scores_to_choice
 
 ABOUT_CHARS_MAX = 2_000
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from array import array
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from ballot.election.candidates import present
-from ballot.election.choices import Choices
+from ballot.election.counting.choices import Choices
+from ballot.election.counting.result import Result
+from ballot.election.counting.tally import count
 from ballot.election.messages import (
     UNCHANGED,
     Ballot,
@@ -19,13 +20,8 @@ from ballot.election.messages import (
     Definition,
     TieDecision,
 )
-from ballot.election.result import Result
-from ballot.election.tally import count
 from ballot.files.expected import ExpectedResult
 from ballot.files.reading import FileError
-
-if TYPE_CHECKING:
-    from ballot.files.roles import Reading
 
 BALLOTS_MAX = 50_000_000
 """Limit of `ballots`, which needs memory for each one."""
@@ -80,7 +76,7 @@ class Dataset(msgspec.Struct, frozen=True):
       which a count needs, too
     - slips: how many of the ballots were on paper
     - shares: what a count by share needs, too. Then `groups` are votes, in parts of `VOTE`
-    - read: how a table was read, in one line; `reading` has its columns and lines
+    - read: how a table was read, in one line
     - notes: sentences for people about what the files leave open, or what is ignored
     """
 
@@ -94,7 +90,6 @@ class Dataset(msgspec.Struct, frozen=True):
     expected: ExpectedResult | None = None
     notes: tuple[str, ...] = ()
     read: str = ""
-    reading: Reading | None = None
     changes: CandidateChanges = UNCHANGED
     decisions: tuple[TieDecision, ...] = ()
     slips: int = 0
@@ -106,7 +101,7 @@ class Dataset(msgspec.Struct, frozen=True):
         return present(self.definition, self.changes)
 
     def choices(self) -> Mapping[Choice, int]:
-        """Returns the number of ballots for each choice, for `ballot.election.tally.count`."""
+        """Returns the number of ballots for each choice, for `tally.count`."""
         if isinstance(self.groups, WithoutPrecincts):
             return self.groups.choices
         choices: dict[Choice, int] = {}

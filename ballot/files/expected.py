@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import msgspec
 
-from ballot.election.result import Result, Round, Votes
+from ballot.election.counting.result import Result, Round, Votes
 
 
 class ExpectedRound(msgspec.Struct, frozen=True):

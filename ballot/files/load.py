@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 
 from ballot.files.dataset import Dataset
-from ballot.files.questions import Told
 from ballot.files.reading import WORKBOOKS, FileError, first_bytes, read_blocks
+from ballot.files.tables.questions import Told
 
 FORMATS = "a table, a file in BLT, PrefLib, ABIF or .cvotes, or a directory with an election.json"
 
@@ -63,7 +63,7 @@ def load_election(
     `told` is what a person has said about the columns of a table. Raises FileError.
     """
     if where.is_dir() or where.name == "election.json":
-        from ballot.files.directory import load
+        from ballot.files.export.folder import load
 
         directory = where if where.is_dir() else where.parent
         return load(directory, method=method, seats=seats, by_precinct=False)
@@ -71,14 +71,14 @@ def load_election(
         raise FileError(where, None, f"file not found; expected {FORMATS}")
     data: Dataset
     if name := _format(where):
-        from ballot.files.rankings import ranked_dataset
+        from ballot.files.formats.rankings import ranked_dataset
 
-        module = importlib.import_module(f"ballot.files.{name}")
+        module = importlib.import_module(f"ballot.files.formats.{name}")
         notes: list[str] = []
         given = getattr(module, f"load_{name}")(where, notes)
         data = ranked_dataset(where, given, notes, method=method, seats=seats)
     else:
-        from ballot.files.table import load_table
+        from ballot.files.tables.table import load_table
 
         data = load_table(where, method=method, seats=seats, told=told)
     return data if where.name.isprintable() else _with_known_letters(data)

@@ -8,16 +8,16 @@ from pathlib import Path
 import msgspec
 
 from ballot.election.candidates import present
-from ballot.files.local_time import time_text
 from ballot.follow.following import replace_file
 from ballot.follow.site_client import Sites, Unavailable
-from ballot.office.election_file import QUESTIONS_MAX
+from ballot.i18n.local_time import time_text
+from ballot.office.draft.election_file import QUESTIONS_MAX
 from ballot.report.history import Line, merged_lines
 from ballot.report.minutes import minutes, question
 from ballot.report.names import question_titles
 from ballot.report.result_page import ResultPage, render
 from ballot.report.sentences import result_status
-from ballot.web.api import ElectionDetails, ElectionHistory, ElectionResult
+from ballot.web.base.api_types import ElectionDetails, ElectionHistory, ElectionResult
 
 RESULTS = ("result", *(f"result-{number}" for number in range(1, QUESTIONS_MAX + 1)))
 """The names of the files with a result, of one question or of several."""

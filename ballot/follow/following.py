@@ -17,7 +17,7 @@ import msgspec
 
 from ballot.follow.site_client import OVER, Sites, Unavailable
 from ballot.report.names import printable
-from ballot.web.api import HistoryChange
+from ballot.web.base.api_types import HistoryChange
 
 RETRY_SECONDS_FIRST, RETRY_SECONDS_MAX = 1.0, 600.0
 FORMAT = 1

@@ -13,7 +13,12 @@ from urllib.parse import quote, urlsplit
 
 import msgspec
 
-from ballot.web.api import ElectionDetails, ElectionHistory, ElectionResult, HistoryChange
+from ballot.web.base.api_types import (
+    ElectionDetails,
+    ElectionHistory,
+    ElectionResult,
+    HistoryChange,
+)
 
 ANSWER_SECONDS_MAX = 45.0
 """Streams have a heartbeat every 15 s, and a count can take 20 s."""

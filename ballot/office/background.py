@@ -16,16 +16,17 @@ from msgspec.structs import replace
 
 from ballot.client import Elections
 from ballot.election.messages import UNCHANGED
-from ballot.election.slips import ON_PAPER
-from ballot.office.changes import settle, with_slip
+from ballot.election.paper_ballots import ON_PAPER
+from ballot.i18n.language import ENGLISH, Language
+from ballot.office.actions import NOT_CLOSED, Desk, Missing, View
+from ballot.office.clock import now_ms
 from ballot.office.database import MailKind, Member, OfficeError, Store, Vote
-from ballot.office.desk import NOT_CLOSED, Desk, Missing, View
-from ballot.office.mail_texts import new_mails
-from ballot.office.mailings import write_recorded
-from ballot.office.post import MailServer, now_ms, send_mails
-from ballot.office.reminders import hours_of, is_due
-from ballot.office.request_mails import tell_officers
-from ballot.report.language import ENGLISH, Language
+from ballot.office.draft.reminders import hours_of, is_due
+from ballot.office.mail.mail_texts import new_mails
+from ballot.office.mail.mailings import write_recorded
+from ballot.office.mail.smtp import MailServer, send_mails
+from ballot.office.mail.to_officers import tell_officers
+from ballot.office.member_changes import settle, with_slip
 
 WATCH_SECONDS = 5.0
 FORGET_SECONDS = 3600.0

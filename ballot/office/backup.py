@@ -17,6 +17,7 @@ from typing import cast, get_args
 import msgspec
 from msgspec.structs import replace
 
+from ballot.i18n.language import say
 from ballot.office.database import (
     Mail,
     MailKind,
@@ -27,8 +28,7 @@ from ballot.office.database import (
     Vote,
     hash_text,
 )
-from ballot.office.mail_texts import TEMPLATES
-from ballot.report.language import say
+from ballot.office.mail.mail_texts import TEMPLATES
 from ballot.report.stages import ABOUT_BALLOTS
 
 MAGIC = b"ballot backup 1\n"

@@ -32,9 +32,9 @@ from ballot.election.messages import (
     Secrecy,
     credential_hash,
 )
-from ballot.office.mail_pace import HOUR_MS
-from ballot.office.paper import PaperForm
-from ballot.report.language import say
+from ballot.i18n.language import say
+from ballot.office.clock import DAY_MS, HOUR_MS
+from ballot.office.draft.form import PaperForm
 
 FORMAT = 3
 """The `user_version` of the file. Format 1 had no sessions, and mails with codes in their texts.
@@ -45,7 +45,6 @@ no `returning`. Files with strict tables still open with a newer one.
 """
 BUSY_MS = 5_000
 """How long a writer waits for another one."""
-DAY_MS = 86_400_000
 KEPT_AFTER_END_MS = 21 * DAY_MS
 KEPT_AFTER_CLOSE_MS = 90 * DAY_MS
 
@@ -121,7 +120,7 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
     - is_void: whether it ended because officers have declared it void
     - candidates: what has changed about them in each question, as members know it
     - counts_slips: whether voting is over, but ballots on paper are missing
-    - reminded_until: until when reminders are done: see `ballot.office.reminders`
+    - reminded_until: until when reminders are done: see `ballot.office.draft.reminders`
     - mailings: those that the cluster has not recorded yet, as far as the site knows
     """
 

@@ -26,10 +26,10 @@ from ballot.election.messages import (
     ValidateElection,
     WithdrawCandidate,
 )
-from ballot.office.desk import Request
-from ballot.report.language import current, later, say, say_count
+from ballot.i18n.language import current, later, say, say_count
+from ballot.i18n.numbers import listing
+from ballot.office.actions import Request
 from ballot.report.names import candidate_names, question_titles
-from ballot.report.numbers import listing
 
 NOTHING: Final[Mapping[str, Definition]] = {}
 

@@ -30,11 +30,11 @@ from ballot.election.messages import (
     with_share,
 )
 from ballot.election.validation import SECRET_BALLOTS_MIN, definition_fault
+from ballot.i18n.language import later, say
+from ballot.office.actions import NO_ANSWER, SECONDS_MAX
 from ballot.office.database import OfficeError, Store, Vote
-from ballot.office.desk import NO_ANSWER, SECONDS_MAX
-from ballot.office.paper import BadPaper, definitions, limit_of
-from ballot.office.proxies import check_limit
-from ballot.report.language import later, say
+from ballot.office.draft.form import BadPaper, definitions, limit_of
+from ballot.office.members.proxies import check_limit
 from ballot.report.notes import reason_text
 from ballot.requests import OfficeStatus
 

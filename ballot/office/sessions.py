@@ -12,7 +12,8 @@ import secrets
 from hashlib import blake2b
 
 from ballot.election.messages import credential_hash
-from ballot.office.database import DAY_MS, Session, Store
+from ballot.office.clock import DAY_MS
+from ballot.office.database import Session, Store
 
 SESSION_MS = 30 * DAY_MS
 COOKIE_BYTES = 32

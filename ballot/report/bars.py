@@ -6,13 +6,13 @@ from collections.abc import Mapping
 
 import msgspec
 
+from ballot.election.counting.result import Result, Votes
 from ballot.election.messages import Definition
-from ballot.election.result import Result, Votes
 from ballot.election.validation import motion_answers
+from ballot.i18n.language import say, say_count
+from ballot.i18n.numbers import number, percent
 from ballot.report.conditions import conditions
-from ballot.report.language import say, say_count
 from ballot.report.names import Name
-from ballot.report.numbers import number, percent
 from ballot.report.rounds import last_tally, standing
 from ballot.report.sankey import colours
 from ballot.report.sentences import Threshold, motion_threshold, threshold

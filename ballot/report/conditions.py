@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ballot.election import majorities
 from ballot.election.messages import Contest, Definition
 from ballot.election.quorum import quorum_number, ratio, share, without_words
-from ballot.report.language import current, say, say_count
+from ballot.i18n.language import current, say, say_count
 from ballot.report.names import candidate_names
 
 BY_LOT = "Ties are decided by lot."

@@ -8,10 +8,10 @@ import msgspec
 
 from ballot.election.history import RECOVERED, Change
 from ballot.election.officers import CLUSTER, SCHEDULE
-from ballot.files.local_time import time_text
-from ballot.report.language import say, say_count
+from ballot.i18n.language import say, say_count
+from ballot.i18n.local_time import time_text
+from ballot.i18n.numbers import listing
 from ballot.report.names import visible
-from ballot.report.numbers import listing
 from ballot.report.sentences import answer
 
 TOGETHER_MS = 60_000

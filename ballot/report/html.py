@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ballot.election.result import Votes
-from ballot.report.language import address, current, languages, say, say_count
+from ballot.election.counting.result import Votes
+from ballot.i18n.language import address, current, languages, say, say_count
+from ballot.i18n.numbers import number
 from ballot.report.names import visible
-from ballot.report.numbers import number
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -44,7 +44,10 @@ class PackageMissing(ImportError):
 
 _BREAKS = ("\r", "\n", "\t")
 
-FOLDERS = ("report/templates", "web/templates")
+FOLDERS = (
+    "report/templates",
+    *(f"web/{part}/templates" for part in ("base", "map", "office", "public", "voting")),
+)
 
 
 def _file(name: str) -> str:
@@ -53,29 +56,31 @@ def _file(name: str) -> str:
 
 style_sheet = partial(_file, "report/templates/style.css")
 """Returns the style sheet of all pages."""
-live_script = partial(_file, "web/templates/live.js")
+live_script = partial(_file, "web/base/templates/live.js")
 """Returns the script that keeps the pages of a site current."""
-vote_style = partial(_file, "web/templates/vote.css")
+vote_style = partial(_file, "web/voting/templates/vote.css")
 """Returns the style sheet that only ballot pages have."""
-vote_script = partial(_file, "web/templates/vote.js")
+vote_script = partial(_file, "web/voting/templates/vote.js")
 """Returns the script of ballot pages."""
 
 
-language_script = partial(_file, "web/templates/language.js")
+language_script = partial(_file, "web/base/templates/language.js")
 """Returns the script of the links to other languages."""
 
 
 @cache
 def secret_script() -> str:
     """Returns the scripts that only the pages of secret votes have."""
-    return "".join(_file(f"web/templates/{name}.js") for name in ("envelopes", "secret", "look"))
+    return "".join(
+        _file(f"web/voting/templates/{name}.js") for name in ("envelopes", "secret", "look")
+    )
 
 
-office_style = partial(_file, "web/templates/office.css")
+office_style = partial(_file, "web/office/templates/office.css")
 """Returns the style sheet that only the pages of officers have."""
-office_script = partial(_file, "web/templates/office.js")
+office_script = partial(_file, "web/office/templates/office.js")
 """Returns the script of the officers' pages."""
-count_script = partial(_file, "web/templates/count.js")
+count_script = partial(_file, "web/office/templates/count.js")
 """Returns the script of the page that counts a file."""
 
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+from ballot.election.counting.result import Result
 from ballot.election.messages import Definition
-from ballot.election.result import Result
 from ballot.report import sentences
 from ballot.report.history import Line
 from ballot.report.html import fill

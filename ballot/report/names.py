@@ -12,7 +12,7 @@ import msgspec
 
 from ballot.election.messages import Candidate, Contest, Definition
 from ballot.election.validation import motion_answers
-from ballot.report.language import current, later, say
+from ballot.i18n.language import current, later, say
 
 SHORT_CHARS_MAX = 40
 """Longer names are cut in sentences and diagrams. Tables always have the full name."""

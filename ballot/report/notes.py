@@ -13,8 +13,8 @@ from functools import cache
 
 from ballot.election.candidates import GONE, NEW_NAME
 from ballot.election.majorities import MISSED
+from ballot.i18n.language import current, say
 from ballot.report.conditions import majority_text, quorum_text
-from ballot.report.language import current, say
 
 NOTES = (
     "The quorum was not checked: {rule} needs the number of people who may vote.",

@@ -7,8 +7,8 @@ import msgspec
 from ballot.election.opening import STEPS, present_step
 from ballot.election.state import Opening
 from ballot.election.validation import SECRET_BALLOTS_MIN
-from ballot.report.language import say, say_count
-from ballot.report.numbers import listing
+from ballot.i18n.language import say, say_count
+from ballot.i18n.numbers import listing
 
 
 class News(msgspec.Struct, frozen=True):

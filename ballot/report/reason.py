@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from ballot.election.counting.result import Result, Tie, TieRuleUsed, Undecided
 from ballot.election.messages import Definition
 from ballot.election.quorum import quorum_number, ratio
-from ballot.election.result import Result, Tie, TieRuleUsed, Undecided
 from ballot.election.validation import motion_answers
+from ballot.i18n.language import say, say_count
+from ballot.i18n.numbers import number
 from ballot.report.conditions import part_text
-from ballot.report.language import say, say_count
 from ballot.report.names import candidate_names
 from ballot.report.notes import missed_rule
-from ballot.report.numbers import number
 from ballot.report.sentences import Status, headline, motion_threshold, people
 from ballot.report.shares import has_no_figures
 

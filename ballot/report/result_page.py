@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from ballot.election.counting.result import Result
 from ballot.election.messages import Definition
-from ballot.election.result import Result
+from ballot.i18n.language import current, say, say_count
 from ballot.report import sentences
 from ballot.report.bars import BARS_MAX, bars
 from ballot.report.conditions import conditions
 from ballot.report.history import Line
 from ballot.report.html import Site, fill, safe
-from ballot.report.language import current, say, say_count
 from ballot.report.names import candidate_names, visible, with_usual_answers
 from ballot.report.notes import note_text
 from ballot.report.reason import headline_with_reason

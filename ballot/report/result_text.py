@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from ballot.election.counting.result import Result, Round, Votes
 from ballot.election.messages import Definition
-from ballot.election.result import Result, Round, Votes
+from ballot.i18n.numbers import exact, listing, percent
 from ballot.report.names import candidate_names, printable
-from ballot.report.numbers import exact, listing, percent
 from ballot.report.reason import headline_with_reason, reasons
 from ballot.report.sentences import (
     ballots_sentence,

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from ballot.election.result import Result, Votes
-from ballot.report.language import say
+from ballot.election.counting.result import Result, Votes
+from ballot.i18n.language import say
 
 
 def round_name(n: int) -> str:

@@ -19,10 +19,10 @@ from itertools import pairwise
 
 import msgspec
 
-from ballot.election.result import Result, Round, Votes
-from ballot.report.language import say, say_count
+from ballot.election.counting.result import Result, Round, Votes
+from ballot.i18n.language import say, say_count
+from ballot.i18n.numbers import number
 from ballot.report.names import Name, fit, text_width
-from ballot.report.numbers import number
 from ballot.report.rounds import round_name, standing
 
 NAMED_MAX = 8

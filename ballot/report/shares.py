@@ -12,11 +12,11 @@ from typing import Any, Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ballot.election.counting.result import Result, Round, Transfer, Votes
 from ballot.election.messages import VOTE, Definition
-from ballot.election.result import Result, Round, Transfer, Votes
-from ballot.report.language import say_count
-from ballot.report.numbers import percent
-from ballot.report.rounding import Share
+from ballot.i18n.language import say_count
+from ballot.i18n.numbers import percent
+from ballot.i18n.rounding import Share
 
 ONLY_OFFICERS: Final = (
     "Members have different numbers of votes here. With exact figures, a neighbour who knows them "

@@ -11,7 +11,7 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from ballot.election.state import Status
-from ballot.report.language import current, say
+from ballot.i18n.language import current, say
 
 Group = Literal["Open", "Results", "Not yet open"]
 """The parts of a list of elections."""

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from ballot.election.counting.result import Result, Round, Votes
 from ballot.election.messages import Definition
-from ballot.election.result import Result, Round, Votes
-from ballot.files.cells import without_formulas
-from ballot.report.language import say, say_count
+from ballot.files.sheets.cells import without_formulas
+from ballot.i18n.language import say, say_count
+from ballot.i18n.numbers import exact, percent
 from ballot.report.names import Name, printable
-from ballot.report.numbers import exact, percent
 from ballot.report.rounds import round_name, standing
 
 ROW_CHARS = 76

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from ballot.report.numbers import count, number
+from ballot.i18n.numbers import count, number
 
 KILLS_SHOWN_MAX = 30
 """More kills than this are only a number."""

@@ -19,14 +19,14 @@ from typing import Any, cast
 
 import msgspec
 
+from ballot.i18n.language import language, later, say, speaking
 from ballot.office.database import office_file
-from ballot.office.link_again import LinkRequests
+from ballot.office.mail.link_again import LinkRequests
 from ballot.report.html import Site
-from ballot.report.language import language, later, say, speaking
-from ballot.web.election_pages import message_page
-from ballot.web.guard import BODY_BYTES_MAX
-from ballot.web.lookup import NO_CACHE, html
-from ballot.web.passing import (
+from ballot.web.base.guard import BODY_BYTES_MAX
+from ballot.web.base.responses import NO_CACHE, html, message_page
+from ballot.web.base.streams import client_address
+from ballot.web.office_socket import (
     Asked,
     Head,
     Piece,
@@ -37,7 +37,6 @@ from ballot.web.passing import (
     connect,
     open_stream,
 )
-from ballot.web.streams import client_address
 from otp.web.hosting import Application, Message, Receive, Send
 
 REQUESTS_MAX = 50

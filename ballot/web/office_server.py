@@ -20,9 +20,11 @@ from typing import cast
 
 from ballot.authorization import read_token
 from ballot.office.database import OfficeError, Store, office_file
-from ballot.office.post import mail_server
-from ballot.web.office.home import Office
-from ballot.web.passing import (
+from ballot.office.mail.smtp import mail_server
+from ballot.web.app import OFFICE_ROUTES, pages
+from ballot.web.base.cluster_view import Reader
+from ballot.web.office.context import Office
+from ballot.web.office_socket import (
     Asked,
     Head,
     Settings,
@@ -32,8 +34,6 @@ from ballot.web.passing import (
     connect,
     serve_request,
 )
-from ballot.web.reader import Reader
-from ballot.web.site import OFFICE_ROUTES, pages
 from otp.web.hosting import Application
 
 PRIORITY = 5

@@ -32,7 +32,6 @@ from otp.cli.command import (
 from otp.cli.selection import PATH_HELP, Selection, children_of, find, find_all, root_of
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import Disconnected, NoProcess, OtpError, SupervisorError
-from otp.core.linux import open_pidfd
 from otp.core.requests import (
     ChildInfo,
     KeepStopped,
@@ -44,6 +43,7 @@ from otp.core.requests import (
     TerminateChild,
 )
 from otp.core.states import state_name
+from otp.core.system.linux import open_pidfd
 from otp.core.tree import is_forgotten
 
 OnChange = Callable[[str, str, int | None], None]

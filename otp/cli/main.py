@@ -34,7 +34,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "status": ("processes", "say whether everything runs that should (exit code 3: no)"),
     "tree": ("processes", "show the supervision tree of a running node"),
     "ps": ("processes", "list the processes of a running node"),
-    "top": ("top", "show state, CPU, memory and restarts of all processes, live"),
+    "top": ("top.command", "show state, CPU, memory and restarts of all processes, live"),
     "stop": ("lifecycle", "shut down a node, or (PATH) one child"),
     "start": ("lifecycle", "start a stopped child"),
     "restart": ("lifecycle", "shut down a child and start it again"),

@@ -33,7 +33,7 @@ from otp.client.run_dir import exited, require_unused_name, signals_wait
 from otp.core import importer
 from otp.core.errors import OtpError, Problem, SpecError, StartError
 from otp.core.requests import NodeInfo, ProcessInfo
-from otp.core.safe_paths import open_file
+from otp.core.system.safe_paths import open_file
 from otp.spec import rules
 from otp.spec.checks import check, missing, unsafe
 from otp.spec.loader import load

@@ -20,9 +20,9 @@ import msgspec
 
 from otp.core import marker
 from otp.core.errors import OtpError, StartError
-from otp.core.linux import identity
 from otp.core.marker import Marker
-from otp.core.safe_paths import make_folders
+from otp.core.system.linux import identity
+from otp.core.system.safe_paths import make_folders
 from otp.core.text import did_you_mean
 from otp.spec.tree import LogOptions, NodeOptions
 

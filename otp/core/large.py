@@ -11,8 +11,8 @@ import os
 from collections.abc import Iterable
 from typing import ClassVar
 
-from otp.core.linux import create_memory_file
 from otp.core.messages import LARGE_BYTES_MIN
+from otp.core.system.linux import create_memory_file
 
 MAPPED_BYTES_MIN = 16 * 1024 * 1024
 """Files from this size on are mapped, not copied. A mapping keeps a descriptor open."""

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from otp.core import safe_paths
+from otp.core.system import safe_paths
 from otp.core.tree import LOG_FILES_MAX
 
 SUFFIX = ".log"

@@ -15,8 +15,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from otp.core import safe_paths
 from otp.core.log_names import remove_logs
+from otp.core.system import safe_paths
 
 MARKER = "otp-node"
 TEMPORARY = "otp-node.new"

@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import quote, unquote
 
 from otp.core.frames import TlsPem
-from otp.core.linux import create_memory_file
+from otp.core.system.linux import create_memory_file
 from otp.core.transport import ProtocolError
 
 SCHEME = "otp://"

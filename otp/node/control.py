@@ -18,7 +18,7 @@ from otp.core.frames import INFO, Envelope, Failure
 from otp.core.reactor import Reactor, Timer
 from otp.core.reports import Report
 from otp.core.requests import NodeRequest, RecentReports, Subscribe, SupervisorRequest
-from otp.core.safe_paths import bind, remove_file
+from otp.core.system.safe_paths import bind, remove_file
 from otp.core.transport import FrameSocket, ProtocolError, accept_connections, is_same_user
 from otp.supervisor.supervisor import Respond
 

@@ -23,8 +23,8 @@ from otp.core.frames import (
     LaneOpened,
     LaneRefused,
 )
-from otp.core.linux import is_confined
 from otp.core.messages import node_of
+from otp.core.system.linux import is_confined
 from otp.core.transport import with_length
 from otp.supervisor.spawner import ChildProcess, Spawner
 

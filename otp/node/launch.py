@@ -13,8 +13,8 @@ import socket
 import sys
 from typing import NoReturn
 
-from otp.core.linux import protect_from_oom, raise_open_files, rename_module
-from otp.core.notify import VARIABLE
+from otp.core.system.linux import protect_from_oom, raise_open_files, rename_module
+from otp.core.system.notify import VARIABLE
 from otp.zygote.zygote import Zygote
 
 

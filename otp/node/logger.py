@@ -29,7 +29,7 @@ from otp.core.frames import (
 )
 from otp.core.reactor import Reactor
 from otp.core.reports import ChildStarted, Report, report_text
-from otp.core.safe_paths import make_folders
+from otp.core.system.safe_paths import make_folders
 from otp.core.tree import LogConfig, WireChild, WireSupervisor
 from otp.supervisor.spawner import ChildProcess, Spawner
 from otp.telemetry.log_files import made_folder

@@ -50,7 +50,6 @@ from otp.core.frames import (
     StartRouting,
     WatchNodes,
 )
-from otp.core.linux import is_confined
 from otp.core.messages import (
     NOCONNECTION,
     NODE,
@@ -59,7 +58,8 @@ from otp.core.messages import (
 )
 from otp.core.reports import MessagesDropped, Report, StrangerRejected
 from otp.core.requests import GetChildSpec, Metric, StartChild, StartDynamic
-from otp.core.safe_paths import bind, remove_file
+from otp.core.system.linux import is_confined
+from otp.core.system.safe_paths import bind, remove_file
 from otp.core.transport import listen
 from otp.node.connected_nodes import ConnectedNodes
 from otp.node.control import decode_supervisor_request

@@ -24,9 +24,7 @@ import msgspec
 from otp.core import marker
 from otp.core.codec import encode
 from otp.core.frames import INFO, Envelope, NodeConfig, NodeExited, NodeStarted
-from otp.core.linux import become_subreaper, kill_all_below, merge_memory, reaped
 from otp.core.messages import AUTO_SHUTDOWN, NORMAL, Reason
-from otp.core.notify import VARIABLE, notify_ready, notify_status
 from otp.core.reactor import Descriptor, Reactor
 from otp.core.reports import (
     ChildStartFailed,
@@ -37,6 +35,8 @@ from otp.core.reports import (
     OrphansKilled,
     Report,
 )
+from otp.core.system.linux import become_subreaper, kill_all_below, merge_memory, reaped
+from otp.core.system.notify import VARIABLE, notify_ready, notify_status
 from otp.node.alarm import Alarm
 from otp.node.control import REPORTS_MAX, ControlServer
 from otp.node.logger import LoggerManager

@@ -8,7 +8,7 @@ from typing import IO
 
 from otp.core.frames import NodeConfig
 from otp.core.frozen import python_command
-from otp.core.linux import create_memory_file
+from otp.core.system.linux import create_memory_file
 
 
 class Reloads:

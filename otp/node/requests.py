@@ -11,7 +11,6 @@ from typing import Any, Literal
 import msgspec
 
 from otp.core.frames import Failure, NodeConfig
-from otp.core.linux import kill_quietly, started_at
 from otp.core.requests import (
     Declared,
     GetDeclared,
@@ -27,6 +26,7 @@ from otp.core.requests import (
     Subscribe,
 )
 from otp.core.states import state_name
+from otp.core.system.linux import kill_quietly, started_at
 from otp.core.tree import WireChild, WireSupervisor
 from otp.node.control import ControlClient
 from otp.node.mailroom import MailroomManager

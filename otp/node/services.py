@@ -12,7 +12,7 @@ import contextlib
 import msgspec
 
 from otp.core.frames import NodeConfig
-from otp.core.safe_paths import remove_file
+from otp.core.system.safe_paths import remove_file
 from otp.core.tree import ChildKind, HealthConfig, MetricsConfig, WireChild, WireSupervisor
 from otp.supervisor.spawner import ChildProcess
 

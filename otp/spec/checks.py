@@ -13,10 +13,11 @@ from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
-from otp.core import executables, importer
+from otp.core import importer
 from otp.core.errors import Problem, SpecError
 from otp.core.messages import Request
-from otp.core.safe_paths import ROOT, foreign_folder, user_name
+from otp.core.system import executables
+from otp.core.system.safe_paths import ROOT, foreign_folder, user_name
 from otp.core.text import did_you_mean, shown
 from otp.core.tree import Backoff
 from otp.spec import environment, rules

@@ -20,7 +20,7 @@ import re
 
 import msgspec
 
-from otp.core.safe_paths import ROOT, open_regular
+from otp.core.system.safe_paths import ROOT, open_regular
 from otp.core.tree import UserIds, WireChild
 
 ENV_FILE_BYTES_MAX = 256 * 1024

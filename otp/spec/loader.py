@@ -23,7 +23,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from otp.core.errors import Problem, SpecError
-from otp.core.safe_paths import regular
+from otp.core.system.safe_paths import regular
 from otp.core.text import did_you_mean, shown
 from otp.spec.checks import Fault, Where, faults
 from otp.spec.tree import ChildSpec, Liveness, MetricsSpec, Ready, Spec, Supervisor, TopologySpec

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from otp.core import linux
 from otp.core import text as sizes
 from otp.core.messages import Reason
 from otp.core.reactor import Reactor, Timer
+from otp.core.system import linux
 from otp.supervisor.spawner import ChildProcess, Spawner
 
 SAMPLE_SECONDS = 0.5

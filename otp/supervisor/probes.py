@@ -22,11 +22,12 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from otp.core import linux, text
+from otp.core import text
 from otp.core.frames import Ping, Pong, ProbeReply, ProbeRequest
 from otp.core.messages import Reason
-from otp.core.notify import NotifySocket, public_address
 from otp.core.reactor import Heartbeat, Reactor, Timer
+from otp.core.system import linux
+from otp.core.system.notify import NotifySocket, public_address
 from otp.core.tree import HealthConfig, WireChild, WireProbe
 from otp.supervisor.spawner import ChildProcess, Spawner
 

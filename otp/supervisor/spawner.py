@@ -44,7 +44,9 @@ from otp.core.frames import (
     ZygoteReady,
     ZygoteRestarted,
 )
-from otp.core.linux import (
+from otp.core.messages import KILLED, NORMAL, SHUTDOWN, Reason
+from otp.core.reactor import Descriptor, Heartbeat, Reactor, Timer
+from otp.core.system.linux import (
     children,
     kill_quietly,
     merges_memory,
@@ -54,8 +56,6 @@ from otp.core.linux import (
     raise_open_files,
     zygote_command,
 )
-from otp.core.messages import KILLED, NORMAL, SHUTDOWN, Reason
-from otp.core.reactor import Descriptor, Heartbeat, Reactor, Timer
 from otp.core.transport import (
     CONTROL_FRAME_BYTES_MAX,
     OUT_OF_RESOURCES,

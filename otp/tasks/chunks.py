@@ -22,7 +22,7 @@ from typing import Any
 from otp.core import pickling
 from otp.core.marker import new_results
 from otp.core.pickled import Pickled
-from otp.core.safe_paths import open_file, remove_file
+from otp.core.system.safe_paths import open_file, remove_file
 from otp.tasks.runner import PLAIN, PROTOCOL, PoolRunner, encode_result, raise_error
 from otp.worker import process_end
 

@@ -36,8 +36,8 @@ from otp.client.node import Node
 from otp.client.start import start
 from otp.core import importer
 from otp.core.errors import StartError
-from otp.core.linux import cpu_count
 from otp.core.marker import new_results
+from otp.core.system.linux import cpu_count
 from otp.spec.tree import Supervisor, task_pool
 from otp.tasks.chunks import run_chunk
 from otp.tasks.pool import OwnPoolThread

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from otp.core import pickling
-from otp.core.safe_paths import bind, remove_file
+from otp.core.system.safe_paths import bind, remove_file
 from otp.tasks.runner import PoolRunner
 from otp.worker.call import task_name
 

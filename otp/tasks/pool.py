@@ -27,7 +27,7 @@ from otp.core.marker import new_results
 from otp.core.messages import KILLED, Reason
 from otp.core.reports import ChildExited, ChildStarted
 from otp.core.requests import KillProcess, Subscribe
-from otp.core.safe_paths import bind, remove_file
+from otp.core.system.safe_paths import bind, remove_file
 from otp.core.transport import ProtocolError
 from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread
 from otp.tasks.runner import Claims, UseClaims

@@ -19,11 +19,11 @@ from otp.core import importer, pickling, script
 from otp.core.call_timer import CallTimer
 from otp.core.errors import Stop
 from otp.core.frames import LEAVE
-from otp.core.linux import resident_bytes
 from otp.core.marker import new_results
 from otp.core.messages import TRUSTED_MESSAGES, Message
 from otp.core.pickled import Pickled
-from otp.core.safe_paths import folder, open_file
+from otp.core.system.linux import resident_bytes
+from otp.core.system.safe_paths import folder, open_file
 from otp.worker import process_end
 from otp.worker.call import UNKNOWN_FUNCTION, ReleaseTask, RunCall, RunTask
 from otp.worker.gen_server import From, GenServer, NoReply

@@ -30,7 +30,6 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from otp.core import linux, safe_paths
 from otp.core.codec import decode_envelope, encode
 from otp.core.frames import CALL, INFO, REPLY, Envelope
 from otp.core.reactor import Reactor
@@ -50,6 +49,7 @@ from otp.core.reports import (
 )
 from otp.core.requests import GetMetrics, Metric, NodeInfo, ProcessInfo, Subscribe
 from otp.core.states import is_down
+from otp.core.system import linux, safe_paths
 from otp.core.text import split_host_port
 from otp.core.transport import FrameSocket
 from otp.core.tree import MetricsConfig

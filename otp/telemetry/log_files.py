@@ -26,7 +26,6 @@ from typing import BinaryIO, NamedTuple, cast, get_args
 
 import msgspec
 
-from otp.core import safe_paths
 from otp.core.log_names import (
     HEADER,
     LINE_BYTES_MAX,
@@ -42,7 +41,8 @@ from otp.core.log_names import (
     rotated_files,
     rotated_names,
 )
-from otp.core.safe_paths import ROOT, UnsafePath, open_regular
+from otp.core.system import safe_paths
+from otp.core.system.safe_paths import ROOT, UnsafePath, open_regular
 from otp.core.tree import LOG_FILES, LogFile, LogFormat
 from otp.telemetry.log_format import LogLine, decode, raw_line, short_path, time_in
 

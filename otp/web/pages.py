@@ -12,7 +12,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from otp.cli.selection import find, root_of
-from otp.cli.top_view import NodeSnapshot, Usage, summary
+from otp.cli.top.layout import NodeSnapshot, Usage, summary
 from otp.cli.view import Branch, as_tree, failing, one_line, span, state_text, uptime
 from otp.core.requests import ProcessInfo
 from otp.core.states import state_of

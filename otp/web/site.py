@@ -23,8 +23,8 @@ from litestar.params import Body, FromQuery
 from litestar.response import Redirect
 
 from otp.cli.lifecycle import Lifecycle
-from otp.cli.samples import Sampler, last_error, last_lines, sample, snapshot
-from otp.cli.top_view import NodeSnapshot
+from otp.cli.top.layout import NodeSnapshot
+from otp.cli.top.usage import Sampler, last_error, last_lines, sample, snapshot
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError
 from otp.core.tree import DashboardConfig

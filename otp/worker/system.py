@@ -10,10 +10,10 @@ from typing import Any
 
 import msgspec
 
-from otp.core import linux
 from otp.core.codec import KINDS, decode_frame, encode
 from otp.core.frames import CALL, DOWN, ERROR, EXIT, PICKLE, REPLY, Envelope, Failure
 from otp.core.large import LargeBody
+from otp.core.system import linux
 from otp.worker.gen_server import GenServer
 from otp.worker.process import Process
 from otp.worker.sys import (

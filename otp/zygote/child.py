@@ -26,12 +26,14 @@ from typing import Any, NoReturn
 
 import msgspec
 
-from otp.core import codec, executables, importer, pickling, script
+from otp.core import codec, importer, pickling, script
 from otp.core.errors import Stop
 from otp.core.frames import Spawn, WorkerExiting, WorkerStarted
 from otp.core.frozen import python_command
 from otp.core.importer import find
-from otp.core.linux import (
+from otp.core.messages import NORMAL, SHUTDOWN, Pid, Reason, stop_reason
+from otp.core.system import executables
+from otp.core.system.linux import (
     create_memory_file,
     die_with_parent,
     is_confined,
@@ -40,8 +42,7 @@ from otp.core.linux import (
     set_oom_score,
     set_process_name,
 )
-from otp.core.messages import NORMAL, SHUTDOWN, Pid, Reason, stop_reason
-from otp.core.notify import VARIABLE
+from otp.core.system.notify import VARIABLE
 from otp.core.transport import CONTROL_FRAME_BYTES_MAX, FrameSocket, with_length
 from otp.core.tree import ProcessLimits, UserIds
 from otp.worker import process_end

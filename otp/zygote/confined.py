@@ -13,7 +13,7 @@ import sys
 
 import msgspec
 
-from otp.core.linux import merge_memory
+from otp.core.system.linux import merge_memory
 from otp.worker import process_end
 from otp.zygote import child
 from otp.zygote.warm_up import warm_up

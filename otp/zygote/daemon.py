@@ -13,7 +13,7 @@ import signal
 import socket
 from typing import NoReturn
 
-from otp.core.linux import become_subreaper, children, die_with_parent, kill_quietly, reaped
+from otp.core.system.linux import become_subreaper, children, die_with_parent, kill_quietly, reaped
 from otp.core.tree import WireChild
 
 

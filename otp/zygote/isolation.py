@@ -23,7 +23,7 @@ import sys
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from otp.core.linux import libc, open_pidfd, set_parent_death_signal, zygote_command
+from otp.core.system.linux import libc, open_pidfd, set_parent_death_signal, zygote_command
 
 VARIABLE: Final = "OTP_ZYGOTE_PROC"
 """The environment variable of a zygote with its descriptor of the /proc outside."""

@@ -22,7 +22,7 @@ from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import Any
 
-from otp.core.linux import kill_quietly, open_pidfd, thread_count
+from otp.core.system.linux import kill_quietly, open_pidfd, thread_count
 
 FORK_SECONDS_MAX = 1.0
 """The longest time that libraries may take to end their threads before a fork."""

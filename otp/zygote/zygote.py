@@ -45,7 +45,8 @@ from otp.core.frames import (
     ZygoteReady,
     ZygoteRestarted,
 )
-from otp.core.linux import (
+from otp.core.reactor import Descriptor, Reactor, Timer
+from otp.core.system.linux import (
     ORPHANS_PAUSE_SECONDS,
     OwnChildren,
     become_subreaper,
@@ -61,7 +62,6 @@ from otp.core.linux import (
     subtree,
     zygote_command,
 )
-from otp.core.reactor import Descriptor, Reactor, Timer
 from otp.core.transport import CONTROL_FRAME_BYTES_MAX, FrameSocket, ProtocolError, receive_fds
 from otp.zygote import isolation, libraries
 from otp.zygote.child import preload, run_forked

@@ -121,7 +121,9 @@ def files() -> dict[str, str]:
     }
     result = {
         **naive_tally.result(CONTEST, lines),
-        "verified": ["counted by tests/ballot/naive_tally.py, not by ballot.election.tally"],
+        "verified": [
+            "counted by tests/ballot/naive_tally.py, not by ballot.election.counting.tally"
+        ],
     }
     return {
         "election.json": json.dumps(election, indent=1) + "\n",

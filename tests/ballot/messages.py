@@ -13,14 +13,17 @@ from functools import cache
 from pathlib import Path
 
 from ballot.election import candidates
-from ballot.office import mail_texts
+from ballot.i18n.catalog import NAME
+from ballot.i18n.language import own_name
+from ballot.office.mail import mail_texts
 from ballot.report import bars, conditions, history, notes, reason, sentences, shares, stages
-from ballot.report.language import own_name
-from ballot.report.language_file import NAME
 from ballot.report.names import ANSWERS
-from ballot.web import election_pages, marks, site, voter_texts
+from ballot.web import app
+from ballot.web.public import election_pages
+from ballot.web.results import other_sites
+from ballot.web.voting import voter_texts
 
-ROOT = Path(site.__file__).parents[1]
+ROOT = Path(app.__file__).parents[1]
 _IN_TEMPLATES = re.compile(r'say\("((?:[^"\\]|\\.)*)"')
 _COUNTS_IN_TEMPLATES = re.compile(
     r'say_count\([^"]*"((?:[^"\\]|\\.)*)",\s*"((?:[^"\\]|\\.)*)"', re.DOTALL
@@ -92,7 +95,7 @@ def _results():
         *notes.NOTES,
         *notes.REASONS,
     )
-    yield from (*bars.NOTES.values(), bars.MOST, shares.ONLY_OFFICERS, *_constants(marks))
+    yield from (*bars.NOTES.values(), bars.MOST, shares.ONLY_OFFICERS, *_constants(other_sites))
     for table in (history._SENTENCES, history._REQUESTS, history._BY_OFFICERS, history._OPENED):
         yield from table.values()
     yield from (*history._MAILS.values(), *history._DECLINED.values(), "a mail")
@@ -109,7 +112,7 @@ def messages():
     found += [conditions.TIE_DECIDED, conditions.BY_LOT, conditions.BY_OFFICERS]
     found += [*conditions.MAJORITIES.values(), *conditions.TIES.values()]
     found += [*conditions.TIES_IN_ROUNDS.values(), candidates.NEW_NAME, candidates.GONE, *ANSWERS]
-    found += [*site.TITLES.values(), "This did not work", election_pages.NOT_CONNECTED]
+    found += [*app.TITLES.values(), "This did not work", election_pages.NOT_CONNECTED]
     found += [election_pages.NO_HISTORY]
     for template in mail_texts.TEMPLATES.values():
         found += [template.subject, *template.text.split("\n")]

@@ -1,4 +1,4 @@
-"""A second way to count, to check `ballot.election.tally` against, as plain as can be.
+"""A second way to count, to check `ballot.election.counting.tally` against, as plain as can be.
 
 It works on the JSON of the files, takes every ballot by itself and goes through all of them anew in
 every round. It shares no code with `ballot`, so the two are wrong together only by misreading the

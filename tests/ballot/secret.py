@@ -44,7 +44,7 @@ from ballot.election.messages import (
 from ballot.election.opening import STEPS, BallotBox, ballots_hash_of, contents_of, signed_text
 from ballot.election.rules import evolve
 from ballot.election.state import Election
-from ballot.web.key_file import load_key, new_key, public_part
+from ballot.web.secret.key_file import load_key, new_key, public_part
 from tests.ballot.samples import AT, KEY, command, decided, definition
 
 NAMES = ("CA", "MI", "NY", "TX")

@@ -10,7 +10,7 @@ from otp import testing
 from otp.zygote import isolation
 
 if TYPE_CHECKING:
-    from tests.system.shared_cluster import SharedCluster
+    from tests.system.elections.shared_cluster import SharedCluster
 
 
 @pytest.fixture(scope="session")
@@ -23,7 +23,7 @@ def pidns() -> None:
 @pytest.fixture(scope="session")
 def cluster(no_orphans: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
     """The cluster of all modules with the mark `SHARED`."""
-    from tests.system.shared_cluster import SharedCluster
+    from tests.system.elections.shared_cluster import SharedCluster
 
     with closing(SharedCluster(tmp_path_factory.mktemp("runs"))) as shared:
         yield shared

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 import otp
-from otp.core.notify import notify_ready
+from otp.core.system.notify import notify_ready
 from tests.system.workers import Pid, wait_for_ever
 
 # ---------------------------------------------------------------- starts that fail

@@ -19,18 +19,19 @@ from litestar.datastructures import UploadFile
 from litestar.di import NamedDependency
 
 from ballot.election.messages import Definition, credential_hash
+from ballot.i18n.language import say
+from ballot.office.actions import Desk
 from ballot.office.backup import Saved, backup_of, locked, unlocked
-from ballot.office.changes import settle
+from ballot.office.clock import now_ms
 from ballot.office.database import OfficeError, Vote
-from ballot.office.desk import Desk
-from ballot.office.paper import form_of
-from ballot.office.post import now_ms
-from ballot.report.language import say
+from ballot.office.draft.form import form_of
+from ballot.office.member_changes import settle
 from ballot.requests import OfficeStatus
-from ballot.web.guard import RESTORE_BYTES_MAX
-from ballot.web.lookup import NO_CACHE, download, field, form_data
-from ballot.web.office.home import Office, Officer, sign_in
-from ballot.web.reader import POLL_SECONDS
+from ballot.web.base.cluster_view import POLL_SECONDS
+from ballot.web.base.forms import field, form_data
+from ballot.web.base.guard import RESTORE_BYTES_MAX
+from ballot.web.base.responses import NO_CACHE, download
+from ballot.web.office.context import Office, Officer, sign_in
 
 PATH = "/office/{facility:str}/{id:str}/backup"
 LINK_BYTES_MAX = 10_000

@@ -12,48 +12,36 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
-from urllib.parse import urlsplit
 
 import msgspec
 from litestar import Request, Response, get, post
 from litestar.di import NamedDependency
-from litestar.exceptions import HTTPException, NotFoundException
-from litestar.params import FromPath
-from litestar.response import Redirect
+from litestar.exceptions import NotFoundException
 
-from ballot.client import Elections, new_id
-from ballot.cluster.node import link_sites
-from ballot.election.messages import BackupMade, ReportDownload, credential_hash
 from ballot.election.messages import Officer as OfficerEntry
-from ballot.office import sessions
-from ballot.office.background import run_office
-from ballot.office.changes import Changes
-from ballot.office.database import Member, OfficeError, Store, Vote
-from ballot.office.desk import (
-    NO_ANSWER,
-    NO_OFFICER,
-    NUMBER_CHARS_MAX,
+from ballot.i18n.language import current, later, say, say_count
+from ballot.office.actions import (
     ORDER,
-    Desk,
-    Missing,
-    NoOfficer,
-    View,
 )
-from ballot.office.link_again import link_requests
-from ballot.office.member_list import mail_address
-from ballot.office.paper import BadPaper, PaperForm, QuestionForm, definitions, id_of_name, run_off
-from ballot.office.post import MailServer, now_ms
+from ballot.office.database import Member, OfficeError, Vote
+from ballot.office.draft.form import (
+    BadPaper,
+    PaperForm,
+    QuestionForm,
+    definitions,
+    id_of_name,
+    run_off,
+)
+from ballot.office.members.member_list import mail_address
 from ballot.office.request_words import request_in_words
-from ballot.office.sealing import check_versions, may_seal
-from ballot.office.slips import EnteredBoxes
-from ballot.report.html import Site, fill
-from ballot.report.language import current, language, later, say, say_count
-from ballot.web.counts import Counts
-from ballot.web.key_file import has_all_keys
-from ballot.web.lookup import NO_CACHE, field, form_data, html
-from ballot.web.reader import Reader
+from ballot.office.sealing import may_seal
+from ballot.web.base.cluster_view import Reader
+from ballot.web.base.forms import field, form_data
+from ballot.web.base.responses import go
+from ballot.web.office.context import NotSignedIn, Office, Officer, officer_of, sign_in, signed_in
+from ballot.web.results.counts import Counts
 
 ASKED_SECONDS_MAX = 2.0
 STEPS = (
@@ -66,250 +54,6 @@ STEPS = (
 )
 PREPARED = later("Being prepared")
 _LAST_NUMBER = re.compile(r"-(?=[1-9]\d?$)")
-
-
-class NotSignedIn(HTTPException):
-    """The browser has no valid link of an officer."""
-
-    status_code = 401
-
-
-class NotAdmitted(Exception):
-    """An officer does not get a vote now. `page` says why."""
-
-    def __init__(self, page: Response[str]) -> None:
-        self.page = page
-
-
-class Office:
-    """The needs of all pages of officers. Without a store, `problem` says why there are none."""
-
-    def __init__(
-        self,
-        reader: Reader,
-        sites: Mapping[str, str],
-        *,
-        store: Store | None = None,
-        token: str = "",
-        mail: MailServer | None = None,
-        problem: str = "",
-        language: str = "",
-    ) -> None:
-        self.reader, self.token, self.mail = reader, token, mail
-        self.language = language
-        """Of the members' pages of this site, and so of new votes."""
-        self._store, self._problem = store, problem
-        self.sites = dict(sites)
-        self.community = reader.community
-        links = link_sites(self.community, sites) if store else []
-        self.urls = [url.rstrip("/") for url in links]
-        """The addresses for links: of this site, and of a second one, if any."""
-        self.link_requests = link_requests(store)
-        self.boxes = EnteredBoxes()
-        self.passphrases = asyncio.Lock()
-        """Each one needs much memory and time: the site computes one after the other."""
-        self.cookie = f"ballot-office-{self.community}"
-        """Sites on one host name share cookies, whatever their ports."""
-        self.is_https = urlsplit(sites.get(self.community, "")).scheme == "https"
-
-    @property
-    def store(self) -> Store:
-        """The file with officers and members. Raises OfficeError if this site has none."""
-        if self._store is None:
-            raise OfficeError(self._problem or say("This site has no pages for officers."))
-        return self._store
-
-    @property
-    def has_all_keys(self) -> bool:
-        """Whether who runs this computer can read secret ballots, as in `ballot cluster`."""
-        return self._store is not None and has_all_keys(self._store.file.parent)
-
-    async def run(self) -> None:
-        """Sends mails and sees who has voted, until it is cancelled."""
-        if self._store is not None:
-            await run_office(
-                self._store,
-                lambda: self.reader.folders,
-                self.token,
-                self.urls,
-                self.mail,
-                language(self.language),
-            )
-
-    def elections(self, token: str) -> Elections:
-        """Returns a client with the token of an officer, or of the cluster. Close it."""
-        return Elections(self.reader.folders, token=token, sites=self.sites.values())
-
-    def vote(self, key: str) -> Vote:
-        """Reads a vote again that `vote_for` has given out. Raises NotFoundException."""
-        vote = self.store.vote(key)
-        if vote is None:
-            text = "The officers of {community} have no vote {key}."
-            raise NotFoundException(say(text, community=self.community, key=key))
-        return vote
-
-    async def vote_for(self, officer: Officer, key: str) -> Vote:
-        """Returns a vote if this is one of its officers now. No route gets a vote in another way.
-
-        Each question of a sealed vote is asked. Raises NotFoundException, and OfficeError, also if
-        one of them does not answer.
-        """
-        vote = self.vote(key)
-        if not officer.sees(vote):
-            raise NotFoundException(say("You are a guest of this site, for another vote."))
-        if not vote.sealed:
-            return vote
-        try:
-            await self.ask(officer, vote)
-        except Missing:
-            if not officer.was_sealed_in(vote):
-                raise NoOfficer(say(NO_OFFICER)) from None
-        return self.vote(key)  # as it is after the wait
-
-    def changes(self, elections: Elections, vote: Vote) -> Changes:
-        """Returns what changes the members of a sealed vote, for the officer of `elections`."""
-        return Changes(self.store, Desk(elections, vote, self.can_read), vote)
-
-    async def can_read(self, kind: str) -> bool:
-        """Returns whether all nodes and sites that answer know a kind of event."""
-        async with self.elections(self.token) as cluster:
-            try:
-                await check_versions(cluster, kind)
-            except OfficeError:
-                return False
-        return True
-
-    async def ask(self, officer: Officer, vote: Vote) -> View:
-        """Returns the state of a sealed vote. Raises OfficeError if its officers are others now."""
-        if not self.reader.folders:  # no node runs on this machine
-            raise OfficeError(say(NO_ANSWER))
-        async with self.elections(officer.token) as elections:
-            return await Desk(elections, vote).look()
-
-    async def report_download(
-        self, officer: Officer, vote: Vote, members: int, *, locked: bool = False
-    ) -> None:
-        """Records that an officer gets the links of members. Raises OfficeError.
-
-        `locked`: in a backup with a passphrase.
-        """
-        fields: dict[str, Any] = {"members": members}
-        if locked and await self.can_read(BackupMade.kind):
-            fields["locked"] = True
-        async with self.elections(officer.token) as elections:
-            desk = Desk(elections, vote)
-            seen = (await desk.look()).seen
-            await desk.act(ReportDownload, new_id().hex(), seen, **fields)
-
-    def vote_page(
-        self, template: str, officer: Officer, vote: Vote, *, status: int = 200, **values: object
-    ) -> Response[str]:
-        """Returns a page about one vote."""
-        values = {"title": vote.paper.title or vote.key, **values}
-        return self.page(template, status=status, officer=officer.name, vote=vote, **values)
-
-    def page(self, template: str, *, status: int = 200, **values: object) -> Response[str]:
-        """Returns a page that no browser and no proxy keeps."""
-        text = fill(template, site=Site(self.community), **values)
-        return html(text, status, NO_CACHE)
-
-
-class Officer(msgspec.Struct, frozen=True):
-    """The officer who has sent a request. A guest sees `only` some votes: see `Vote.guests`."""
-
-    name: str
-    token: str
-    only: tuple[str, ...] | None = None
-
-    def sees(self, vote: Vote) -> bool:
-        """Returns whether a vote is one of this officer, or of the officer's community."""
-        if self.only is not None:
-            return vote.key in self.only
-        hashed = credential_hash(self.token)
-        return not vote.guests or hashed in {guest.token for guest in vote.guests}
-
-    def was_sealed_in(self, vote: Vote) -> bool:
-        """Returns whether the sealed questions name this officer, who can have a newer link now."""
-        return all(
-            self.name in {each.name for each in question.officers or ()}
-            for question in vote.sealed.values()
-        )
-
-
-async def signed_in(request: Request[Any, Any, Any], office: NamedDependency[Office]) -> Officer:
-    """Returns who has sent a request. Raises NotSignedIn, and OfficeError."""
-    cookie = request.cookies.get(office.cookie, "")
-    token = sessions.token_of(office.store, cookie, now_ms())
-    officer = await officer_of(office, token) if token else None
-    if officer is None:
-        raise NotSignedIn(say("Open your personal link again."))
-    return officer
-
-
-async def officer_of(office: Office, token: str) -> Officer | None:
-    """Returns whose token this is, None if nobody has it now.
-
-    The elections say who their officers are. Raises OfficeError if they do not answer.
-    """
-    if (name := office.store.officer(token)) is not None:
-        return Officer(name, token)
-    hashed = credential_hash(token)
-    votes = [v for v in office.store.votes() if hashed in {guest.token for guest in v.guests}]
-
-    async def name_in(vote: Vote) -> str | OfficeError | None:
-        try:
-            view = await Desk(cluster, vote).look()
-        except OfficeError as error:
-            return error
-        return next((each.name for each in view.officer_list if each.token == hashed), None)
-
-    async with office.elections(office.token) as cluster:
-        found = await asyncio.gather(*map(name_in, votes))
-    names = {v.key: name for v, name in zip(votes, found, strict=True) if isinstance(name, str)}
-    if names:
-        return Officer(next(iter(names.values())), token, tuple(names))
-    for problem in found:
-        if isinstance(problem, OfficeError):
-            raise problem
-    return None
-
-
-async def signed_in_vote(
-    office: NamedDependency[Office],
-    officer: NamedDependency[Officer],  # nobody else learns which votes there are
-    facility: FromPath[str],
-    id: FromPath[str],
-) -> Vote:
-    """Returns the vote of a path. Raises what `admitted` and `signed_in` raise."""
-    return await admitted(office, officer, f"{facility}/{id}")
-
-
-async def admitted(office: Office, officer: Officer, key: str) -> Vote:
-    """Returns a vote for one of its officers. Raises NotAdmitted, and NotFoundException."""
-    try:
-        return await office.vote_for(officer, key)
-    except OfficeError as error:
-        is_out = isinstance(error, NoOfficer)
-        page = office.vote_page(
-            "office_message.html",
-            officer,
-            office.vote(key),
-            status=403 if is_out else 503,
-            text=str(error),
-            is_missing=False,
-            is_out=is_out,
-        )
-        raise NotAdmitted(page) from None
-
-
-def revision_of(text: str) -> int:
-    """Returns the revision of a draft that a page has shown. No draft has the revision -1."""
-    return int(text) if text.isdecimal() and len(text) <= NUMBER_CHARS_MAX else -1
-
-
-def go(path: str) -> Redirect:
-    """Sends the browser to a page after a change, so that a reload does not repeat it."""
-    return Redirect(path, status_code=303, headers=NO_CACHE)
 
 
 def steps(done: int) -> list[tuple[str, str]]:
@@ -509,24 +253,6 @@ def _new_key(office: Office, title: str) -> str:
     first = f"{office.community.lower()}/{_LAST_NUMBER.sub('-v', id_of_name(title, ()))}"
     keys = (first, *(f"{first}-v{number}" for number in range(2, len(taken) + 2)))
     return next(key for key in keys if key not in taken)
-
-
-def sign_in(
-    request: Request[Any, Any, Any], office: Office, token: str, path: str = "/office"
-) -> Redirect:
-    """Ends the session of this browser, and begins one with a token, if any. Goes to a page."""
-    answer = go(path)
-    sessions.end(office.store, request.cookies.get(office.cookie, ""))
-    answer.set_cookie(
-        office.cookie,
-        value=sessions.begin(office.store, token, now_ms()) if token else "",
-        path="/office",
-        max_age=sessions.SESSION_MS // 1000 if token else 0,
-        httponly=True,
-        samesite="lax",  # also for links in webmail; the guard refuses forms of other sites
-        secure=office.is_https,
-    )
-    return answer
 
 
 ROUTES = (office_home, office_form)

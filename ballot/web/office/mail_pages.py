@@ -15,11 +15,12 @@ from litestar.params import FromQuery
 
 from ballot.client import new_id
 from ballot.election.messages import MailsSent, SendMails
-from ballot.office import mailings
+from ballot.i18n.language import language, languages, later, say, say_count
+from ballot.office.actions import Desk, View
+from ballot.office.clock import now_ms
 from ballot.office.database import Mail, MailState, Member, OfficeError, Vote
-from ballot.office.desk import Desk, View
-from ballot.office.mail_pace import seconds_for
-from ballot.office.mail_texts import (
+from ballot.office.mail import mailings
+from ballot.office.mail.mail_texts import (
     Template,
     filled,
     has_links,
@@ -31,16 +32,16 @@ from ballot.office.mail_texts import (
     template_fault,
     usual_text,
 )
-from ballot.office.mailings import Kind
-from ballot.office.member_list import mail_address
-from ballot.office.post import members_of, now_ms
+from ballot.office.mail.mailings import Kind
+from ballot.office.mail.rate_limit import seconds_for
+from ballot.office.mail.smtp import members_of
+from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import check_versions
-from ballot.report.language import language, languages, later, say, say_count
 from ballot.report.stages import stage_of
-from ballot.web.ballot_form import Form
-from ballot.web.guard import UPLOAD_BYTES_MAX
-from ballot.web.lookup import field, form_data
-from ballot.web.office.home import Office, Officer, admitted, go
+from ballot.web.base.forms import Form, field, form_data
+from ballot.web.base.guard import UPLOAD_BYTES_MAX
+from ballot.web.base.responses import go
+from ballot.web.office.context import Office, Officer, admitted
 
 PATH = "/office/{facility:str}/{id:str}/mail"
 SHOWN_MAX = 300

@@ -18,28 +18,29 @@ from litestar.params import FromQuery
 
 from ballot.client import new_id
 from ballot.election.messages import InvalidateBallot, ValidateBallot
-from ballot.files.cells import without_formulas
-from ballot.files.fractions import Unclear
-from ballot.files.links import personal_link
-from ballot.files.xlsx import MEDIA_TYPE, workbook
-from ballot.office.changes import Changes, Click
+from ballot.files.lists.links import personal_link
+from ballot.files.sheets.cells import without_formulas
+from ballot.files.sheets.decimals import Unclear
+from ballot.files.sheets.xlsx import MEDIA_TYPE, workbook
+from ballot.i18n.language import languages, say, speaking
+from ballot.i18n.numbers import exact
+from ballot.office.actions import LOOK_AGAIN, View, mark
 from ballot.office.database import Member, NewOwner, OfficeError, Store, Vote
-from ballot.office.desk import LOOK_AGAIN, View, mark
-from ballot.office.mail_texts import can_get, language_for
-from ballot.office.member_shares import one_share
-from ballot.office.member_shares import total as total_of
-from ballot.office.paper import limit_of
-from ballot.office.proxies import by_proxy, refreshed
+from ballot.office.draft.form import limit_of
+from ballot.office.mail.mail_texts import can_get, language_for
+from ballot.office.member_changes import Changes, Click
+from ballot.office.members.proxies import by_proxy, refreshed
+from ballot.office.members.share_column import one_share
+from ballot.office.members.share_column import total as total_of
 from ballot.report.html import fill, safe
-from ballot.report.language import languages, say, speaking
 from ballot.report.names import printable
-from ballot.report.numbers import exact
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES
-from ballot.web.ballot_form import Form
-from ballot.web.guard import UPLOAD_BYTES_MAX
-from ballot.web.lookup import NO_CACHE, download, field, form_data
-from ballot.web.office.home import Office, Officer, go, revision_of, steps
+from ballot.web.base.forms import Form, field, form_data
+from ballot.web.base.guard import UPLOAD_BYTES_MAX
+from ballot.web.base.responses import NO_CACHE, download, go
+from ballot.web.office.context import Office, Officer, revision_of
+from ballot.web.office.home import steps
 from ballot.web.office.new_list import Shares, answered_text, read_list
 
 PATH = "/office/{facility:str}/{id:str}"

@@ -17,16 +17,16 @@ from litestar.datastructures import FormMultiDict
 from litestar.exceptions import ClientException
 
 from ballot.election.messages import VOTE
-from ballot.files.people import read_people, weight_columns
+from ballot.files.lists.people import read_people, weight_columns
 from ballot.files.reading import FileError
+from ballot.i18n.language import say, say_count
 from ballot.office.database import Member, OfficeError
-from ballot.office.member_languages import HEADING as LANGUAGE
-from ballot.office.member_languages import with_languages
-from ballot.office.member_list import NUMBER, members_of, shared_lines, totals
-from ballot.office.member_shares import HEADING as SHARE
-from ballot.office.member_shares import with_shares
-from ballot.office.proxies import HEADING, with_number, with_proxies
-from ballot.report.language import say, say_count
+from ballot.office.members.language_column import HEADING as LANGUAGE
+from ballot.office.members.language_column import with_languages
+from ballot.office.members.member_list import NUMBER, members_of, shared_lines, totals
+from ballot.office.members.proxies import HEADING, with_number, with_proxies
+from ballot.office.members.share_column import HEADING as SHARE
+from ballot.office.members.share_column import with_shares
 
 MEMBERS_MAX = 100_000
 """For so many, the officers' process has the memory, and a backup can be restored."""

@@ -42,40 +42,41 @@ from ballot.election.messages import (
 )
 from ballot.election.messages import Officer as OfficerEntry
 from ballot.election.quorum import quorum_number
-from ballot.files.local_time import BadTime, time_ms
-from ballot.files.machine_zone import machine_zone
-from ballot.office.before_sealing import Namesake, doubts, namesake_sentence, same_title
+from ballot.i18n.language import current, say, say_count
+from ballot.i18n.local_time import BadTime, time_ms
+from ballot.i18n.machine_zone import machine_zone
+from ballot.i18n.numbers import listing
+from ballot.office.actions import LOOK_AGAIN, NOT_CLOSED, Desk, Missing, NoOfficer, View
+from ballot.office.clock import now_ms
 from ballot.office.communities import holders
 from ballot.office.database import Member, OfficeError, Vote
-from ballot.office.desk import LOOK_AGAIN, NOT_CLOSED, Desk, Missing, NoOfficer, View
-from ballot.office.member_shares import total
-from ballot.office.paper import BadPaper, definitions, motion_buttons
-from ballot.office.post import now_ms
-from ballot.office.proxies import sentences
-from ballot.office.request_mails import told
+from ballot.office.draft.form import BadPaper, definitions, motion_buttons
+from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
+from ballot.office.mail.to_officers import told
+from ballot.office.members.proxies import sentences
+from ballot.office.members.share_column import total
 from ballot.office.sealing import check_paper, create, freeze, may_seal
 from ballot.report.conditions import conditions
-from ballot.report.language import current, say, say_count
 from ballot.report.minutes import Question, minutes, question
 from ballot.report.names import candidate_names, question_titles, visible, with_usual_answers
 from ballot.report.notes import reason_text
-from ballot.report.numbers import listing
 from ballot.report.sentences import answer, method_sentences, result_status
 from ballot.report.shares import members_sentence
 from ballot.report.stages import AFTER_CLOSE
-from ballot.web import voter_texts as texts
-from ballot.web.ballot_form import Form
-from ballot.web.counts import Counts
-from ballot.web.election_pages import NO_HISTORY, NOT_CONNECTED
-from ballot.web.exports import Exports, signed_counts
-from ballot.web.histories import vote_history
-from ballot.web.lookup import NO_CACHE, download, field, form_data, result_of
-from ballot.web.marks import OtherSites
-from ballot.web.office.home import Office, Officer, go, revision_of, steps
+from ballot.web.base.cluster_view import Known
+from ballot.web.base.forms import Form, field, form_data
+from ballot.web.base.jobs import CountError
+from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download, go
+from ballot.web.office.context import Office, Officer, revision_of
+from ballot.web.office.home import steps
 from ballot.web.office.vote_trouble import broken_rules, changed_key, envelope_news
 from ballot.web.office.waiting_requests import Waiting, as_shown, box_line, waiting_requests
-from ballot.web.reader import Known
-from ballot.web.work import CountError
+from ballot.web.public.election_pages import NO_HISTORY
+from ballot.web.public.histories import vote_history
+from ballot.web.results.counts import Counts, result_of
+from ballot.web.results.exports import Exports, signed_counts
+from ballot.web.results.other_sites import OtherSites
+from ballot.web.voting import voter_texts as texts
 
 PATH = "/office/{facility:str}/{id:str}"
 STEP_OF = {

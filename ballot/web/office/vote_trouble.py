@@ -8,18 +8,18 @@ from contextlib import suppress
 from ballot.actors.commands import ABSENT_MS
 from ballot.election.opening import present_step, waits_for_key
 from ballot.election.state import Status
+from ballot.i18n.language import say
+from ballot.office.actions import View
+from ballot.office.clock import now_ms
 from ballot.office.communities import other_key, public_key
 from ballot.office.database import Vote
-from ballot.office.desk import View
-from ballot.office.post import now_ms
-from ballot.report.language import say
 from ballot.report.names import question_titles
 from ballot.report.opening_news import News, opening_news
 from ballot.report.sentences import answer
-from ballot.web.counts import Counts
-from ballot.web.office.home import Office
-from ballot.web.reader import opening_of
-from ballot.web.work import broken_text
+from ballot.web.base.cluster_view import opening_of
+from ballot.web.base.jobs import broken_text
+from ballot.web.office.context import Office
+from ballot.web.results.counts import Counts
 
 KEY_SECONDS_MAX = 1.0
 """How long the page waits for the key of a site. One that is slower is taken to have its own."""

@@ -32,21 +32,21 @@ from ballot.election.messages import (
     WithdrawCandidate,
 )
 from ballot.election.messages import Officer as OfficerEntry
-from ballot.election.slips import box_number
-from ballot.election.star import choice_to_scores
+from ballot.election.paper_ballots import box_number
+from ballot.election.scores import choice_to_scores
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.waiting import ends_with
+from ballot.i18n.language import ENGLISH, current, say, say_count, speaking
+from ballot.i18n.numbers import listing, number
+from ballot.office.actions import Request, View
 from ballot.office.database import Mailing, Member
-from ballot.office.desk import Request, View
+from ballot.office.paper_ballots import OTHERS, Ballots
 from ballot.office.request_words import NOTHING, names_of, request_in_words, whole_names
-from ballot.office.slips import OTHERS, Ballots
-from ballot.report.language import ENGLISH, current, say, say_count, speaking
 from ballot.report.names import question_titles, visible, with_usual_answers
-from ballot.report.numbers import listing, number
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
-from ballot.web.ballot_form import TOO_MANY
-from ballot.web.office.home import Officer
+from ballot.web.office.context import Officer
+from ballot.web.voting.ballot_form import TOO_MANY
 
 Hashes: TypeAlias = Callable[[Iterable[str]], Sequence[bytes]]
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from ballot.cli.command_line import main
-from ballot.files.directory import SAMPLE
+from ballot.files.export.folder import SAMPLE
 
 Run = Any
 VOTES = "Ann,Ben,Carla\n" + "Ann,Ben\n" * 4 + "Ben,Carla\n" * 3 + "Carla,Ben\n" * 2

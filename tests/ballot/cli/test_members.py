@@ -14,9 +14,9 @@ from ballot.cli.members import _links_text, _unknown_languages, find_links
 from ballot.cli.nodes import NodeAnswer, wrong_clocks
 from ballot.cluster.embedded import ClusterError, public_urls
 from ballot.cluster.node import NodeFile, SiteOptions, site_addresses
-from ballot.files.links import Links, Member
-from ballot.files.people import People, Person
-from ballot.office.election_file import FILE_EXAMPLE, BadFile, PaperFile, read_election_file
+from ballot.files.lists.links import Links, Member
+from ballot.files.lists.people import People, Person
+from ballot.office.draft.election_file import FILE_EXAMPLE, BadFile, PaperFile, read_election_file
 
 PEOPLE = {"Ann": "Polski", "Bo": "", "Cy": "Klingon"}
 ONE = """

@@ -9,15 +9,15 @@ from typing import Any
 import msgspec
 import pytest
 
+from ballot.election.counting.result import Result
+from ballot.election.counting.tally import count
 from ballot.election.messages import Choice, Definition, Rules
-from ballot.election.result import Result
-from ballot.election.tally import count
 from ballot.election.validation import KIND_NAMES, KIND_OF_METHOD
-from ballot.files.ballot_lines import ballot_lines
 from ballot.files.dataset import BallotGroup, Dataset
-from ballot.files.directory import load, save
+from ballot.files.export.ballot_lines import ballot_lines
+from ballot.files.export.folder import load, save
 from ballot.files.load import load_election
-from ballot.office.election_file import BadFile, ElectionFile, read_election_file
+from ballot.office.draft.election_file import BadFile, ElectionFile, read_election_file
 from tests.ballot.samples import contest, ranked
 
 SCOTTISH = "stv-scottish-wigm"

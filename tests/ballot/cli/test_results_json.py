@@ -12,11 +12,11 @@ import msgspec
 import pytest
 
 from ballot.cli.command_line import main
+from ballot.election.counting.result import result_fields
+from ballot.election.counting.tally import count
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
-from ballot.election.result import result_fields
-from ballot.election.tally import count
 from ballot.files.dataset import BallotGroup, Dataset
-from ballot.files.directory import save
+from ballot.files.export.folder import save
 
 ANSWERS = {"yes": "Yes", "no": "No"}
 PEOPLE = {"a": "Ann", "b": "Ben"}

@@ -16,6 +16,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ballot.cli import command_line
+from ballot.election.counting.tally import count
 from ballot.election.messages import (
     UNCHANGED,
     CandidateChanges,
@@ -26,13 +27,19 @@ from ballot.election.messages import (
     Rules,
 )
 from ballot.election.state import Status
-from ballot.election.tally import count
 from ballot.files.dataset import exported
-from ballot.files.directory import encoded
-from ballot.report.numbers import listing
-from ballot.web.api import Count
-from ballot.web.counter import basis_of, hash_of, zipped
-from ballot.web.signatures import SignedCount, SignedCounts, Signer, load_signer
+from ballot.files.export.folder import encoded
+from ballot.i18n.numbers import listing
+from ballot.web.base.api_types import Count
+from ballot.web.base.signatures import (
+    SignedCount,
+    SignedCounts,
+    Signer,
+    basis_of,
+    hash_of,
+    load_signer,
+)
+from ballot.web.job_process import zipped
 from tests.ballot.samples import contest, definition, ranked
 
 KEY = "lake/site"

@@ -11,17 +11,17 @@ import pytest
 
 from ballot.cli import command_line
 from ballot.election.codes import code_hashes, new_code
+from ballot.election.counting.tally import count
 from ballot.election.messages import CountSlips, GiveSlips
 from ballot.election.opening import BallotBox
 from ballot.election.rules import ballots_counted
-from ballot.election.tally import count
 from ballot.files.dataset import exported
-from ballot.files.directory import encoded
-from ballot.files.opening_proof import opening_proof
-from ballot.files.voter_lines import encode_voters, voter_lines
-from ballot.web.api import Count
-from ballot.web.counter import basis_of, hash_of, zipped
-from ballot.web.signatures import SignedCount, SignedCounts, Signer
+from ballot.files.export.folder import encoded
+from ballot.files.export.opening_proof import opening_proof
+from ballot.files.export.voter_lines import encode_voters, voter_lines
+from ballot.web.base.api_types import Count
+from ballot.web.base.signatures import SignedCount, SignedCounts, Signer, basis_of, hash_of
+from ballot.web.job_process import zipped
 from tests.ballot.samples import KEY, ranked
 from tests.ballot.secret import CODES, NAMES, Vote, signer
 

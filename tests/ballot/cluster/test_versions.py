@@ -21,6 +21,7 @@ from ballot.cluster.versions import (
     level_of,
     site_version,
 )
+from ballot.election.counting.tally import METHODS
 from ballot.election.messages import (
     EVENT_KINDS,
     Command,
@@ -36,7 +37,6 @@ from ballot.election.messages import (
     SendMails,
     WithdrawCandidate,
 )
-from ballot.election.tally import METHODS
 from ballot.election.validation import PRESCRIBED_RULES
 from ballot.office.database import Member, OfficeError, Store
 from ballot.office.sealing import check_versions, create

@@ -9,16 +9,16 @@ from typing import Any, cast
 import pytest
 
 from ballot.demo.kills import Killer
-from tests.ballot.web.maps import state
+from tests.ballot.web.map.maps import state
 
 pytest.importorskip("litestar")
 
 from litestar.testing import TestClient
 
 from ballot.demo.play import KILLS_MAX, Game, routes
-from ballot.web.map_reader import MapReader
-from ballot.web.reader import Reader
-from ballot.web.site import application
+from ballot.web.app import application
+from ballot.web.base.cluster_view import Reader
+from ballot.web.map.watcher import MapReader
 
 ORIGIN = {"origin": "http://127.0.0.1"}
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from ballot.election.candidates import changes_fault, present, sentences
 from ballot.election.codes import code_hash, new_code
+from ballot.election.counting.tally import METHODS, count
 from ballot.election.history import History
 from ballot.election.messages import (
     AddVoters,
@@ -39,7 +40,6 @@ from ballot.election.messages import (
 from ballot.election.projections import Summary
 from ballot.election.rules import ballots_counted
 from ballot.election.state import Election
-from ballot.election.tally import METHODS, count
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.report.history import sentence
 from tests.ballot.samples import AT, KEY, accept, command, contest, definition, ranked, refuse

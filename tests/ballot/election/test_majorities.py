@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ballot.election.counting.tally import METHODS, count
 from ballot.election.majorities import fault, majority
 from ballot.election.messages import VOTE, Rules
-from ballot.election.tally import METHODS, count
 from ballot.election.validation import definition_fault
 from ballot.report.reason import headline_with_reason
 from tests.ballot.samples import chosen, definition

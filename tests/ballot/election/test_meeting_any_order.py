@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 
-from ballot.election import slips
+from ballot.election import paper_ballots
 from ballot.election.codes import code_hashes, new_code, normal_code
 from ballot.election.envelopes import ballot_id, ballot_text, envelope_bytes, voter_hash, voter_key
 from ballot.election.messages import (
@@ -192,7 +192,9 @@ class Meeting:
     def marked(self, member):
         """Returns what the open questions have for a member: they can differ for some time."""
         open_ = [state for state in self.states() if state.status == "open"]
-        return {state.present.get(self.hash(member.code)) == slips.ON_PAPER for state in open_}
+        return {
+            state.present.get(self.hash(member.code)) == paper_ballots.ON_PAPER for state in open_
+        }
 
     def is_known(self, code):
         return any(self.hashes([code])[0] in state.roll for state in self.states())
@@ -204,7 +206,7 @@ class Meeting:
         choice = {key: chosen("v", self.random.choice("abc")) for key in KEYS}
         code, hashed = member.code, self.hash(member.code)
         present = {key: self.writers[key].state.present.get(hashed, b"") for key in KEYS}
-        if slips.ON_PAPER in present.values():
+        if paper_ballots.ON_PAPER in present.values():
             return  # the page says so
         make = self.envelope if self.secret else self.ballot
         commands = {key: make(key, code, choice[key], present[key]) for key in KEYS}
@@ -296,7 +298,7 @@ class Meeting:
 
         Some members keep their papers. Sometimes, a paper is typed twice.
         """
-        missing = [key for key in KEYS if slips.are_missing(self.writers[key].state.slips)]
+        missing = [key for key in KEYS if paper_ballots.are_missing(self.writers[key].state.slips)]
         missing = [key for key in missing if self.writers[key].state.status == "open"]
         sent = [each for message in self.messages for each in message.commands.values()]
         if not missing or any(isinstance(each, GiveSlips) for each in sent):
@@ -406,7 +408,7 @@ class Meeting:
         """Returns of which kind a secret vote needs more ballots, as the officers' page says."""
         in_box = len(self.papers())
         waiting = [state for state in self.states() if state.status == "open" and self.secret]
-        found = [slips.needed(in_box, state.from_browsers) for state in waiting]
+        found = [paper_ballots.needed(in_box, state.from_browsers) for state in waiting]
         return next(filter(None, found), None)
 
     def asks_for_more(self, kind, number):
@@ -432,7 +434,7 @@ class Meeting:
                 continue
             for member in self.members:
                 present = {state.present.get(self.hash(code), b"") for code in member.codes}
-                from_browser = present - {b"", slips.ON_PAPER}
+                from_browser = present - {b"", paper_ballots.ON_PAPER}
                 assert len(from_browser) + len(member.in_box) <= 1, "counted twice"
                 if key in member.told and not member.in_box:
                     assert present & {member.told[key]} or from_browser, "lost a ballot"

@@ -6,7 +6,7 @@ import pytest
 
 from ballot.election.messages import Rules
 from ballot.election.quorum import words_fault
-from ballot.office.election_file import BadFile, PaperFile, PaperQuestion
+from ballot.office.draft.election_file import BadFile, PaperFile, PaperQuestion
 
 
 @pytest.mark.parametrize(

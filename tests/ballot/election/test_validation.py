@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from ballot.election.counting.tally import METHODS
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
-from ballot.election.tally import METHODS
 from ballot.election.validation import (
     CANDIDATES_MAX,
     KIND_NAMES,

@@ -7,8 +7,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import msgspec
 
-from ballot.election.tally import count
-from ballot.web.api import (
+from ballot.election.counting.tally import count
+from ballot.web.base.api_types import (
     Count,
     ElectionDetails,
     ElectionHistory,
@@ -16,7 +16,7 @@ from ballot.web.api import (
     ElectionResult,
     HistoryChange,
 )
-from ballot.web.streams import event
+from ballot.web.base.streams import event
 from tests.ballot.samples import definition, ranked
 
 KEY = "lake/board"

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from ballot.election.codes import new_code
 from ballot.office.database import Member, Store, Vote
-from ballot.office.paper import PaperForm
-from ballot.office.post import MailServer, send_mails
+from ballot.office.draft.form import PaperForm
+from ballot.office.mail.smtp import MailServer, send_mails
 from tests.ballot.samples import definition
 
 KEY, SITES = "lake/board", ("https://ca.example.org", "https://mi.example.org/")

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from ballot.election.codes import code_hash
 from ballot.election.messages import UNCHANGED, CandidateChanges, NewName, Refused
-from ballot.election.slips import ON_PAPER
-from ballot.office import desk
+from ballot.election.paper_ballots import ON_PAPER
+from ballot.office import actions
 from ballot.office.background import watch_votes
-from ballot.office.mail_texts import TEMPLATES, filled, new_mails
-from ballot.office.mailings import begin, mailing_of
-from ballot.office.paper import PaperForm
+from ballot.office.draft.form import PaperForm
+from ballot.office.mail.mail_texts import TEMPLATES, filled, new_mails
+from ballot.office.mail.mailings import begin, mailing_of
 from ballot.requests import OfficeStatus
 from tests.ballot.office.mails import KEY, SITES, START, member, sample_vote, store_with
 
@@ -62,7 +62,7 @@ def look(store, writers, now=START):
 
 
 def test_each_member_gets_one_mail_after_voting(paper, monkeypatch):
-    monkeypatch.setattr(desk, "CODES_MAX", 1)  # the codes of two members need two requests
+    monkeypatch.setattr(actions, "CODES_MAX", 1)  # the codes of two members need two requests
     store, writers = paper
     ann, ben = store.members(KEY)
     assert look(store, writers) == []

@@ -12,8 +12,8 @@ from ballot.election.messages import Definition
 from ballot.office import backup
 from ballot.office.backup import Saved, backup_of, locked, passphrase_fault, unlocked
 from ballot.office.database import OfficeError, Vote
-from ballot.office.mail_texts import new_mails
-from ballot.office.mailings import receivers
+from ballot.office.mail.mail_texts import new_mails
+from ballot.office.mail.mailings import receivers
 from tests.ballot.office.mails import KEY, START, member, sample_vote
 
 pytest.importorskip("cryptography")

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from ballot.election.messages import Officer
-from ballot.files.links import personal_link
+from ballot.files.lists.links import personal_link
 from ballot.office.database import (
     FORMAT,
     SINCE_FORMAT_2,
@@ -19,9 +19,9 @@ from ballot.office.database import (
     Store,
     hash_text,
 )
-from ballot.office.mail_texts import HIDDEN, filled, new_mails
-from ballot.office.mailings import receivers
-from ballot.office.post import members_of
+from ballot.office.mail.mail_texts import HIDDEN, filled, new_mails
+from ballot.office.mail.mailings import receivers
+from ballot.office.mail.smtp import members_of
 from tests.ballot.office.mails import (
     KEY,
     SITES,

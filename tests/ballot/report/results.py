@@ -6,9 +6,9 @@ import random
 from collections import Counter
 from typing import Any
 
+from ballot.election.counting.result import Result
+from ballot.election.counting.tally import count
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
-from ballot.election.result import Result
-from ballot.election.tally import count
 from tests.ballot.samples import chosen, ranked
 
 Counted = tuple[Definition, Result]

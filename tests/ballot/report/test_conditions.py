@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from ballot.election.counting.tally import METHODS, count
 from ballot.election.messages import Rules
-from ballot.election.tally import METHODS, count
 from ballot.report.conditions import conditions, rules_without_effect
 from tests.ballot.samples import chosen, definition
 

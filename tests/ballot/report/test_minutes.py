@@ -7,8 +7,8 @@ import io
 
 import pytest
 
+from ballot.election.counting.tally import count
 from ballot.election.messages import Choice
-from ballot.election.tally import count
 from ballot.report.minutes import question
 from ballot.report.tables import BYTE_ORDER_MARK, result_csv
 from tests.ballot.samples import chosen, definition, spoilt

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec import structs
 
+from ballot.election.counting.tally import count
 from ballot.election.messages import (
     UNCHANGED,
     Candidate,
@@ -16,8 +17,7 @@ from ballot.election.messages import (
 )
 from ballot.election.opening import notes as opening_notes
 from ballot.election.state import Opening, StepState
-from ballot.election.tally import count
-from ballot.report.language import languages, speaking
+from ballot.i18n.language import languages, speaking
 from ballot.report.notes import note_text
 from tests.ballot.samples import chosen, definition, ranked
 

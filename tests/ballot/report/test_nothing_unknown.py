@@ -10,7 +10,7 @@ from ballot.election.history import KIND_OF_ACTION, History
 from ballot.election.messages import EVENT_KINDS, Action, ChangeOfficers
 from ballot.election.projections import Summary
 from ballot.election.state import Status
-from ballot.office.desk import ORDER
+from ballot.office.actions import ORDER
 from ballot.report.history import _REQUESTS
 from ballot.report.stages import stage_of
 from ballot.web.office.vote_page import STEP_OF

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from ballot.election.counting.tally import count
 from ballot.election.messages import Choice, Definition, Rules
-from ballot.election.tally import count
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.report.reason import headline_with_reason
 from ballot.report.result_text import result_text

@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from ballot.election.counting.tally import count
 from ballot.election.messages import Paper
-from ballot.election.tally import count
 from ballot.report.html import PackageMissing, Site, environment, style_sheet
 from ballot.report.names import candidate_names
 from ballot.report.result_page import Link, ResultPage, SiteCount, render

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from ballot.cli.command_line import main
+from ballot.election.counting.tally import count
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
-from ballot.election.tally import count
 from ballot.report.names import SHORT_CHARS_MAX, candidate_names
 from ballot.report.result_text import result_text
 from ballot.report.sentences import headline, rule_sentences, tie_sentences

@@ -15,8 +15,8 @@ pytest.importorskip("litestar")
 
 from ballot.election import messages as m
 from ballot.election.envelopes import short_number
-from ballot.web import counter
-from ballot.web.signatures import SignedCount
+from ballot.web import job_process
+from ballot.web.base.signatures import SignedCount
 from tests.ballot.cli.test_verify_secrets import verify
 from tests.ballot.samples import KEY
 from tests.ballot.trust.world import IN_HALL, NEW, VOTERS, World
@@ -32,7 +32,7 @@ def exported(world, hold=World.hold):
             made = await world.task(name)
             counts[name] = site._signer.sign(SignedCount(KEY, made.status, made.count, made.basis))
         wanted = {"file": "export.zip", "hash": made.count.hash, "counts": counts}
-        return await world.task("NY", counter.FileTask, **wanted)
+        return await world.task("NY", job_process.FileTask, **wanted)
 
     with world.running(), ZipFile(BytesIO(asyncio.run(run()).content)) as zip:
         return {name: zip.read(name) for name in zip.namelist()}
@@ -102,7 +102,7 @@ def test_it_says_what_is_not_proved(vote, tmp_path, capsys):
 
 
 def test_reports_of_older_sites_name_no_ballots(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr(counter, "ballots_hash_of", lambda state: m.UNSET)
+    monkeypatch.setattr(job_process, "ballots_hash_of", lambda state: m.UNSET)
     code, text = verify(tmp_path, capsys, exported(plain()), "--all")
     assert code == 0 and "Not all of their reports say which ballots" in text
 

@@ -21,21 +21,23 @@ from msgspec import UNSET
 from ballot.actors.plugins import Projections
 from ballot.election import messages as m
 from ballot.election.codes import code_hash, new_code
+from ballot.election.counting.tally import count
 from ballot.election.envelopes import choice_of
 from ballot.election.history import HISTORY, Change, History
 from ballot.election.opening import ABSENT_MS, STEPS, keys_of
+from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.projections import SUMMARY, Summary
 from ballot.election.rules import ballots_counted, evolve, scheduled
-from ballot.election.slips import ON_PAPER
 from ballot.election.state import Election
-from ballot.election.tally import count
 from ballot.replication.messages import START, Record, batch, entry_after
 from ballot.report.history import history_lines
 from ballot.requests import Projected
-from ballot.web import counter, key_file, opener, work
-from ballot.web.key_file import TABLE, KeyFile
-from ballot.web.reader import Known
-from ballot.web.signatures import Signer
+from ballot.web import job_process
+from ballot.web.base import jobs
+from ballot.web.base.cluster_view import Known
+from ballot.web.base.signatures import Signer
+from ballot.web.secret import key_file, opener
+from ballot.web.secret.key_file import TABLE, KeyFile
 from tests.ballot.samples import AT, KEY, decided
 from tests.ballot.secret import NAMES, envelope, holders, seal, signer
 
@@ -150,10 +152,10 @@ class World:
     def entries_on(self, node):
         return self.entries
 
-    async def task(self, name, kind=counter.Task, **fields):
+    async def task(self, name, kind=job_process.Task, **fields):
         """Returns the answer of a site to a task. Raises CountError."""
         task = kind(name, KEY, self.state.status, **fields)
-        return await work.run_nearest(self.sites[name]._reader, self.reads(name), task)
+        return await jobs.run_nearest(self.sites[name]._reader, self.reads(name), task)
 
     @contextmanager
     def running(self):
@@ -166,15 +168,15 @@ class World:
         async def run(task):
             self.working = task.community
             try:
-                return await counter._work(task)
+                return await job_process._work(task)
             except Exception as error:  # the process would end
-                return counter.Failed(repr(error))
+                return job_process.Failed(repr(error))
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(work, "run", run)
-            patch.setattr(counter, "_read_log", read_log)
-            patch.setattr(counter, "_pages", lambda *_: counter.Pages("", (), "", None))
-            patch.setattr(counter, "KeyFile", lambda path: self.files[path.name])
+            patch.setattr(jobs, "run", run)
+            patch.setattr(job_process, "_read_log", read_log)
+            patch.setattr(job_process, "_pages", lambda *_: job_process.Pages("", (), "", None))
+            patch.setattr(job_process, "KeyFile", lambda path: self.files[path.name])
             clock = SimpleNamespace(time=lambda: self.now / 1000, monotonic=time.monotonic)
             patch.setattr(key_file, "time", clock)
             patch.setattr(opener, "time", clock)

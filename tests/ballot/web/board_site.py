@@ -17,18 +17,18 @@ from ballot.actors.commands import Commands
 from ballot.actors.ledger import Ledger
 from ballot.authorization import Officers
 from ballot.client import CommandTimeout, new_id
+from ballot.election.counting.tally import count
 from ballot.election.history import HISTORY, Change
 from ballot.election.messages import Officer, Recorded, credential_hash
-from ballot.election.tally import count
 from ballot.office import sessions
+from ballot.office.clock import now_ms
 from ballot.office.database import Store, Vote
-from ballot.office.paper import PaperForm, QuestionForm
-from ballot.office.post import now_ms
+from ballot.office.draft.form import PaperForm, QuestionForm
+from ballot.office.paper_ballots import EnteredBoxes
 from ballot.office.sealing import freeze
-from ballot.office.slips import EnteredBoxes
 from ballot.requests import GetOffice, GetProjection
-from ballot.web.counts import Counts
-from ballot.web.reader import Known, Reader
+from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.results.counts import Counts
 from tests.ballot.actors.memory_writer import TOKEN, MemoryWriter
 from tests.ballot.actors.test_officers import ask
 from tests.ballot.office.mails import SITES, member
@@ -38,8 +38,8 @@ pytest.importorskip("litestar")
 
 from litestar.testing import TestClient
 
-from ballot.web.office.home import Office
-from ballot.web.site import COOKIE, application
+from ballot.web.app import COOKIE, application
+from ballot.web.office.context import Office
 
 KEY = "ca/board"
 PATH, CHAIR, TREASURER = f"/office/{KEY}", f"{KEY}-1", f"{KEY}-2"

@@ -10,21 +10,22 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from ballot.election.counting.tally import count
 from ballot.election.history import Change
 from ballot.election.messages import Officer, Paper, Recorded, SendMails, credential_hash
 from ballot.election.projections import Figures
 from ballot.election.state import Election
-from ballot.election.tally import count
 from ballot.office import sessions
+from ballot.office.clock import now_ms
 from ballot.office.database import Mailing
-from ballot.office.paper import PaperForm, QuestionForm
-from ballot.office.post import now_ms
+from ballot.office.draft.form import PaperForm, QuestionForm
 from ballot.replication.messages import Record
 from ballot.requests import OfficeStatus
-from ballot.web import counter, work
-from ballot.web.api import Count
-from ballot.web.counter import FileTask
-from ballot.web.reader import Known, Reader
+from ballot.web import job_process
+from ballot.web.base import jobs
+from ballot.web.base.api_types import Count
+from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.job_types import FileTask
 from tests.ballot.office.mails import SITES, member, sample_vote, store_with
 from tests.ballot.samples import chosen, definition
 
@@ -32,8 +33,8 @@ pytest.importorskip("litestar")
 
 from litestar.testing import TestClient
 
-from ballot.web.office.home import Office
-from ballot.web.site import application
+from ballot.web.app import application
+from ballot.web.office.context import Office
 
 BACKWARDS, SHOWN = "\u202e", "[U+202E]"
 TOKEN, DRAFT, OPEN, CLOSED = "Ann's token", "lake/draft", "lake/open", "lake/closed"
@@ -101,8 +102,8 @@ def odd_site(folder):
             if isinstance(task, FileTask):
                 election = Election(choices=dict.fromkeys(BALLOTS, 0), counts=[4])
                 counting = SimpleNamespace(definition=what, election=election)
-                return counter._file(task, counting, result)
-            return counter.counted(
+                return job_process._file(task, counting, result)
+            return job_process.counted(
                 task.key, "closed", Count("CA", task.node, 1, "", "", 0), what, result
             )
 
@@ -117,7 +118,7 @@ def odd_site(folder):
         async def elections(office, token):
             yield Cluster()
 
-        patch.setattr(work, "run", count_ballots)
+        patch.setattr(jobs, "run", count_ballots)
         patch.setattr(Reader, "run", lambda _: asyncio.Event().wait())  # there is no cluster
         patch.setattr(Reader, "copy", nothing)
         patch.setattr(Reader, "history", history)

@@ -17,8 +17,8 @@ from ballot.election.messages import Definition, Paper
 from ballot.election.projections import Figures
 from ballot.election.state import Status
 from ballot.replication.messages import Record
-from ballot.web.api import CopyInfo
-from ballot.web.reader import Known, Reader
+from ballot.web.base.api_types import CopyInfo
+from ballot.web.base.cluster_view import Known, Reader
 
 RECORD = Record(1, "MI-A-1", ("MI-A-1",), "active", None, 1, "x")
 SECONDS_MAX = 30.0
@@ -55,8 +55,8 @@ class StillReader(Reader):
 @contextmanager
 def running(reader: Reader, sites: Mapping[str, str] = {}) -> Iterator[int]:
     """Runs the site in a thread. Returns its port."""
-    from ballot.web.server import serving
-    from ballot.web.site import application
+    from ballot.web.app import application
+    from ballot.web.base.server import serving
 
     listener = socket.create_server(("127.0.0.1", 0), backlog=2_000)
     loop, stop, ready = asyncio.new_event_loop(), asyncio.Event(), threading.Event()

@@ -8,7 +8,7 @@ import pytest
 
 from ballot.election.messages import ChangeOfficers, ConfirmAction, Refused
 from ballot.office.database import OfficeError
-from ballot.office.mail_texts import new_mails
+from ballot.office.mail.mail_texts import new_mails
 from tests.ballot.actors.memory_writer import events
 from tests.ballot.web.board_site import (
     CHAIR,
@@ -23,8 +23,8 @@ from tests.ballot.web.board_site import (
 
 pytest.importorskip("litestar")
 
-from ballot.web import site
-from ballot.web.lookup import SCHEMA
+from ballot.web import app as site
+from ballot.web.base.lookup import SCHEMA
 from ballot.web.office import home
 
 VOTE = "/office/{facility:str}/{id:str}"

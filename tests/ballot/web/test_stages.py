@@ -15,7 +15,7 @@ from ballot.election.messages import Paper
 from ballot.election.projections import Figures
 from ballot.office.background import _tell_members
 from ballot.office.database import MailKind
-from ballot.office.post import _is_outdated
+from ballot.office.mail.smtp import _is_outdated
 from ballot.report.stages import ABOUT_BALLOTS, ABOUT_VOTE, STAGES, Name
 from ballot.requests import Outcome, VoterStatus
 from tests.ballot.office.mails import KEY, START, member, sample_vote, store_with
@@ -24,11 +24,11 @@ from tests.ballot.samples import definition
 pytest.importorskip("litestar")
 
 from ballot.report.html import Site
-from ballot.web.api import Broken
-from ballot.web.election_pages import Listed, elections_page
-from ballot.web.public_pages import _time_of
-from ballot.web.reader import Known
-from ballot.web.vote import Booth, Vote
+from ballot.web.base.api_types import Broken
+from ballot.web.base.cluster_view import Known
+from ballot.web.public.election_pages import Listed, elections_page
+from ballot.web.public.page_routes import _time_of
+from ballot.web.voting.ballot_page import Booth, Vote
 from tests.ballot.web.sites import RECORD
 
 OPENS, CLOSES, LATER, CLOSED = (START + hours * 3_600_000 for hours in (1, 2, 3, 4))
@@ -184,7 +184,7 @@ def test_the_page_of_an_election_says_when_voting_opens_or_closes() -> None:
     ],
 )
 def test_only_mails_of_this_stage_leave(fields: dict[str, Any], useful: set[str]) -> None:
-    from ballot.office.mail_texts import TEMPLATES, new_mails
+    from ballot.office.mail.mail_texts import TEMPLATES, new_mails
 
     vote, ann = sample_vote(**fields), member(1)
     mails = [new_mails(kind, vote, [ann], START)[0] for kind in TEMPLATES]
@@ -194,7 +194,7 @@ def test_only_mails_of_this_stage_leave(fields: dict[str, Any], useful: set[str]
 
 def test_members_hear_of_a_new_time_and_of_a_void_vote(tmp_path: Any) -> None:
     """Who has voted needs no new time, and nobody gets the same news twice."""
-    from ballot.office.mail_texts import new_mails
+    from ballot.office.mail.mail_texts import new_mails
 
     store = store_with(tmp_path, member(1), member(2, voted_at=5))
     before = sample_vote()

@@ -20,8 +20,8 @@ from otp.testing import Start, eventually
 from tests.otp.programs import Command
 from tests.ports import ports_in_a_row
 from tests.system import odd_workers as odd
-from tests.system.test_dashboard import Visitor
-from tests.system.test_deaths import held_by_debugger
+from tests.system.processes.test_dashboard import Visitor
+from tests.system.processes.test_deaths import held_by_debugger
 
 DOWN: set[Name] = {"starting", "unready", "waiting", "restarting", "failed", "unkillable"}
 """The states of children that should run, and do not."""

@@ -18,7 +18,7 @@ import otp
 from otp.testing import eventually
 from tests.otp.client.test_client import Ask, FakeMailroom, reply
 from tests.shared_node import Grow
-from tests.system.task_workers import square
+from tests.system.messages.task_workers import square
 
 FILES = ("otp/client/client.py", "otp/client/node.py", "otp/core/transport.py")
 

@@ -16,8 +16,8 @@ from otp import OtpError
 from otp.client import async_client, client, run_dir
 from otp.client.run_dir import EXITED_MAX, RUNS_DIR, make_run_dir, runs_home, runs_homes
 from otp.core import marker, transport
-from otp.core.linux import identity
 from otp.core.marker import Marker
+from otp.core.system.linux import identity
 
 DEAD_PID = 2**22 + 1  # the kernel gives none above 2**22
 

@@ -20,7 +20,7 @@ from otp.testing import Start, eventually
 from tests.otp import programs
 from tests.otp.counters import Add, Counter
 from tests.shared_node import Grow
-from tests.system.task_workers import waits
+from tests.system.messages.task_workers import waits
 
 TREE = otp.Supervisor(
     "root", max_restarts=3, children=[otp.ChildSpec("one", Counter, args={"start": 1})]

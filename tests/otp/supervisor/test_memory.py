@@ -12,9 +12,9 @@ from typing import cast
 
 import pytest
 
-from otp.core import linux
 from otp.core.messages import Reason
 from otp.core.reactor import Reactor
+from otp.core.system import linux
 from otp.core.tree import WireChild
 from otp.supervisor import memory
 from otp.supervisor.memory import MemoryGuard, used

@@ -11,8 +11,8 @@ import pytest
 
 from otp.core.frames import Control
 from otp.core.messages import Reason
-from otp.core.notify import notify_ready
 from otp.core.reactor import Reactor
+from otp.core.system.notify import notify_ready
 from otp.core.text import Target, parse_http, parse_tcp
 from otp.core.tree import HealthConfig, WireChild, WireProbe
 from otp.supervisor.probes import (

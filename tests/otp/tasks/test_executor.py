@@ -26,7 +26,7 @@ from otp.core import marker
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX
 from tests.shared_node import Grow
-from tests.system.task_workers import dies, fails, note_and, odd, square
+from tests.system.messages.task_workers import dies, fails, note_and, odd, square
 
 
 @pytest.fixture(scope="module")
@@ -388,7 +388,7 @@ def test_the_node_of_an_asyncio_program() -> None:
 
 PROGRAM = """
 import otp
-from tests.system.task_workers import square
+from tests.system.messages.task_workers import square
 if __name__ == "__main__":
     executor = otp.Executor(2)
     future = executor.submit(square, 7)

@@ -21,7 +21,7 @@ import otp
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, run_python
 from tests.shared_node import Grow
-from tests.system.task_workers import dies, keep, log, refuse, square, wait_for
+from tests.system.messages.task_workers import dies, keep, log, refuse, square, wait_for
 from tests.system.workers import wait_for_ever
 
 
@@ -201,7 +201,7 @@ def test_a_map_reads_only_some_items_ahead(on_shared_node: Grow) -> None:
 LOCKS = """
 import multiprocessing
 import otp
-from tests.system.task_workers import add_one, share, square
+from tests.system.messages.task_workers import add_one, share, square
 
 if __name__ == "__main__":
     context, fork = multiprocessing.get_context("spawn"), multiprocessing.get_context("fork")
@@ -232,7 +232,7 @@ def test_locks_and_queues_of_multiprocessing() -> None:
 PROGRAM = """
 import sys, time
 import otp
-from tests.system.task_workers import touch
+from tests.system.messages.task_workers import touch
 if __name__ == "__main__":
     executor = otp.Executor(1)
     for number in range(6):

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from otp.cli.top_view import NodeSnapshot, Usage
+from otp.cli.top.layout import NodeSnapshot, Usage
 from otp.core.requests import ProcessInfo
 from otp.web.pages import Selected, buttons, log_line, render, table
 

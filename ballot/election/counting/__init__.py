@@ -1,0 +1,1 @@
+"""The counting methods, and the result that each of them returns."""

@@ -1,0 +1,282 @@
+"""All counting methods, and those with one round: plurality, approval, and the motion.
+
+A method is a pure function of the definition, the number of ballots for each choice, and a seed for
+drawing lots. It counts in exact numbers. The order of the ballots does not matter. The `Result`
+contains the figures of each round, and each tie with its resolution.
+
+To add a method, write a function, add it to `METHODS` and its kind of ballot to
+`validation.KIND_OF_METHOD`, and add rows to tests/ballot/election/counting/test_tally.py.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from hashlib import sha256
+from typing import TypeAlias
+
+import msgspec
+
+from ballot.election.candidates import present, sentences, without
+from ballot.election.counting.choices import Choices
+from ballot.election.counting.irv import irv
+from ballot.election.counting.result import Members, Result, Tie, Undecided, empty_result
+from ballot.election.counting.schulze import schulze
+from ballot.election.counting.star import star
+from ballot.election.counting.stv import stv
+from ballot.election.counting.ties import draw_lots, with_decision
+from ballot.election.majorities import MISSED, Votes, missed
+from ballot.election.messages import (
+    UNCHANGED,
+    VOTE,
+    CandidateChanges,
+    Choice,
+    Contest,
+    Definition,
+    TieDecision,
+    definition_hash,
+)
+from ballot.election.quorum import share, unchecked, with_known_quorum
+from ballot.election.validation import motion_answers
+
+Ballots: TypeAlias = Mapping[Choice, int]
+"""The number of ballots for each choice."""
+
+Method: TypeAlias = Callable[[Definition, Ballots, bytes], Result]
+
+
+def count(
+    definition: Definition,
+    ballots: Ballots,
+    *,
+    lot: str = "",
+    eligible: int | None = None,
+    changes: CandidateChanges = UNCHANGED,
+    decisions: Sequence[TieDecision] = (),
+    slips: int = 0,
+    members: Ballots | None = None,
+    votes: int | None = None,
+) -> Result:
+    """Counts ballots by the method of the definition.
+
+    `lot` is the text from which lots are drawn. It must be unknown before the last ballot. The
+    default is the hash of the ballots, so that two counts of the same ballots draw the same lots.
+
+    `eligible` is the number of people who may vote. Some quorums need it; without it, the result
+    has a note that the quorum was not checked. Raises LookupError for an unknown method.
+
+    With `changes`, who has withdrawn has never stood: neither ballots nor rules know this
+    candidate. `decisions` are those of officers about ties. `slips` is how many of the ballots were
+    on paper.
+
+    By share, `ballots` are votes in parts of `VOTE`, `members` how many members chose what, and
+    `votes` those of all who may vote.
+    """
+    sealed = definition
+    if changes != UNCHANGED:
+        definition = present(sealed, changes)
+        ballots = _without(ballots, changes)
+        members = None if members is None else _without(members, changes)
+    result = _count(definition, ballots, lot, eligible, members, votes)
+    if changes != UNCHANGED:
+        result = msgspec.structs.replace(
+            result,
+            definition=definition_hash(sealed).hex(),
+            notes=(*result.notes, *sentences(sealed, changes)),
+            changes=changes,
+        )
+    if slips:
+        note = f"{slips:,} {'ballot was' if slips == 1 else 'ballots were'} on paper."
+        result = msgspec.structs.replace(result, notes=(*result.notes, note))
+    return with_decision(result, decisions)
+
+
+def _without(ballots: Ballots, changes: CandidateChanges) -> Ballots:
+    return Choices((without(choice, changes.withdrawn), n) for choice, n in ballots.items())
+
+
+def _count(
+    definition: Definition,
+    ballots: Ballots,
+    lot: str,
+    eligible: int | None,
+    members: Ballots | None,
+    votes: int | None,
+) -> Result:
+    """Counts ballots for the candidates who stand, without decisions of officers."""
+    method = METHODS.get(definition.contest.method)
+    if method is None:
+        known = ", ".join(METHODS)
+        raise LookupError(f"unknown method {definition.contest.method!r}; use {known}")
+    known_quorum = with_known_quorum(definition, eligible)
+    text = lot
+    result = method(known_quorum, ballots, text.encode())
+    if any(tie.by == "lot" for tie in result.ties):
+        if not lot:  # the hash takes as long as a count, and few counts need it
+            text = ballots_hash(ballots)
+            result = method(known_quorum, ballots, text.encode())
+        note = f"Lots were drawn from {'the text' if lot else 'the hash of the ballots,'} {text!r}."
+        result = msgspec.structs.replace(result, notes=(*result.notes, note))
+    rules = definition.contest.rules
+    if rules.majorities or rules.quorums or (members is not None and result.method == "motion"):
+        result = _by_majorities(definition, result, members, eligible, votes)
+    if members is not None:
+        heads_of = _with_tally(definition, members)
+        tally = heads_of.tally if definition.contest.method == "motion" else None
+        figures = Members(sum(members.values()), tally or {})
+        result = msgspec.structs.replace(result, members=figures)
+    if known_quorum is definition:
+        return result
+    own_hash = definition_hash(definition).hex()
+    return msgspec.structs.replace(result, definition=own_hash, rules=definition.contest.rules)
+
+
+def ballots_hash(ballots: Ballots) -> str:
+    """Returns a hash that depends on all ballots, but not on their order."""
+    choices = ballots if isinstance(ballots, Choices) else Choices(ballots.items())
+    encode = msgspec.msgpack.Encoder().encode
+    digest = sha256(encode([0] * len(choices))[: -len(choices) or None])  # begins a list
+    for choice, n in choices.in_order():
+        digest.update(encode((choice.kind, choice.marks, n)))
+    return digest.hexdigest()[:16]
+
+
+# --- one round: the most votes -----------------------------------------------------------------
+
+
+def most_votes(definition: Definition, ballots: Ballots, lot_seed: bytes) -> Result:
+    """Plurality and approval: the candidates with the most votes win.
+
+    A ballot may choose up to `choices_limit` candidates.
+    """
+    result = _with_tally(definition, ballots)
+    winners, ties = _fill_seats(definition.contest, result.tally or {}, lot_seed)
+    if ties and definition.contest.rules.tie == "officers":
+        (tie,) = ties
+        safe = tuple(each for each in winners if each not in tie.chosen)
+        undecided = Undecided(tie.candidates, len(tie.chosen))
+        return msgspec.structs.replace(result, winners=safe, undecided=undecided)
+    return msgspec.structs.replace(result, winners=winners, ties=ties)
+
+
+def _with_tally(definition: Definition, ballots: Ballots) -> Result:
+    """Returns a result without winners, but with the votes of each candidate."""
+    contest = definition.contest
+    tally = {candidate.id: 0 for candidate in contest.candidates}
+    categories: Counter[str] = Counter()
+    for choice, n in ballots.items():
+        category = _category(choice, contest.choices_limit)
+        categories[category] += n
+        if category == "votes":
+            for candidate in choice.marks[0]:
+                tally[candidate] += n
+    return msgspec.structs.replace(empty_result(definition, categories), tally=tally)
+
+
+def _category(choice: Choice, limit: int) -> str:
+    """Returns the field of `Result` that counts a ballot: votes, blank, overvote or informal."""
+    if choice.kind == "x":
+        return choice.marks[0][0]
+    if not choice.marks[0]:
+        return "blank"
+    return "votes" if len(choice.marks[0]) <= limit else "overvote"
+
+
+def _fill_seats(
+    contest: Contest, tally: Mapping[str, int], lot_seed: bytes
+) -> tuple[tuple[str, ...], tuple[Tie, ...]]:
+    """Returns the winners, and a tie if candidates with equal votes compete for the last seats."""
+    ranking = sorted((c for c in tally if tally[c]), key=lambda c: -tally[c])
+    if len(ranking) <= contest.seats:
+        return tuple(ranking), ()
+    last = tally[ranking[contest.seats - 1]]
+    safe = [c for c in ranking if tally[c] > last]
+    tied = [c for c in ranking if tally[c] == last]
+    free = contest.seats - len(safe)
+    if len(tied) == free:
+        return tuple(safe + tied), ()
+    chosen = draw_lots(lot_seed, "1 elected", tied)[:free]
+    return tuple(safe + chosen), (Tie(1, tuple(tied), "elected", tuple(chosen), "lot"),)
+
+
+# --- the motion --------------------------------------------------------------------------------
+
+
+def motion(definition: Definition, ballots: Ballots, lot_seed: bytes) -> Result:
+    """A question that is answered with yes, no or abstain. The winner is "yes" or "no".
+
+    "yes" needs more votes than "no", and the `threshold` of both together. With equal votes, "no"
+    wins, or officers decide. Without a quorum, the question stays open: nobody wins.
+    """
+    rules = definition.contest.rules
+    result = _with_tally(definition, ballots)
+    tally, notes = result.tally or {}, []
+    if isinstance(rules.quorum, str):
+        notes.append(unchecked(rules.quorum))
+    elif rules.quorum:
+        reached = result.ballots >= rules.quorum
+        text = f"The quorum of {rules.quorum:,} ballots was {'' if reached else 'not '}reached"
+        notes.append(f"{text}: there are {result.ballots:,}.")
+        if not reached:
+            return msgspec.structs.replace(result, notes=tuple(notes))
+    answers = motion_answers(definition.contest)
+    yes, no = tally[answers["yes"]], tally[answers["no"]]
+    part, whole = share(rules.threshold or "1/2")
+    carried = yes > no and yes * whole >= (yes + no) * part
+    winners = (answers["yes" if carried else "no"],) if yes + no else ()
+    needs = "more than half" if part * 2 <= whole else f"at least {rules.threshold}"
+    notes.append(f'"Yes" needs {needs} of the {yes + no:,} votes for yes or no, and has {yes:,}.')
+    if rules.tie == "officers" and yes == no > 0 and part * 2 <= whole:
+        undecided = Undecided((answers["yes"], answers["no"]), 1)
+        return msgspec.structs.replace(result, notes=tuple(notes), undecided=undecided)
+    return msgspec.structs.replace(result, winners=winners, notes=tuple(notes))
+
+
+def _by_majorities(
+    definition: Definition,
+    result: Result,
+    members: Ballots | None,
+    eligible: int | None,
+    votes: int | None,
+) -> Result:
+    """Decides a motion by the rules of `majorities`, which can count votes and members."""
+    rules, answers = definition.contest.rules, motion_answers(definition.contest)
+
+    def figures(of: Result, everybody: int | None) -> Votes:
+        tally = of.tally or {}
+        return Votes(tally[answers["yes"]], tally[answers["no"]], of.ballots, everybody)
+
+    heads = result if members is None else _with_tally(definition, members)
+    all_votes = eligible if members is None else votes
+    needed = rules.majorities or ("more than 1/2 of votes",)
+    try:
+        short, lost = missed(
+            needed,
+            rules.quorums or (),
+            figures(result, all_votes),
+            figures(heads, eligible),
+            1 if members is None else VOTE,
+        )
+    except LookupError as error:
+        note = unchecked(str(error.args[0]))
+        return msgspec.structs.replace(result, winners=(), notes=(note,))
+    yes_or_no = figures(result, None)
+    is_open = bool(short) or yes_or_no.yes + yes_or_no.no == 0
+    winners = () if is_open else (answers["no" if lost else "yes"],)
+    notes = [f"{MISSED[0]}{text} was not reached." for text in short]
+    notes += [f"{MISSED[1]}{text}." for text in lost if not short]
+    return msgspec.structs.replace(result, winners=winners, notes=tuple(notes))
+
+
+METHODS: dict[str, Method] = {
+    "plurality": most_votes,
+    "approval": most_votes,
+    "irv": irv,
+    "stv-scottish-wigm": stv,
+    "stv-minneapolis": stv,
+    "stv-portland": stv,
+    "schulze": schulze,
+    "star": star,
+    "motion": motion,
+}
+"""All counting methods, by their name in definitions."""

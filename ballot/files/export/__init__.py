@@ -1,0 +1,1 @@
+"""The folder that `ballot export` writes, and `ballot verify` reads."""

@@ -1,0 +1,311 @@
+"""Reads and writes an election in a directory.
+
+    election.json           candidates and rules (format ballot-election/1 or 2: see `_format`)
+    ballots.jsonl[.gz]      one JSON object per line: a ballot, and the number of identical ones
+    members.jsonl           by share: the same with numbers of members, since the other has votes
+    result.json             optional: the expected result
+
+Errors name the file and, for a malformed line, its number.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Annotated, Any, TypeVar
+
+import msgspec
+
+from ballot.election.candidates import changes_fault
+from ballot.election.messages import (
+    UNCHANGED,
+    Candidate,
+    CandidateChanges,
+    Choice,
+    Contest,
+    Definition,
+    Holder,
+    Officer,
+    Paper,
+    Roll,
+    Rules,
+    TieDecision,
+)
+from ballot.election.validation import (
+    KIND_NAMES,
+    KIND_OF_METHOD,
+    definition_fault,
+    name_fault,
+    new_rules,
+)
+from ballot.files.dataset import Dataset, Shares
+from ballot.files.expected import ExpectedResult
+from ballot.files.export.ballot_lines import BallotLines, ballot_lines
+from ballot.files.reading import FileError, read_text
+
+S = TypeVar("S", bound=msgspec.Struct)
+
+FORMAT = "ballot-election/1"
+FORMAT_2 = "ballot-election/2"
+MEMBERS = "members.jsonl"
+
+SAMPLE = Path(__file__).parents[2] / "sample"
+"""The sample election in the package."""
+
+JSON_BYTES_MAX = 64 << 20
+"""Limit for election.json and result.json."""
+
+SHARES = ("quorum", "majority", "threshold")
+"""Rules that may be a number or a text."""
+
+
+class _Ballots(msgspec.Struct):
+    file: str
+    kind: str
+    count: int
+
+
+class _Contest(msgspec.Struct):
+    id: str
+    method: str
+    candidates: tuple[Candidate, ...]
+    rules: dict[str, Any] = {}
+    seats: int = 1
+    max_ranks: int | None = None
+    max_choices: int | msgspec.UnsetType | None = msgspec.UNSET
+
+
+class _WithCodes(msgspec.Struct):
+    """The fields of `Definition` that only elections with codes have."""
+
+    about: str | msgspec.UnsetType = msgspec.UNSET
+    opens: int | msgspec.UnsetType = msgspec.UNSET
+    closes: int | msgspec.UnsetType = msgspec.UNSET
+    time_zone: str | msgspec.UnsetType = msgspec.UNSET
+    paper: Paper | msgspec.UnsetType = msgspec.UNSET
+    officers: tuple[Officer, ...] | msgspec.UnsetType = msgspec.UNSET
+    holders: tuple[Holder, ...] | msgspec.UnsetType = msgspec.UNSET
+
+
+class _Shares(msgspec.Struct):
+    """By share: the votes of all who may vote, in parts, and `dataset.Shares.salt`."""
+
+    votes: Annotated[int, msgspec.Meta(ge=0)]
+    salt: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2})*$", max_length=128)]
+
+
+class _Election(msgspec.Struct):
+    format: str
+    id: str
+    title: str
+    contest: _Contest
+    ballots: _Ballots
+    eligible: int | None = None
+    """How many voters are on the list. None: there is no list."""
+    lot: str = ""
+    codes: _WithCodes | msgspec.UnsetType = msgspec.UNSET
+    changes: CandidateChanges | msgspec.UnsetType = msgspec.UNSET
+    decisions: tuple[TieDecision, ...] | msgspec.UnsetType = msgspec.UNSET
+    slips: Annotated[int, msgspec.Meta(ge=0)] | msgspec.UnsetType = msgspec.UNSET
+    shares: _Shares | msgspec.UnsetType = msgspec.UNSET
+
+
+def load(
+    directory: Path | str,
+    *,
+    method: str | None = None,
+    seats: int | None = None,
+    by_precinct: bool = True,
+) -> Dataset:
+    """Reads and checks an election directory. Raises FileError.
+
+    `method` and `seats` replace those of the election. Another method brings the rules that it
+    prescribes. Without `by_precinct`, equal ranked ballots of all precincts are added up, which is
+    faster.
+    """
+    directory = Path(directory)
+    if not directory.is_dir():
+        raise FileError(directory, None, "not a directory; choose one with an election.json")
+    file = directory / "election.json"
+    notes: list[str] = []
+    election = _read_json(file, _Election, notes)
+    if method is not None and method != election.contest.method:
+        election.contest.method = method
+        election.contest.rules |= new_rules(method, {})
+    election.contest.seats = seats or election.contest.seats
+    definition, ignored = _definition(file, election)
+    name = election.ballots.file
+    ballot_file = directory / name
+    if ballot_file.parent != directory or name in ("", ".", ".."):
+        problem = f"ballots.file is {name!r}; it must name a file in this directory"
+        raise FileError(file, None, problem)
+    if not ballot_file.is_file():
+        raise FileError(ballot_file, None, "file not found, but election.json names it")
+    lines = BallotLines(ballot_file, definition.contest, by_precinct=by_precinct, notes=notes)
+    groups = lines.read()
+    count = sum(group.n for group in groups)
+    if count != election.ballots.count:
+        problem = f"has {count} ballots, but election.json has count {election.ballots.count}"
+        raise FileError(ballot_file, None, problem)
+    notes += ignored
+    rules = definition.contest.rules
+    if rules.overvote is None and not rules.ties_allowed:
+        ranked = (group for group in groups if group.choice.kind == "r")
+        if overvoted := sum(g.n for g in ranked if any(len(cell) > 1 for cell in g.choice.marks)):
+            notes.append(
+                f"{overvoted:,} ballots have several candidates at one rank, and the election has"
+                " no rule `overvote`: these ballots end there."
+            )
+    result = directory / "result.json"
+    return Dataset(
+        path=directory,
+        id=election.id,
+        definition=definition,
+        groups=groups,
+        count=count,
+        eligible=election.eligible,
+        lot=election.lot,
+        expected=_read_json(result, ExpectedResult) if result.exists() else None,
+        notes=tuple(notes),
+        changes=election.changes or UNCHANGED,
+        decisions=election.decisions or (),
+        slips=election.slips or 0,
+        shares=_shares(directory, election, definition.contest) if election.shares else None,
+    )
+
+
+def _shares(directory: Path, election: _Election, contest: Contest) -> Shares:
+    """Reads how many members have chosen what. Raises FileError."""
+    assert election.shares
+    file = directory / MEMBERS
+    if not file.is_file():
+        raise FileError(file, None, "file not found, but members have different numbers of votes")
+    groups = BallotLines(file, contest, by_precinct=False).read()
+    members: dict[Choice, int] = {}
+    for group in groups:
+        members[group.choice] = members.get(group.choice, 0) + group.n
+    return Shares(members, election.shares.votes, election.shares.salt)
+
+
+def save(data: Dataset) -> None:
+    """Writes an election to its path, a new directory that `load` can read. Raises OSError."""
+    data.path.mkdir(parents=True)
+    for name, content in encoded(data).items():
+        (data.path / name).write_bytes(content)
+
+
+def encoded(data: Dataset) -> dict[str, bytes]:
+    """Returns the files of an election by name."""
+    contest = data.definition.contest
+    rules = msgspec.to_builtins(contest.rules)
+    fields = msgspec.structs.asdict(contest)
+    fields["rules"] = {name: value for name, value in rules.items() if value is not None}
+    if contest.max_choices is None:  # the file would have null, which means no limit
+        del fields["max_choices"]
+    file = _Ballots("ballots.jsonl", KIND_NAMES[KIND_OF_METHOD[contest.method]], data.count)
+    title = data.definition.title
+    codes = _WithCodes(*(getattr(data.definition, name) for name in _WithCodes.__struct_fields__))
+    shape = _Contest(**fields)
+    election = _Election(FORMAT, data.id, title, shape, file, data.eligible, data.lot)
+    if data.definition.has_codes:
+        election.codes = codes
+    election.format = _format(data)
+    election.changes = msgspec.UNSET if data.changes == UNCHANGED else data.changes
+    election.decisions, election.slips = (
+        data.decisions or msgspec.UNSET,
+        data.slips or msgspec.UNSET,
+    )
+    encode_lines = msgspec.json.Encoder().encode_lines
+    files = {file.file: encode_lines(ballot_lines(contest, data.choices()))}
+    if data.shares is not None:
+        election.shares = _Shares(data.shares.votes or 0, data.shares.salt)
+        files[MEMBERS] = encode_lines(ballot_lines(contest, data.shares.members))
+    text = msgspec.json.format(msgspec.json.encode(election), indent=1)
+    return {**files, "election.json": text + b"\n"}
+
+
+def _format(data: Dataset) -> str:
+    """Returns the second format for what earlier versions would count or check in a wrong way."""
+    by_officers = data.definition.contest.rules.tie == "officers"
+    secret_slips = data.slips and data.definition.secrecy == "secret"
+    is_new = data.changes != UNCHANGED or by_officers or secret_slips or data.shares
+    return FORMAT_2 if is_new else FORMAT
+
+
+# --- election.json and result.json -------------------------------------------------------------
+
+
+def _read_json(file: Path, shape: type[S], notes: list[str] | None = None) -> S:
+    """Reads a JSON file into a struct."""
+    if not file.is_file():
+        raise FileError(file, None, "file not found; expected candidates and rules in JSON")
+    if file.stat().st_size > JSON_BYTES_MAX:
+        raise FileError(file, None, f"is larger than {JSON_BYTES_MAX} bytes")
+    data = read_text(file, "candidates and rules in JSON", notes)
+    try:
+        return msgspec.json.decode(data, type=shape)
+    except msgspec.ValidationError as error:
+        raise FileError(file, None, str(error)) from None
+    except (msgspec.DecodeError, RecursionError) as error:
+        line, problem = None, str(error)
+    try:
+        json.loads(data)  # only the standard library knows the line
+    except json.JSONDecodeError as error:
+        line, problem = error.lineno, error.msg
+    except RecursionError as error:
+        problem = str(error)
+    raise FileError(file, line, f"is not JSON: {problem}")
+
+
+def _definition(file: Path, election: _Election) -> tuple[Definition, tuple[str, ...]]:
+    """Returns the definition for CreateElection, and notes on ignored rules."""
+    if election.format not in (FORMAT, FORMAT_2):
+        raise FileError(file, None, f"format is {election.format!r}, not {FORMAT!r}")
+    read = election.contest
+    if read.method not in KIND_OF_METHOD:
+        known = ", ".join(KIND_OF_METHOD)
+        problem = f"contest.method {read.method!r} is not supported; supported are {known}"
+        raise FileError(file, None, problem)
+    need = KIND_NAMES[KIND_OF_METHOD[read.method]]
+    if election.ballots.kind != need:
+        problem = f"ballots.kind is {election.ballots.kind!r}; {read.method} takes {need!r}"
+        raise FileError(file, None, problem)
+    rules, notes = _rules(file, read.method, read.rules)
+    most = read.max_choices  # null means no limit; a missing limit is that of the method
+    most = (len(read.candidates) or 1) if most is None else most or None
+    contest = Contest(**msgspec.structs.asdict(read) | {"rules": rules, "max_choices": most})
+    roll: Roll = "open" if election.eligible is None else "listed"
+    definition = Definition(election.title, contest, roll=roll)
+    if election.codes:
+        more = msgspec.structs.asdict(election.codes)
+        more["secrecy"] = "secret" if election.codes.holders else "named"
+        more["roll"] = "shares" if election.shares else "codes"
+        definition = msgspec.structs.replace(definition, **more)
+    if fault := name_fault("id", election.id) or definition_fault(definition):
+        raise FileError(file, None, f"contest: {fault}")
+    if election.changes and (fault := changes_fault(definition, election.changes)):
+        raise FileError(file, None, f"changes: {fault}")
+    return definition, notes
+
+
+def _rules(file: Path, method: str, given: dict[str, Any]) -> tuple[Rules, tuple[str, ...]]:
+    """Returns the rules. A rule without a value (null) is the default one.
+
+    `save` always writes the rule `tie`. So rules with `tie` are those of an election that exists,
+    and rules without it are those of a new one.
+    """
+    if "tie" not in given:
+        given = new_rules(method, given)
+    known = {
+        name: str(value) if name in SHARES else value
+        for name, value in given.items()
+        if name in Rules.__struct_fields__ and value is not None
+    }
+    if type(given.get("quorum")) is int:
+        known["quorum"] = given["quorum"]
+    try:
+        rules = msgspec.convert(known, Rules)
+    except msgspec.ValidationError as error:
+        raise FileError(file, None, f"contest.rules: {error}") from None
+    unknown = (name for name in given if name not in Rules.__struct_fields__)
+    return rules, tuple(f"{file}: unknown rule {name!r} is ignored" for name in unknown)

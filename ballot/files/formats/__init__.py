@@ -1,0 +1,1 @@
+"""Ballots in the formats of other programs: BLT, PrefLib, ABIF and more."""

@@ -1,0 +1,154 @@
+"""Elections in files that list the candidates of each ballot in order.
+
+The formats differ in how a line looks. What such a ballot means for each counting method, and how
+candidates are named, is the same for all of them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Mapping
+from difflib import get_close_matches
+from functools import lru_cache
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from ballot.election.counting.choices import Choices
+from ballot.election.messages import Candidate, Choice, Contest, Definition, Marks
+from ballot.election.scores import Scores, scores_to_choice
+from ballot.election.validation import KIND_OF_METHOD, NAME_CHARS_MAX, RANKS_MAX, definition_fault
+from ballot.files.dataset import Dataset
+from ballot.files.formats.plain import plain_contest, plain_dataset, usual_method, with_best_score
+from ballot.files.reading import PROBLEMS_MAX, FileError, check_lines
+
+DIGITS_MAX = 10
+"""Enough for the ballots of all people."""
+
+CELLS_MAX = 10_000
+"""How many different ranks are remembered: most ballots have one candidate at each rank."""
+
+_NOBODY = re.compile(r"none of the above|nota|re-?open nominations", re.IGNORECASE)
+
+
+class Ballots(NamedTuple):
+    """`n` equal ballots: the candidates of each rank, and their scores if the ballots have some."""
+
+    n: int
+    ranks: Marks
+    scores: Scores | None = None
+
+
+class RankedFile(msgspec.Struct):
+    """A file with ballots that rank or score candidates.
+
+    - names: the names of candidates, by the words that ballots have for them
+    - lines: the lines with ballots, and how often each of them is there
+    - read: turns a line into ballots; raises ValueError
+    - expected: describes a line, for errors
+    - best_score: 0 if the ballots have no scores
+    """
+
+    names: Mapping[str, str]
+    lines: Mapping[str, int]
+    read: Callable[[str], Ballots]
+    expected: str
+    title: str = ""
+    seats: int = 1
+    parties: Mapping[str, str] = {}
+    withdrawn: frozenset[str] = frozenset()
+    best_score: int = 0
+
+
+def ranked_dataset(
+    file: Path, given: RankedFile, notes: list[str], *, method: str | None, seats: int | None
+) -> Dataset:
+    """Returns the election. Raises FileError.
+
+    Without a `method`, several seats are filled by Scottish STV, and one seat by IRV.
+    """
+    if given.best_score and method is None:
+        notes.append("The ballots have scores, too: --method star counts them.")
+    given.names = {key: " ".join(name.split()) for key, name in given.names.items()}
+    seats = seats or given.seats
+    method = method or usual_method(seats)
+    uses = Counter(given.names.values())
+    ids = {  # of all who have not withdrawn: their names, made unique
+        key: f"{name} ({key})" if uses[name] > 1 else name
+        for key, name in given.names.items()
+        if key not in given.withdrawn
+    }
+    nobody = {id for key, id in ids.items() if _NOBODY.fullmatch(given.names[key])}
+    candidates = [
+        Candidate(id, given.names[key], given.parties.get(key), none_of_the_above=id in nobody)
+        for key, id in ids.items()
+    ]
+    contest = plain_contest(file, method, candidates, seats)
+    if KIND_OF_METHOD[method] == "s":
+        if not given.best_score:
+            problem = f"the ballots rank candidates, and {method} needs scores"
+            raise FileError(file, None, f"{problem}; choose another --method")
+        contest = with_best_score(contest, given.best_score)
+        if fault := definition_fault(Definition("title", contest)):
+            raise FileError(file, None, f"{fault}; give smaller scores")
+    place = lru_cache(CELLS_MAX)(lambda cell: _place(cell, ids, given.names))
+    choices = Choices()
+    faults: dict[str, str] = {}
+    for text, times in given.lines.items():
+        try:
+            read = given.read(text)
+            if read.n:
+                choices.add(_choice(read, place, contest), read.n * times)
+        except ValueError as error:
+            faults[text] = str(error)
+            if len(faults) == PROBLEMS_MAX:
+                break
+    check_lines(file, faults, given.expected)
+    notes += [f"{name} has withdrawn." for key, name in given.names.items() if key not in ids]
+    notes += [f"{id!r} is an option: if it wins, nobody is elected." for id in sorted(nobody)]
+    return plain_dataset(file, given.title or file.stem, contest, choices, notes=notes)
+
+
+def ballots_number(text: str) -> int:
+    """Returns how many ballots a line stands for. Raises ValueError."""
+    if not text.isdecimal() or len(text) > DIGITS_MAX:
+        raise ValueError(f"{text[:40]!r} is not a number of ballots")
+    return int(text)
+
+
+def _place(
+    cell: tuple[str, ...], ids: Mapping[str, str], names: Mapping[str, str]
+) -> tuple[str, ...] | None:
+    """Returns the ids of candidates at one rank; None if all of them have withdrawn."""
+    for key in cell:
+        if key not in names:
+            like = get_close_matches(key[:NAME_CHARS_MAX], names, n=1)
+            hint = f", did you mean {like[0]!r}?" if like and not key.isdecimal() else ""
+            raise ValueError(f"unknown candidate {key[:NAME_CHARS_MAX]!r}{hint}")
+    if len(set(cell)) < len(cell):
+        raise ValueError(f"{cell[0][:NAME_CHARS_MAX]!r} is there twice at one rank")
+    left = tuple(ids[key] for key in cell if key in ids)
+    return left if left or not cell else None
+
+
+def _choice(
+    read: Ballots, place: Callable[[tuple[str, ...]], tuple[str, ...] | None], contest: Contest
+) -> Choice:
+    """Returns what a ballot means for the method. Who is behind a withdrawn candidate moves up."""
+    kind = KIND_OF_METHOD[contest.method]
+    if len(read.ranks) > RANKS_MAX:
+        raise ValueError(f"{len(read.ranks)} ranks, at most {RANKS_MAX} allowed")
+    if kind == "s":
+        scores = {id: n for key, n in (read.scores or {}).items() for id in place((key,)) or ()}
+        return scores_to_choice(scores, contest)
+    ranks = tuple([ids for cell in read.ranks if (ids := place(cell)) is not None])
+    if kind == "r":
+        return Choice("r", ranks)
+    chosen: dict[str, None] = {}
+    for cell in ranks:
+        if kind == "v" and chosen and len(chosen) + len(cell) > contest.choices_limit:
+            break  # only the first choices count
+        chosen.update(dict.fromkeys(cell))
+    return Choice(kind, (tuple(chosen),))

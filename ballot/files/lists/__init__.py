@@ -1,0 +1,1 @@
+"""Lists of people: voters, members, and their links."""

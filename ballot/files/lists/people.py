@@ -1,0 +1,248 @@
+"""Reads a list of people: any table whose first row names the columns, such as name and email."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from ballot.files.reading import FileError, Problems
+from ballot.files.sheets.cells import key
+from ballot.files.sheets.sheet import read_sheets
+
+EXPECTED = "a table whose first row names the columns, such as name,email"
+
+NAME, EMAIL = "name", "email"
+HIDDEN_SHOWN = 10
+COLUMNS_MAX = 1_000
+"""Several times more than membership programs export."""
+CELLS_MAX = 10_000_000
+"""Rows times columns: each person gets a cell for each heading, also if the line is shorter."""
+
+_NAME = re.compile(
+    r"(?:(?:full|first|last|given|family|member|sur|fore|vor|nach|familien)[ _-]?)*names?"
+    r"|(?:member(?:ship)?|mitglieds?)?[ _-]*(?:id|nr\.?|number|nummer)"
+    r"|nom|prénom|nombre|apellidos?"
+)
+"""The whole heading of a column that most lists have."""
+_EMAIL = re.compile(
+    r".*(?<![^\W_])(?:(?:e[ _-]?)?mails?(?:[ _-]?add?ress\w*)?\d*|courriel|correo)(?![^\W_]).*"
+)
+_IN_ADDRESS = r"[^\s,;:|<>()\[\]\"@]"
+_AT = rf"(?<!{_IN_ADDRESS}){_IN_ADDRESS}*+@{_IN_ADDRESS}*+"  # takes no longer for long texts
+_ADDRESS = re.compile(_AT)
+_TWICE = re.compile(rf"({_AT})[^\w<@]*+<(?:mailto:)?\1>", re.IGNORECASE)
+"""Mail programs write an address also in place of a missing name."""
+_AROUND_NAME = " \t,;:|<>()[]\"'*\u2022-"
+_NUMBERED = re.compile(r"\d+(?!\w)[\s.,;:|)]*")
+_FIELD = re.compile(r"(?:to|b?cc|an|à|para|kopie):\s*", re.IGNORECASE)
+"""Stands before the first name, if somebody copies the receivers of a mail."""
+_SEPARATORS = re.compile(r"[\s;|\"]+")
+_WEIGHT = re.compile(
+    r"(?<![^\W_])(?:votes?|voting (?:rights?|power)|shares?|weights?|proxies"
+    r"|stimm(?:en|rechte?|gewicht|zahl|enzahl)|[^\W_]*anteile?|gewicht(?:ung)?|aktien|vollmachten"
+    r"|voix|tantièmes?|poids|actions|voti|millesimi|azioni|votos|acciones|peso)(?![^\W_])"
+)
+"""A heading under which members can have different weights. Only numbers below it count as some."""
+_NUMBER = re.compile("[0-9][0-9.,'\N{RIGHT SINGLE QUOTATION MARK}/ \xa0]*")
+_WEIGHTS_ALL_EQUAL = {"", "1"}
+_NAME_COLUMNS = "name the columns in the first line, such as name,email"
+_FEWER_COLUMNS = "delete the columns that a vote does not need"
+
+
+class _TooLarge(FileError):
+    """No other separator and no other sheet makes this a list that can be read."""
+
+
+class Person(NamedTuple):
+    """A line of the list, with a cell for each heading."""
+
+    line: int
+    cells: dict[str, str]
+
+
+class People(NamedTuple):
+    """A list of people. No two headings are equal.
+
+    `hidden` has the lines that a spreadsheet does not show, or None if the file does not say it.
+    """
+
+    file: Path
+    headings: tuple[str, ...]
+    people: tuple[Person, ...]
+    hidden: frozenset[int] | None = frozenset()
+
+    def column(self, name: str) -> str | None:
+        """Returns the heading with this name, whatever its case, or None."""
+        return next((heading for heading in self.headings if key(heading) == key(name)), None)
+
+    @property
+    def email_column(self) -> str | None:
+        """The column with mail addresses, or None.
+
+        In many clubs, few members have one. So the heading decides, and only without such a heading
+        the number of addresses.
+        """
+        found = {
+            heading: sum("@" in person.cells[heading] for person in self.people)
+            for heading in self.headings
+        }
+        told = [heading for heading in found if found[heading] and _EMAIL.fullmatch(key(heading))]
+        best = max(told or found, key=lambda heading: found[heading], default=None)
+        return best if told or (best and found[best] * 2 > len(self.people)) else None
+
+    def about_hidden(self) -> list[str]:
+        """Returns a sentence for who does not ask whether hidden people are members."""
+        if self.hidden is None:
+            text = "does not say which rows are hidden, so all are members"
+            return [f"{self.file.name} {text}; save it as xlsx, or compare the names"]
+        lines = [str(person.line) for person in self.people if person.line in self.hidden]
+        if not lines:
+            return []
+        text = (
+            "the hidden row {} is a member" if len(lines) == 1 else "the hidden rows {} are members"
+        )
+        shown = ", ".join([*lines[:HIDDEN_SHOWN], *["..."] * (len(lines) > HIDDEN_SHOWN)])
+        return [f"{self.file.name}: {text.format(shown)}, too; delete who may not vote"]
+
+
+def read_people(
+    file: Path, notes: list[str] | None = None, *, by: str = "", by_share: bool = False
+) -> People:
+    """Reads a list of people. Raises FileError.
+
+    `by` is the name of a column. If the first row has it, this row names the columns. `notes` gets
+    sentences about what may surprise. `by_share`: somebody reads the column with shares.
+    """
+    found: list[People] = []
+    problems: list[FileError] = []
+    notes = [] if notes is None else notes
+    try:
+        for sheet in read_sheets(file, EXPECTED, notes, with_hidden=True):
+            rows = [row for row in sheet.each(1, sys.maxsize) if any(row[2])]
+            try:
+                found.append(_people(file, rows, by)._replace(hidden=sheet.hidden))
+            except _TooLarge:
+                raise
+            except FileError as error:
+                problems.append(error)
+            if sheet.name and found and len(found) + len(problems) > 1:
+                raise FileError(file, None, "has several sheets; save the one with members as CSV")
+    except OSError as error:
+        raise FileError(file, None, f"cannot be read: {error.strerror}") from None
+    if found:
+        best = max(found, key=lambda people: len(people.headings))
+        notes += [
+            f"The column “{name}” is not used: each member has one vote."
+            for name in (() if by_share else weight_columns(best))
+        ]
+        return best
+    raise problems[0] if problems else FileError(file, None, f"has no people; expected {EXPECTED}")
+
+
+def weight_columns(people: People) -> list[str]:
+    """Returns the headings above numbers that can be different numbers of votes."""
+    return [name for name in weight_headings(people) if _has_weights(people, name)]
+
+
+def weight_headings(people: People) -> list[str]:
+    """Returns the headings of votes and shares, whatever stands below them."""
+    return [name for name in people.headings if _WEIGHT.search(key(name))]
+
+
+def _has_weights(people: People, heading: str) -> bool:
+    cells = {person.cells[heading].strip(" %") for person in people.people}
+    return not cells <= _WEIGHTS_ALL_EQUAL and all(map(_NUMBER.fullmatch, cells - {""}))
+
+
+def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> People:
+    """Returns the people of a table, which has line, text and cells of each row.
+
+    Raises FileError rather than taking a person for a heading.
+    """
+    if not rows:
+        raise FileError(file, None, f"has no people; expected {EXPECTED}")
+    filled_max = max(sum(map(bool, row)) for _, _, row in rows)
+    titles = 0  # rows above the headings, which have one cell
+    while filled_max > 1 and sum(map(bool, rows[titles][2])) == 1:
+        titles += 1
+    line, _, first = rows[titles]
+    start = titles + 1
+    width = max(i + 1 for i, cell in enumerate(first) if cell)
+    if not _names_columns(first[:COLUMNS_MAX], [row for _, _, row in rows[start:]], by):
+        if "@" in rows[0][1]:
+            return _without_headings(file, rows)
+        if width <= COLUMNS_MAX:
+            raise FileError(file, line, f"expected {EXPECTED}")
+    if width > COLUMNS_MAX:
+        text = f"has {width:,} columns, and the limit is {COLUMNS_MAX:,}"
+        raise _TooLarge(file, None, f"{text}; {_FEWER_COLUMNS}")
+    if (size := width * (len(rows) - start)) > CELLS_MAX:
+        text = f"has {size:,} cells, and the limit is {CELLS_MAX:,}"
+        raise _TooLarge(file, None, f"{text}; {_FEWER_COLUMNS}")
+    headings, taken = list[str](), set[str]()
+    for number, cell in enumerate([*first, *[""] * width][:width], start=1):
+        name = cell or f"column {number}"
+        headings.append(name if key(name) not in taken else f"{name} {number}")
+        taken.add(key(headings[-1]))
+    problems = Problems(file)
+    people = []
+    for line, _, row in rows[start:]:
+        if any(row[width:]):
+            problems.add(line, f"has more cells than the headings in line {rows[titles][0]}")
+        cells = [*row, *[""] * width][:width]
+        people.append(Person(line, dict(zip(headings, cells, strict=True))))
+    problems.check()
+    if not people:
+        raise FileError(file, None, "has headings, but no people")
+    return People(file, tuple(headings), tuple(people))
+
+
+def _without_headings(file: Path, rows: Sequence[tuple[int, str, list[str]]]) -> People:
+    """Returns the people of lines such as "Ann Lee <a@x.org>; Bo Ruiz <b@x.org>".
+
+    Each address is a person, whose name stands before it, or behind it in all of the line. Raises
+    FileError with each line that has a text without an address: it could be one more person.
+    """
+    problems, people = Problems(file), list[Person]()
+    for line, given, _ in rows:
+        text = _TWICE.sub(r"<\1>", given).replace("mailto:", "")
+        addresses = _ADDRESS.findall(text)
+        in_brackets = "<" in text  # as mail programs write them; "Lee, Ann" is one name there
+        *names, last = [_name(part, in_brackets) for part in _ADDRESS.split(text)]
+        if last and names and not names[0] and not in_brackets:
+            names, last = [*names[1:], last], ""
+        if last:
+            problems.add(
+                line, f"{last[:80]!r} has no mail address; if it has none, {_NAME_COLUMNS}"
+            )
+        for name, address in zip(names, addresses, strict=True):
+            people.append(Person(line, {EMAIL: address, NAME: name}))
+    problems.check()
+    return People(file, (EMAIL, NAME), tuple(people))
+
+
+def _name(text: str, has_commas: bool) -> str:
+    """Returns the name in a text between two addresses, without its number in the list."""
+    name = _FIELD.sub("", text.strip(_AROUND_NAME))
+    if number := _NUMBERED.match(name):
+        name = name[number.end() :]
+    words = _SEPARATORS.split(name if has_commas else name.replace(",", " "))
+    return " ".join(words).strip(_AROUND_NAME) if any(map(str.isalnum, name)) else ""
+
+
+def _names_columns(first: Sequence[str], others: Sequence[Sequence[str]], by: str) -> bool:
+    """Returns whether a row has headings, and is no person."""
+    for column, cell in enumerate(map(key, first)):
+        is_name = cell and (cell == key(by) or _NAME.fullmatch(cell))
+        is_email = "@" not in cell and _EMAIL.fullmatch(cell)
+        if not (is_name or is_email):
+            continue
+        below = [row[column] for row in others if column < len(row) and row[column]]
+        if is_name and cell not in map(key, below):
+            return True
+        if is_email and any("@" in each for each in below):
+            return True
+    return False

@@ -1,0 +1,240 @@
+"""The rows of a table in a text or a workbook. Nobody needs all rows of a large one in memory.
+
+Most files with a million ballots have few different ones. So equal lines are added up before they
+are split into cells, and a text is read again whenever somebody needs its lines.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import sys
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import TypeAlias
+
+from ballot.files.reading import WORKBOOKS, FileError, read_blocks, texts
+from ballot.files.sheets.workbook import read_workbook
+
+SEPARATORS = ",;\t|"
+"""Spreadsheets in many countries save semicolons instead of commas."""
+
+FIRST_ROWS = 100
+"""Titles and headers are among these rows."""
+
+SAMPLE_MAX = 10_000
+"""Enough rows to find out what the columns of a table mean."""
+
+DIFFERENT_MAX = 200_000
+"""How many different lines are added up at once. Their texts need up to 50 MB."""
+
+BLOCK_ROWS = 4_096
+
+ENDS = 4
+"""So many lines at the end can be sums, signatures and remarks. Their rows are always known."""
+
+ONE_CELL = "\x1f"
+"""A separator that no text has."""
+
+Lines: TypeAlias = tuple[Sequence[int], list[str]]
+"""Some rows as texts, and the line in which each of them begins."""
+
+
+class Sheet:
+    """A table.
+
+    `rows` has the cells of all rows, and `lines` the line of each one. A large table has only the
+    first rows there, the last ones, and a sample of the others. Empty lines are no rows. `hidden`
+    has the lines that a workbook does not show, or None if it is not known.
+    """
+
+    def __init__(
+        self,
+        file: Path,
+        name: str,
+        separator: str,
+        read: Callable[[], Iterable[Lines]],
+        hidden: frozenset[int] | None = frozenset(),
+    ) -> None:
+        self.hidden = hidden
+        self.name, self._file, self.separator, self._read = name, file, separator, read
+        first: list[tuple[int, str]] = []
+        sample: list[tuple[int, str]] = []
+        last: list[tuple[int, str]] = []
+        self.is_turned = False
+        self.empty = 0
+        """How many rows at the end have only separators."""
+        step = 1
+        for numbers, found in read():
+            missing = FIRST_ROWS - len(first)
+            first += zip(numbers[:missing], found[:missing], strict=True) if missing > 0 else ()
+            # Another start in each block: a regular file would show only some of its lines.
+            start = hash((numbers[0],)) % step
+            sample += zip(numbers[start::step], found[start::step], strict=True)
+            while len(sample) > SAMPLE_MAX:
+                sample, step = sample[::2], step * 2
+            end = len(found)
+            while end and not self._says_something(found[end - 1]):
+                end -= 1
+            self.empty = sum(text.strip(" ") != "" for text in found[end:]) + (
+                0 if end else self.empty
+            )
+            filled = (i for i in reversed(range(end)) if self._says_something(found[i]))
+            last = [*last, *((numbers[i], found[i]) for i in sorted(islice(filled, ENDS)))][-ENDS:]
+        text = "\n".join(text for _, text in first)
+        self.is_spaced = text.count(separator) == text.count(f"{separator} ")
+        """Whether a space follows each separator, as in "Ames, Ann"."""
+        kept = dict(sorted({*first, *sample, *last}))
+        split = zip(kept, self._split(list(kept.values())), strict=True)
+        rows = [(line, cells) for line, cells in split if cells]
+        self.lines, self.rows = [line for line, _ in rows], [cells for _, cells in rows]
+        self.end = last[-1][0] + 1 if last else 0
+        """The line below the last row that says something."""
+
+    def in_one_column(self) -> Sheet:
+        """Returns the same rows, each with a single cell."""
+        return Sheet(self._file, self.name, ONE_CELL, self._read, self.hidden)
+
+    def turned(self) -> Sheet:
+        """Returns a small table with columns instead of rows."""
+        width = max(map(len, self.rows))
+        rows = [[*row, *[""] * (width - len(row))] for row in self.rows]
+        text = io.StringIO()
+        csv.writer(text, lineterminator="\0").writerows(zip(*rows, strict=True))
+        read = partial(_in_blocks, text.getvalue().split("\0")[:-1])
+        sheet = Sheet(self._file, self.name, ",", read)
+        sheet.is_turned = True
+        return sheet
+
+    def _says_something(self, text: str) -> bool:
+        return text.replace(self.separator, " ").replace('"', " ").strip() != ""
+
+    def _split(self, found: Sequence[str]) -> Iterator[list[str]]:
+        """Yields the cells of each text, and none for a line of spaces. Raises FileError."""
+        reader = csv.reader((t if t.strip(" ") else "" for t in found), delimiter=self.separator)
+        try:
+            for count, cells in enumerate(reader, start=1):
+                if reader.line_num > count:  # the quotation mark took further lines
+                    raise csv.Error("a cell begins with a quotation mark that never ends")
+                yield list(map(str.strip, cells))
+        except csv.Error as error:
+            line = next(line for line, _ in self.find({found[reader.line_num - 1]}))
+            raise FileError(self._file, line, str(error)) from None
+
+    def texts(self, start: int = 0, end: int = sys.maxsize) -> Iterator[Lines]:
+        """Yields the rows from the line `start` to the one before `end`."""
+        for numbers, found in self._read():
+            a, b = bisect_left(numbers, start), bisect_left(numbers, end)
+            if a < b:
+                yield numbers[a:b], found[a:b]
+
+    def find(self, wanted: Container[str]) -> Iterator[tuple[int, str]]:
+        """Yields each row that is one of these texts, and its line."""
+        for numbers, found in self._read():
+            yield from ((n, text) for n, text in zip(numbers, found, strict=True) if text in wanted)
+
+    def each(self, start: int, end: int) -> Iterator[tuple[int, str, list[str]]]:
+        """Yields line, text and cells of each row."""
+        for numbers, found in self.texts(start, end):
+            for line, text, cells in zip(numbers, found, self._split(found), strict=True):
+                if cells:
+                    yield line, text, cells
+
+    def added_up(
+        self, start: int = 0, end: int = sys.maxsize, without: Container[int] = ()
+    ) -> Iterator[tuple[str, list[str], int]]:
+        """Yields text and cells of each different row, and how often it is there.
+
+        Of very many different rows, some come several times: that limits the memory.
+        """
+        different: Counter[str] = Counter()
+        for numbers, found in self.texts(start, end):
+            lines = zip(numbers, found, strict=True)
+            different.update([t for i, t in lines if i not in without] if without else found)
+            if len(different) > DIFFERENT_MAX:
+                yield from self._with_cells(different)
+                different.clear()
+        yield from self._with_cells(different)
+
+    def _with_cells(self, different: Counter[str]) -> Iterator[tuple[str, list[str], int]]:
+        split = self._split(list(different))
+        for (text, times), cells in zip(different.items(), split, strict=True):
+            if cells:
+                yield text, cells, times
+
+
+def read_sheets(
+    file: Path, expected: str, notes: list[str], *, with_hidden: bool = False
+) -> Iterator[Sheet]:
+    """Yields each sheet of a workbook, or a text with each separator that it may have."""
+    with file.open("rb") as stream:
+        start = stream.read(len(WORKBOOKS[0]))
+    if start in WORKBOOKS:
+        for name, rows, hidden in read_workbook(file, with_hidden=with_hidden):
+            if rows:
+                known = None if hidden is None else frozenset(hidden)
+                yield Sheet(file, name, ",", partial(_in_blocks, rows), known)
+        return
+    separators: set[str] = set()
+    told, quotes = "", False
+    for first, block in read_blocks(file, expected, notes):
+        if first == 1 and block.startswith(b"sep="):
+            told = block.split(b"\n")[0].decode()[4:].rstrip(" ")
+        separators.update(one for one in SEPARATORS if one.encode() in block)
+        quotes = quotes or (
+            b'"' in block and any(line.count(b'"') % 2 for line in block.split(b"\n"))
+        )
+    told = told if len(told) == 1 else ""
+
+    def lines() -> Iterator[Lines]:
+        for first, block in read_blocks(file, expected):
+            found = texts(block)
+            if first == 1 and told:
+                found[0] = ""
+            yield range(first, first + len(found)), found
+
+    sheets, problem = list[Sheet](), None
+    for separator in told or [one for one in SEPARATORS if one in separators] or ",":
+        read = partial(_joined, file, lines, separator, expected) if quotes else lines
+        try:
+            sheets.append(Sheet(file, "", separator, read))
+        except FileError as error:  # such as a quotation mark that ends with another separator
+            problem = problem or error
+    if problem and not any(sheet.rows and len(sheet.rows[0]) > 1 for sheet in sheets):
+        raise problem
+    yield from sheets
+
+
+def _joined(
+    file: Path, read: Callable[[], Iterable[Lines]], separator: str, expected: str
+) -> Iterator[Lines]:
+    """Joins the lines of rows that have line breaks inside quotation marks. Raises FileError."""
+    row: list[str] = []
+    line = 1
+
+    def lines() -> Iterator[str]:
+        for _, found in read():
+            for text in found:
+                row.append(text)
+                yield f"{text}\n"
+
+    try:
+        for _ in csv.reader(lines(), delimiter=separator):
+            text, size = "\n".join(row), len(row)
+            if size > 1 and text.count('"') % 2:
+                raise FileError(file, line, "a cell begins with a quotation mark that never ends")
+            yield [line], [text]
+            row.clear()
+            line += size
+    except csv.Error as error:
+        raise FileError(file, line, f"{error}; expected {expected}") from None
+
+
+def _in_blocks(rows: list[str]) -> Iterator[Lines]:
+    for i in range(0, len(rows), BLOCK_ROWS):
+        block = rows[i : i + BLOCK_ROWS]
+        yield range(i + 1, i + 1 + len(block)), block

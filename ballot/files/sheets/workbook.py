@@ -1,0 +1,158 @@
+"""Reads a workbook in a process of its own: `python -m ballot.files.sheets.workbook FILE`.
+
+The library makes a table of all cells from the first one to the last one. So one space far below a
+list of 1.5 KB takes gigabytes, in each format. The kernel limits the memory of this process, and
+whoever needs the list goes on.
+"""
+
+from __future__ import annotations
+
+import csv
+import os
+import resource
+import signal
+import subprocess
+import sys
+import threading
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeAlias
+from zipfile import BadZipFile, ZipFile, is_zipfile
+
+import msgspec
+
+from ballot.files.reading import FILE_BYTES_MAX, RATIO_FREE_BYTES, RATIO_MAX, FileError
+from ballot.files.sheets.hidden_rows import hidden_rows
+
+if TYPE_CHECKING:
+    from python_calamine import CalamineSheet
+
+MEMORY_BYTES: Final = 512 << 20
+"""Enough for 10 million cells, such as a list with 10 columns and a space in the last line."""
+MEMORY_RATIO: Final = 4
+"""More memory for each byte of the unpacked file. Real tables need half of it."""
+SECONDS_MAX: Final = 120
+"""The largest tables need 10 s."""
+PRIORITY: Final = 10
+
+TOO_LARGE: Final = (
+    "has too many cells, or a cell far away from the others; copy the table into a new workbook, "
+    "or save it as CSV"
+)
+UNREADABLE: Final = "cannot be read as a workbook"
+HIDDEN: Final = "hidden"
+
+Tables: TypeAlias = list[tuple[str, list[str], list[int] | None]]
+"""The name of each visible sheet, its rows as CSV, up to the last one with text, and the numbers of
+the hidden ones. They are None if nobody has asked, or if the workbook does not say it."""
+
+_decode = msgspec.msgpack.Decoder(Tables | str).decode
+_one = threading.Lock()
+"""A site reads one workbook at a time, so that several need no more memory."""
+
+
+def read_workbook(file: Path, *, with_hidden: bool = False) -> Tables:
+    """Returns the sheets of a workbook. Raises FileError.
+
+    To look for hidden rows takes time, so only who needs them asks for them.
+    """
+    asked = (HIDDEN,) if with_hidden else ()
+    command = (sys.executable, "-P", "-m", "ballot.files.sheets.workbook", str(file), *asked)
+    with _one:
+        try:
+            done = subprocess.run(command, capture_output=True, check=False, timeout=SECONDS_MAX)
+        except subprocess.TimeoutExpired:
+            raise FileError(file, None, TOO_LARGE) from None
+    if done.returncode < 0:  # the library aborts the process if there is not enough memory
+        raise FileError(file, None, TOO_LARGE)
+    if done.returncode > 0:
+        why = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise FileError(file, None, f"{UNREADABLE}: {why}; save it as CSV")
+    if isinstance(answer := _decode(done.stdout), str):
+        raise FileError(file, None, answer)
+    return answer
+
+
+# ------------------------------------------------------------ in the process
+
+
+def _tables(file: Path, *, with_hidden: bool) -> Tables | str:
+    """Returns the sheets of a workbook, or what is wrong with it."""
+    from python_calamine import CalamineError, CalamineWorkbook, SheetVisibleEnum
+
+    try:
+        size = packed = file.stat().st_size
+        if is_zipfile(file):
+            with ZipFile(file) as archive:
+                size = sum(part.file_size for part in archive.infolist())
+        if size > min(FILE_BYTES_MAX, max(RATIO_FREE_BYTES, packed * RATIO_MAX)):
+            return f"has {size >> 20} MiB of tables; save it as CSV"
+        _limit(MEMORY_BYTES + MEMORY_RATIO * size)
+        workbook = CalamineWorkbook.from_path(str(file))
+        # Many templates keep the choices of their cells in a hidden sheet.
+        tables: Tables = [
+            (sheet.name, _rows(workbook.get_sheet_by_name(sheet.name)), None)
+            for sheet in workbook.sheets_metadata
+            if sheet.visible == SheetVisibleEnum.Visible
+        ]
+        if with_hidden and is_zipfile(file):
+            with ZipFile(file) as archive:
+                tables = [
+                    (name, rows, hidden_rows(archive, name, len(rows))) for name, rows, _ in tables
+                ]
+        return tables
+    except MemoryError:
+        return TOO_LARGE
+    except (CalamineError, BadZipFile, OSError) as error:
+        return TOO_LARGE if "limit exceeded" in str(error) else f"{UNREADABLE}: {error}"
+
+
+class _Lines(list[str]):
+    """Collects the lines that csv.writer writes."""
+
+    write = list.append
+
+
+def _rows(sheet: CalamineSheet) -> list[str]:
+    if sheet.start is None:  # an empty sheet, which old versions of the library cannot read
+        return []
+    lines, end, empty = _Lines(), 0, ""
+    write = csv.writer(lines).writerow
+    left = [""] * sheet.start[1]  # `iter_rows` leaves out these columns
+    for row in sheet.iter_rows():
+        if row.count("") == len(row):
+            if not empty:
+                write([*left, *row])
+                empty = lines.pop()
+            lines.append(empty)  # a million empty rows need the memory of one
+            continue
+        cells = [*left, *map(_text, row)]
+        write(cells)
+        if any(cells):
+            end = len(lines)
+    return [line.removesuffix("\r\n") for line in lines[:end]]
+
+
+def _text(cell: object) -> str:
+    if isinstance(cell, float) and cell.is_integer():
+        return str(int(cell))
+    return str(cell).strip()
+
+
+def _limit(memory: int) -> None:
+    """Limits the memory of this process, which also never leaves a core dump."""
+    for kind, most in ((resource.RLIMIT_AS, memory), (resource.RLIMIT_CORE, 0)):
+        soft, hard = resource.getrlimit(kind)
+        known = [limit for limit in (soft, hard) if limit != resource.RLIM_INFINITY]
+        resource.setrlimit(kind, (min(most, *known) if known else most, hard))
+
+
+def main() -> None:
+    """Writes the tables, or what is wrong, to standard output."""
+    signal.alarm(SECONDS_MAX)  # also if nobody waits any more
+    os.nice(PRIORITY)
+    tables = _tables(Path(sys.argv[1]), with_hidden=HIDDEN in sys.argv[2:])
+    sys.stdout.buffer.write(msgspec.msgpack.encode(tables))
+
+
+if __name__ == "__main__":
+    main()

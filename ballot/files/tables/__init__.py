@@ -1,0 +1,1 @@
+"""Finds out what a table of ballots means, or asks."""

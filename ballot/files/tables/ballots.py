@@ -1,0 +1,491 @@
+"""Turns the lines of a table into ballots, as a `Reading` says."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from difflib import get_close_matches
+from functools import lru_cache
+from itertools import compress
+from operator import itemgetter
+from pathlib import Path
+from typing import TypeAlias
+
+import msgspec
+
+from ballot.election.candidates import without
+from ballot.election.counting.choices import Choices
+from ballot.election.messages import (
+    UNKNOWN_CANDIDATE,
+    VOTE,
+    BallotKind,
+    Candidate,
+    Choice,
+    Contest,
+    Rules,
+)
+from ballot.election.scores import scores_to_choice
+from ballot.election.validation import (
+    CANDIDATES_MAX,
+    KIND_OF_METHOD,
+    NAME_CHARS_MAX,
+    RANKS_MAX,
+    definition_fault,
+)
+from ballot.files.dataset import OVERVOTED, Dataset, Shares
+from ballot.files.formats.plain import plain_contest, plain_dataset, with_best_score
+from ballot.files.reading import PROBLEMS_MAX, FileError, Problems
+from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number
+from ballot.files.sheets.decimals import decimal_sign, parts_of
+from ballot.files.tables.named_columns import split_answer
+from ballot.files.tables.questions import Told
+from ballot.files.tables.roles import FEW, SCORES, Reading, is_fraction, whole
+
+EXPECTED: dict[BallotKind, str] = {
+    "r": "names of candidates, the best first, or a rank in each column",
+    "a": "names of candidates, or a 1 in their columns",
+    "v": "the name of a candidate, or a 1 in its column",
+    "s": "a score in each column",
+}
+"""The format of a line in errors, by kind of ballot."""
+
+OVERVOTE = (UNKNOWN_CANDIDATE, UNKNOWN_CANDIDATE)
+
+BALLOTS_KNOWN = 1 << 16
+"""How many different ballots are remembered, to read each of them only once."""
+
+_Line: TypeAlias = tuple[str, tuple[str, ...], int, int]
+"""The text of a line, the cells of its ballot, the number of ballots, and how many such lines."""
+
+PEOPLE_SHOWN_MAX = 10
+COLUMNS_SHOWN_MAX = 100
+LINES_SHOWN_MAX = 10
+WORDS_SHOWN_MAX = 3
+"""Longer lists are cut."""
+
+MEANINGS = {
+    "ranks": "1 is the best rank",
+    "highest-best": "the highest number is the best",
+    "scores": "the highest score is the best",
+    "candidate-numbers": "the numbers name candidates, the best first",
+    "marks": "each mark is a vote",
+    "long": "a line for each rank",
+    "choices": "a column for each rank",
+    "answers": "one cell for each ballot",
+}
+"""Texts about the numbers in a table, or about its shape if it has names."""
+
+ANSWERS = {"yes", "no", "abstain"}
+"""Those to a motion."""
+
+NOBODY = {
+    "abstain", "abstained", "abstention", "abstentions", "enthaltung", "enthaltungen", "invalid",
+    "spoilt", "ungültig",
+}  # fmt: skip
+"""Answers that elect nobody, except in a motion."""
+
+
+class TableBallots:
+    """The ballots of a table under one reading."""
+
+    def __init__(self, file: Path, reading: Reading, method: str, seats: int, told: Told) -> None:
+        self._file, self._reading, self._told = file, reading, told
+        self._sheet, self._method, self._seats = reading.sheet, method, seats
+        self._kind = KIND_OF_METHOD[method]
+        self._names: dict[str, str] = {}
+        """The id of each candidate, by its name without what does not matter there."""
+        self._ids: dict[str, None] = {}
+        self._no_names: set[str] = set()
+        """Cells that are known to name nobody, such as ranks."""
+        self._faults: dict[str, str] = {}
+        """The faults of lines, by their text."""
+        self._unit = 1
+        """By share, numbers of ballots are votes, in parts of `VOTE`."""
+        column, rows = reading.count, reading.sheet.rows
+        cells = [row[column] for row in rows if column < len(row)] if column is not None else []
+        fractions = [cell for cell in cells if is_fraction(cell)]
+        if fractions:
+            self._unit, self._sign = VOTE, decimal_sign(fractions)
+        self._is_trial = False
+        self._named = self._numbered = 0
+        """How many lines have names, and how many have numbers or marks."""
+
+    def dataset(self, notes: Sequence[str], *, is_trial: bool = False) -> Dataset:
+        """Returns the election. Raises FileError with all wrong lines.
+
+        A trial leaves out a few of them: they do not make a reading impossible.
+        """
+        reading, notes, self._is_trial = self._reading, [*notes], is_trial
+        for name in reading.names:
+            if name in self._ids:
+                raise FileError(
+                    self._file, reading.heading, f"a candidate is there twice: {name[:80]!r}"
+                )
+            self._add_name(name)
+        scores = self._scores() if self._kind == "s" else None
+        choices, members = Choices(), Choices()
+        read = tied = 0
+        # Without its id or date, a ballot often equals others.
+        parse = lru_cache(BALLOTS_KNOWN)(lambda cells: self._choice(cells, scores))
+        for text, cells, n, times in (
+            self._long() if reading.shape == "long" else self._lines(notes)
+        ):
+            try:
+                choice = parse(cells)
+                choices.add(choice, n * times)
+                members.add(choice, times)
+                if self._kind == "r" and max(map(len, choice.marks), default=0) > 1:
+                    tied += n * times
+            except ValueError as error:
+                self._add_fault(text, f"{error}; expected {EXPECTED[self._kind]}")
+            read += times
+        if not is_trial or len(self._faults) > max(1, FEW * read):
+            self._check()
+        if self._method == "motion":
+            if others := [name for name in self._ids if key(name) not in ANSWERS]:
+                listed = ", ".join(repr(name[:80]) for name in others[:WORDS_SHOWN_MAX])
+                problem = f"a motion has the answers Yes, No and Abstain, not {listed}"
+                raise FileError(self._file, None, f"{problem}; replace them in the table")
+            for answer in ("Yes", "No"):  # perhaps nobody has given this one
+                if self._candidate(answer) is None:
+                    self._add_name(answer)
+        gone = self._withdrawn()
+        if gone:
+            choices, members = (
+                Choices((without(choice, gone), n) for choice, n in of.items())
+                for of in (choices, members)
+            )
+            notes += [f"{name} has withdrawn." for name in self._ids if name in gone]
+        candidates = [Candidate(name, name) for name in self._ids if name not in gone]
+        line = reading.heading or None
+        contest = plain_contest(self._file, self._method, candidates, self._seats, line=line)
+        if scores is not None:
+            contest = with_best_score(contest, scores)
+        if tied and not contest.rules.ties_allowed:
+            notes.append(f"{tied:,} ballots have several candidates at one rank, and end there.")
+        data = plain_dataset(self._file, self._file.stem, contest, choices, notes=notes)
+        if self._unit == 1:
+            return msgspec.structs.replace(data, read=self._description(data.count, read))
+        definition = msgspec.structs.replace(data.definition, roll="shares")
+        if fault := definition_fault(definition):
+            raise FileError(self._file, line, fault)
+        heads = plain_dataset(self._file, "", contest, members).choices()
+        return msgspec.structs.replace(
+            data,
+            definition=definition,
+            shares=Shares(heads),
+            read=self._description(read, read),
+        )
+
+    def _withdrawn(self) -> set[str]:
+        """Returns the candidates who have withdrawn. Raises FileError if nobody has this name."""
+        names = (*self._told.withdrawn, *self._reading.withdrawn)
+        gone = {name: self._candidate(name) for name in names}
+        if unknown := [name for name, candidate in gone.items() if candidate is None]:
+            problem = f"no candidate has the name {unknown[0][:NAME_CHARS_MAX]!r}"
+            raise FileError(self._file, None, f"{problem}{self._hint(unknown[0])}")
+        return {candidate for candidate in gone.values() if candidate}
+
+    def _add_fault(self, text: str, problem: str) -> None:
+        self._faults[text] = problem
+        if len(self._faults) >= PROBLEMS_MAX and not self._is_trial:
+            self._check()
+
+    def _check(self) -> None:
+        """Raises FileError with all wrong lines, if there are any."""
+        problems = Problems(self._file)
+        if self._faults:
+            for line, text in self._sheet.find(self._faults):
+                if line >= self._reading.start and line not in self._reading.out:
+                    problems.add(line, self._faults[text])
+        problems.check()
+
+    def _add_name(self, name: str) -> str:
+        """Registers a candidate. Names that differ only in case are different if both occur."""
+        if len(self._ids) >= CANDIDATES_MAX:
+            problem = f"has more than {CANDIDATES_MAX:,} different names of candidates"
+            raise FileError(self._file, None, problem)
+        self._ids[name] = None
+        self._names.setdefault(key(name), name)
+        return name
+
+    def _candidate(self, cell: str) -> str | None:
+        """Returns the candidate with this name, or None."""
+        return cell if cell in self._ids else self._names.get(key(cell))
+
+    # --- lines ---------------------------------------------------------------------------------
+
+    def _lines(self, notes: list[str]) -> Iterator[_Line]:
+        """Yields the different lines of a table that has a line for each ballot."""
+        reading, sheet, wanted = self._reading, self._sheet, EXPECTED[self._kind]
+        if sheet.empty:
+            notes.append(
+                f"The last {sheet.empty:,} lines have only separators, and are no ballots."
+            )
+        skipped = self._earlier_answers(notes) | reading.out
+        width = max(reading.columns) + 1
+        take = itemgetter(*reading.columns) if len(reading.columns) > 1 else None
+        for text, row, times in sheet.added_up(reading.start, sheet.end, skipped):
+            if stray := next((row[j] for j in reading.stray if j < len(row) and row[j]), ""):
+                problem = f"{stray[:80]!r} is in a column without a heading; expected {wanted}"
+                self._add_fault(text, problem)
+            elif n := self._number_of_ballots(text, row):
+                missing = width - len(row)
+                cells = [*row, *[""] * missing] if missing > 0 else row
+                yield text, take(cells) if take else (cells[width - 1],), n, times
+
+    def _number_of_ballots(self, text: str, row: Sequence[str]) -> int:
+        column = self._reading.count
+        if column is None or not any(row):
+            return int(column is None)  # an empty line is a blank ballot where each line is one
+        cell = row[column] if column < len(row) else ""
+        n = parts_of(cell, self._sign) if self._unit > 1 else whole(cell)
+        if isinstance(n, int):
+            return n
+        heading = self._reading.label(column)
+        fault = n or "expected a number of ballots"
+        self._add_fault(text, f"{heading!r} is {cell[:80]!r}; {fault}")
+        return 0
+
+    def _earlier_answers(self, notes: list[str]) -> set[int]:
+        """Returns the lines that do not count since the same person has answered again."""
+        column, last = self._reading.person, self._told.last
+        if column is None:
+            return set()
+        first: dict[str, int] = {}
+        again: dict[str, list[int]] = {}
+        for line, _, row in self._sheet.each(self._reading.start, self._sheet.end):
+            if column < len(row) and row[column] and line not in self._reading.out:
+                who = key(row[column])
+                if first.setdefault(who, line) != line:
+                    again.setdefault(who, [first[who]]).append(line)
+        for who, lines in sorted(again.items(), key=lambda item: item[1])[:PEOPLE_SHOWN_MAX]:
+            where = ", ".join(map(str, lines))
+            counts = "the last one counts" if last else "all count; --read last changes it"
+            notes.append(f"{who[:80]} has answered {len(lines)} times, in lines {where}: {counts}.")
+        if len(again) > PEOPLE_SHOWN_MAX:
+            notes.append(f"{len(again) - PEOPLE_SHOWN_MAX:,} more have answered several times.")
+        return {line for lines in again.values() for line in lines[:-1]} if last else set()
+
+    def _long(self) -> Iterator[_Line]:
+        """Yields the ballots of a table that has a line for each rank."""
+        ballot, rank, choice = self._reading.columns
+        found: dict[str, tuple[str, dict[int, list[str]], int]] = {}
+        for _, text, row in self._sheet.each(self._reading.start, sys.maxsize):
+            cells = [row[j] if j < len(row) else "" for j in (ballot, rank, choice)]
+            if not any(cells):
+                continue
+            n = number(cells[1])
+            if n is None or not 1 <= n <= RANKS_MAX:
+                self._add_fault(text, f"the rank is {cells[1][:80]!r}; expected 1, 2, 3 ...")
+                continue
+            if cells[0] not in found:
+                found[cells[0]] = text, {}, self._number_of_ballots(text, row)
+            found[cells[0]][1].setdefault(n, []).append(cells[2])
+        for text, ranks, n in found.values():
+            marks = [ranks.get(i, [""]) for i in range(1, max(ranks) + 1)]
+            yield text, tuple(cell[0] if len(cell) == 1 else "overvote" for cell in marks), n, 1
+
+    # --- one ballot ----------------------------------------------------------------------------
+
+    def _choice(self, cells: Sequence[str], scores: int | None) -> Choice:
+        """Returns the ballot of a line. Raises ValueError."""
+        reading = self._reading
+        if reading.shape == "answers" and reading.separator:
+            cells = split_answer(cells[0], reading.separator)
+        if reading.shape != "grid":
+            return self._by_name([self._name(cell) for cell in cells])
+        if self._kind != "s" and not self._no_names.issuperset(cells):
+            if any(self._candidate(cell) for cell in cells if cell):
+                self._named += 1
+                return self._by_name([self._name(cell) for cell in cells])
+            if len(self._no_names) < WORDS_MAX:
+                self._no_names.update(cells)
+        self._numbered += any(cells)
+        return self._by_number(cells, scores)
+
+    def _name(self, cell: str) -> str | None:
+        """Returns the candidate in a cell. A new name is a new candidate, unless the header has all
+        of them: then it raises ValueError."""
+        if candidate := self._candidate(cell):
+            return candidate
+        kind = kind_of(cell)
+        if kind in ("blank", "overvote"):
+            return None if kind == "blank" else UNKNOWN_CANDIDATE
+        if self._reading.shape != "grid":
+            is_nobody = self._method != "motion" and key(cell) in NOBODY
+            return None if is_nobody else self._add_name(cell)
+        raise ValueError(f"unknown candidate {cell[:NAME_CHARS_MAX]!r}{self._hint(cell)}")
+
+    def _hint(self, name: str) -> str:
+        """Returns the end of an error about a name that is like another one."""
+        like = get_close_matches(key(name[:NAME_CHARS_MAX]), self._names, n=1)
+        return f", did you mean {self._names[like[0]]!r}?" if like else ""
+
+    def _by_name(self, names: list[str | None]) -> Choice:
+        """Returns a ballot with these names, the best first. None is a skipped rank."""
+        while names and names[-1] is None:
+            names.pop()
+        if self._kind == "r":
+            marks = ((c, c) if c == UNKNOWN_CANDIDATE else (c,) if c else () for c in names)
+            return Choice("r", tuple(marks))
+        if UNKNOWN_CANDIDATE in names:
+            return OVERVOTED
+        if self._kind == "s":
+            raise ValueError("the ballot has names, and this method needs scores")
+        chosen = tuple(dict.fromkeys(c for c in names if c))
+        is_ranking = self._reading.shape in ("long", "choices") and self._kind == "v"
+        return Choice(self._kind, (chosen[: self._seats] if is_ranking else chosen,))
+
+    def _by_number(self, cells: Sequence[str], scores: int | None) -> Choice:
+        """Returns a ballot with a number or a mark for each candidate. Raises ValueError."""
+        names = self._reading.names
+        filled = list(zip(compress(names, cells), filter(None, cells), strict=True))
+        kinds = list(map(kind_of, filter(None, cells)))
+        if "text" in kinds:
+            heading, text = filled[kinds.index("text")]
+            if self._kind == "s" and self._candidate(text):
+                raise ValueError(f"{text[:NAME_CHARS_MAX]!r} is not a score")
+            if len(filled) > 1:
+                hint = f'if this column has no votes, use --read "ignore={heading}"'
+                raise ValueError(f"{text[:80]!r} in the column {heading!r} is no vote; {hint}")
+            self._name(text)  # its error can name a similar candidate
+        if self._kind in "av":
+            if "overvote" in kinds:
+                return OVERVOTED
+            first = self._reading.numbers == "ranks"
+            chosen = (
+                name
+                for (name, cell), kind in zip(filled, kinds, strict=True)
+                if kind == "mark" or ((number(cell) or 0) == 1 if first else number(cell))
+            )
+            return Choice(self._kind, (tuple(chosen),))
+        if "mark" in kinds or "no" in kinds:
+            mark = next(c for (_, c), k in zip(filled, kinds, strict=True) if k in ("mark", "no"))
+            raise ValueError(f"{mark!r} is not a number")
+        if "overvote" in kinds:
+            return Choice("r", (OVERVOTE,)) if self._kind == "r" else OVERVOTED
+        if self._reading.numbers == "candidate-numbers" and scores is None:
+            numbers = [number(cell) for cell in cells]
+            if wrong := next((n for n in numbers if (n or 0) > len(names)), None):
+                raise ValueError(f"there is no candidate {wrong}, only 1 to {len(names)}")
+            return self._by_name([names[n - 1] if n else None for n in numbers])
+        given = {name: n for name, cell in filled if (n := number(cell)) is not None}
+        if scores is not None:
+            rules = Rules(max_score=scores)
+            return scores_to_choice(given, Contest("question", self._method, (), rules))
+        return self._ranking(given)
+
+    def _ranking(self, given: dict[str, int]) -> Choice:
+        """Returns a ranking of candidates by their numbers. Raises ValueError."""
+        if self._reading.numbers == "highest-best":
+            best = sorted({n for n in given.values() if n}, reverse=True)
+            given = {name: best.index(n) + 1 for name, n in given.items() if n}
+        last = max(given.values(), default=0)
+        if last > RANKS_MAX:
+            raise ValueError(f"a rank is {last}; the highest possible one is {RANKS_MAX}")
+        ranks: list[tuple[str, ...]] = [()] * last
+        for name, n in given.items():
+            if n:
+                ranks[n - 1] += (name,)
+        return Choice("r", tuple(ranks))
+
+    def first(self, number: int, candidates: Sequence[str]) -> list[tuple[int, Choice]]:
+        """Returns the first ballots and their lines, if each line is one.
+
+        `candidates` are those that `dataset` has found, so the table need not be read again.
+        """
+        reading, found = self._reading, list[tuple[int, Choice]]()
+        for name in dict.fromkeys((*candidates, *reading.names)):
+            self._add_name(name)
+        scores = self._scores() if self._kind == "s" else None
+        for line, row in self._rows() if reading.shape != "long" else ():
+            cells = [row[j] if j < len(row) else "" for j in reading.columns]
+            if any(cells) and len(found) < number:
+                choice = self._choice(cells, scores)
+                found.append((line, without(choice, {*self._ids}.difference(candidates))))
+        return found
+
+    # --- scores --------------------------------------------------------------------------------
+
+    def _scores(self) -> int:
+        """Returns the highest possible score: 5, unless many lines have higher ones."""
+        highest = []
+        for _, row in self._rows():
+            numbers = [number(row[j]) or 0 for j in self._reading.columns if j < len(row)]
+            if any(numbers):
+                highest.append(max(numbers))
+        for limit in SCORES:
+            if sum(n > limit for n in highest) <= FEW * len(highest):
+                return limit
+        return SCORES[-1]
+
+    def _rows(self) -> list[tuple[int, list[str]]]:
+        """Returns rows with ballots, and their lines. Of a large table, it is a sample."""
+        lines = zip(self._sheet.lines, self._sheet.rows, strict=True)
+        start, out = self._reading.start, self._reading.out
+        return [(line, row) for line, row in lines if line >= start and line not in out]
+
+    # --- what people read ----------------------------------------------------------------------
+
+    def _description(self, ballots: int, lines: int) -> str:
+        """Returns one line about how the table was read."""
+        reading = self._reading
+        parts = [f"{ballots:,} ballots{f' in {lines:,} lines' if ballots != lines else ''}"]
+        if self._sheet.name:
+            parts[0] += f" of the sheet {self._sheet.name!r}"
+        if reading.question:
+            parts.append(f"question: {reading.question[:80]!r}")
+        if reading.count is not None:
+            many = "how many" if self._unit == 1 else "how many votes each has"
+            parts.append(f"{reading.label(reading.count)!r} says {many}")
+        if self._sheet.is_turned:
+            parts.append("a line for each candidate")
+        if ignored := self._other_columns():
+            shown = ", ".join(ignored[:COLUMNS_SHOWN_MAX])
+            more = len(ignored) - COLUMNS_SHOWN_MAX
+            parts.append(f"ignored: {shown}{f' and {more} more' if more > 0 else ''}")
+        if others := self._other_lines():
+            more = len(others) - LINES_SHOWN_MAX
+            shown = ", ".join(map(str, others[:LINES_SHOWN_MAX]))
+            shown += f" and {more} more" if more > 0 else ""
+            parts.append(f"no ballots: line{'s' if len(others) > 1 else ''} {shown}")
+        cells = {row[j] for _, row in self._rows() for j in reading.columns if j < len(row)}
+        nothing = sorted(cell for cell in cells if cell and self._is_nothing(cell))
+        if nothing:  # such as "*"
+            parts.append(f"no choice: {', '.join(map(repr, nothing[:WORDS_SHOWN_MAX]))}")
+        if reading.shape == "grid" and reading.numbers == "marks" and self._numbered:
+            shown = ", ".join(repr(name[:40]) for name in reading.names[:COLUMNS_SHOWN_MAX])
+            parts.append(f"candidates: {shown}")
+        if reading.shape != "grid" or self._numbered:
+            parts.append(MEANINGS[reading.numbers if reading.shape == "grid" else reading.shape])
+        if self._named:
+            parts.append("names are in the order of preference" if self._kind == "r" else "names")
+        return "; ".join(parts)
+
+    def _other_columns(self) -> list[str]:
+        """Returns the columns that are no part of the ballots."""
+        reading, rows = self._reading, [row for _, row in self._rows()]
+        known = {*reading.columns, *([] if reading.count is None else [reading.count])}
+        others = (j for j in range(max(map(len, rows), default=0)) if j not in known)
+        return [
+            repr(reading.headings[j][:40])
+            if reading.headings[j : j + 1] != ("",)
+            else f"column {j + 1}"
+            for j in others
+            if reading.headings[j] or any(row[j] for row in rows if j < len(row))
+        ]
+
+    def _other_lines(self) -> list[int]:
+        """Returns the lines that are neither ballots nor the heading."""
+        lines = zip(self._sheet.lines, self._sheet.rows, strict=True)
+        start, heading = self._reading.start, self._reading.heading
+        above = [line for line, row in lines if line < start and line != heading and any(row)]
+        return [*above, *sorted(self._reading.out)]
+
+    def _is_nothing(self, cell: str) -> bool:
+        """Returns whether a cell was taken for no choice."""
+        if self._candidate(cell):
+            return False
+        is_nobody = self._reading.shape != "grid" and key(cell) in NOBODY
+        return kind_of(cell) == "blank" or (is_nobody and self._method != "motion")

@@ -1,0 +1,606 @@
+"""Tables with a column for each candidate, and ranks, scores or marks below the names."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from functools import lru_cache, partial
+
+from msgspec.structs import replace
+
+from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number, rank_in_header
+from ballot.files.sheets.sheet import ENDS
+from ballot.files.tables.headings import (
+    COUNT_HEADINGS,
+    is_check,
+    is_code,
+    meaning_of,
+    questions_and_names,
+    says_withdrawn,
+)
+from ballot.files.tables.questions import Answer, Doubt, Numbers, Unclear
+from ballot.files.tables.roles import FEW, SCORES, Body, Reading, Table, mostly
+
+ROWS_COMPARED_MAX = 1_000
+"""So many rows tell which columns belong together."""
+
+TURNED_ROWS_MAX = 500
+"""So many candidates can have a line each, with a column for each voter."""
+
+VOTES = ("number", "mark", "no")
+"""Kinds of cells that can be votes for the candidate of their column."""
+
+
+def read_marked(table: Table) -> Reading | None:
+    """Returns the likeliest reading with a number or a mark for each candidate, or None.
+
+    Raises Unclear if the table has such columns, but several meanings.
+    """
+    end = len(table.rows)
+    while end > len(table.rows) - ENDS and {*VOTES}.isdisjoint(k[end - 1] for k in table.kinds):
+        end -= 1  # a signature
+    found = [j for j in table.all if _can_have_votes(table, j, end)]
+    if not found:
+        _check_marks(table)
+        return None
+    start = _first_ballot(table, found)
+    head = _heading_row(table, found, start)
+    start = max(start, head + 1)
+    body = Body(table, head, start)
+    votes = [j for j in found if body.headings[j] and key(body.headings[j]) not in COUNT_HEADINGS]
+    votes = [j for j in votes if not (meaning_of(body.headings[j]) and body.is_series(j))]
+    if _is_turned(body, votes):
+        return read_marked(Table(table.sheet.turned(), table.kind, table.told, ties=table.ties))
+    pairs = questions_and_names(body.headings)
+    question, several = _question(table, [pairs[j][0] for j in votes])
+    totals: list[int] = []
+    if question:
+        votes = [j for j in table.all if pairs[j][0] == question]
+    else:
+        totals = [j for j in found if j not in body.candidates and body.is_total(j, votes)]
+        votes = _within_range(body, [j for j in votes if j not in totals])
+        votes += [j for j in table.all if j not in votes and _belongs_beside(body, votes, j)]
+    withdrawn = [j for j in votes if j in body.ignored and _leaves_gaps(body, votes, j)]
+    columns = sorted(({*votes, *body.candidates} - body.ignored - body.counts) | {*withdrawn})
+    if not columns or (
+        len(columns) == 1 and (table.kind in "rs" or meaning_of(body.headings[columns[0]]))
+    ):
+        return None
+    _check_only_ones(body, columns)
+    counts = [j for j in table.all if j not in columns and meaning_of(body.headings[j]) == "count"]
+    count = next((j for j in table.all if key(body.headings[j]) in COUNT_HEADINGS), None)
+    count = min(counts, default=None) if count is None else count
+    out, doubts = body.end(columns, count, lambda cell: kind_of(cell) in VOTES)
+    reading = Reading(
+        table.sheet,
+        "grid",
+        body.headings,
+        table.lines[head],
+        table.first_line(start),
+        tuple(columns),
+        tuple(pairs[j][1] for j in columns),
+        question=question if several else "",
+        stray=body.stray(columns, lambda cell: kind_of(cell) in VOTES),
+        out=out,
+    )
+    rows = [row for row, line in zip(body.rows, body.lines, strict=True) if line not in out]
+    if not question and not _is_export(body):
+        others, more = _other_columns(body, reading, rows)
+        doubts += more
+        for j in others:
+            reading = reading.without(j)
+    gone = _said_to_be_gone(body, reading)
+    doubts += [_about_withdrawn(reading, name) for name in gone]
+    names = {key(name) for name in reading.names}
+    lines = [
+        cells
+        for row in rows
+        if names.isdisjoint(map(key, cells := [row[j] for j in reading.columns]))
+    ]
+    numbers, more, cost = numbers_mean(table, lines, is_export=_is_export(body))
+    doubts += more
+    known = {*reading.columns, *totals}
+    weight, more = body.number_of_ballots(reading, known)
+    doubts += more
+    person = body.person({*reading.columns, *([] if weight is None else [weight])})
+    return replace(
+        reading,
+        numbers=numbers,
+        count=weight,
+        person=person,
+        withdrawn=(*(pairs[j][1] for j in withdrawn if j in reading.columns), *gone),
+        cost=cost,
+        doubts=tuple(doubts),
+    )
+
+
+def read_only_headings(table: Table) -> Reading | None:
+    """Returns the reading of a table with candidates and without ballots, or None."""
+    body = Body(table, 0, 1)
+    others = [j for j in table.all if key(body.headings[j]) in COUNT_HEADINGS]
+    columns = [j for j in table.all if body.headings[j] and j not in others]
+    if not others:  # names of candidates, and not of columns
+        columns = [
+            j
+            for j in columns
+            if not meaning_of(body.headings[j]) and rank_in_header(body.headings[j]) is None
+        ]
+    names = [questions_and_names(body.headings)[j][1] for j in columns]
+    if len(names) + len(others) < 2 or any(map(rank_in_header, names)):
+        return None
+    line = table.lines[0]
+    return Reading(table.sheet, "grid", body.headings, line, line + 1, tuple(columns), tuple(names))
+
+
+def _can_have_votes(table: Table, j: int, end: int) -> bool:
+    """Returns whether the cells of a column are numbers or marks, from its heading to a row."""
+    kinds = table.kinds[j][:end]
+    first = next((i for i, kind in enumerate(kinds) if kind in VOTES), None)
+    if first is None:
+        return False
+    found = Counter(kinds[first:])
+    filled = found.total() - found["blank"]
+    if table.kind in "rs" and found["mark"] + found["no"] > found["number"]:
+        return False
+    high = sum(
+        (number(cell) or 0) > _highest_vote(table) for cell in table.columns[j][max(1, first) : end]
+    )
+    return high * 2 <= filled and found["text"] <= filled // 4 and (filled > 1 or first > 0)
+
+
+def _check_marks(table: Table) -> None:
+    """Raises Unclear if the table has marks, and the method needs a number for each candidate."""
+    marked = [j for j, kinds in enumerate(table.kinds) if {"mark", "no"} & {*kinds}]
+    if table.kind in "rs" and len(marked) > 1:
+        raise Unclear(_about_marked_table())
+
+
+def _about_marked_table() -> Doubt:
+    text = "The table has marks, and this method needs a rank or a score for each candidate."
+    answers = (
+        Answer("who has most marks wins", method="approval"),
+        Answer("each ballot has one mark, and who has most wins", method="plurality"),
+    )
+    return Doubt(f"{text} How do you count?", answers, is_sure=True)
+
+
+def _check_only_ones(body: Body, columns: Sequence[int]) -> None:
+    """Raises Unclear if ballots have several numbers 1, and no other rank: these are marks."""
+    table = body.table
+    if table.kind != "r" or table.ties or table.told.numbers or len(columns) < 2:
+        return
+    lines = [[number(row[j]) or 0 for j in columns] for row in body.rows]
+    several = sum(sum(line) > 1 for line in lines)
+    if max(map(max, lines), default=0) == 1 and several > FEW * len(lines):
+        raise Unclear(_about_marked_table(), is_sure=True)
+
+
+def _highest_vote(table: Table) -> int:
+    """Returns the highest number that can be a rank or a score."""
+    return max(SCORES[-1], len(table.columns))
+
+
+def _first_ballot(table: Table, columns: Sequence[int]) -> int:
+    """Returns the row below the last heading: the first one with usual numbers or marks."""
+    first = 1
+    for i, row in enumerate(table.rows):
+        cells = [row[j] for j in columns if kind_of(row[j]) != "blank"]
+        if cells and mostly(
+            kind_of(cell) in VOTES and (number(cell) or 0) <= _highest_vote(table) for cell in cells
+        ):
+            first = i
+            break
+    while first > 1 and not any(table.rows[first - 1][j] for j in columns):
+        first -= 1  # blank ballots
+    return first
+
+
+def _heading_row(table: Table, columns: Sequence[int], start: int) -> int:
+    """Returns the row with the names: the first full one, but not one with codes of a program.
+
+    Raises Unclear if there is none.
+    """
+    if table.told.heading:
+        return table.row_of(table.told.heading)
+    if start == 0 or table.told.heading == 0:
+        cells = (table.rows[start][j] for j in columns)
+        cell = next((cell for cell in cells if kind_of(cell) in VOTES), "")
+        raise Unclear(
+            f"the first line has the number {cell} where a heading belongs: write a line such as"
+            " Candidate,Votes above it"
+        )
+    body = Body(table, -1, start)
+    named = [j for j in columns if not body.is_series(j)] or columns
+
+    def names(i: int) -> tuple[float, int]:
+        cells = [table.rows[i][j] for j in named if table.rows[i][j]]
+        different = len({*map(key, cells)}) * (0.5 if mostly(map(is_code, cells)) else 1)
+        return different, sum(map(bool, table.rows[i])) > 1
+
+    return max(range(start), key=names)
+
+
+def _question(table: Table, questions: Sequence[str]) -> tuple[str, bool]:
+    """Returns the question that counts, and whether there are several. Raises Unclear."""
+    different = [one for one in dict.fromkeys(questions) if one]
+    if not different:
+        return "", False
+    return chosen_question(table, different), len(different) > 1
+
+
+def chosen_question(table: Table, questions: Sequence[str]) -> str:
+    """Returns the one of several questions that a person has chosen. Raises Unclear."""
+    wanted = key(table.told.question or "")
+    chosen = [one for one in questions if wanted in key(one)]
+    chosen = [one for one in chosen if wanted == key(one)] or chosen
+    if len(chosen) == 1:
+        return chosen[0]
+    listed = "; ".join(repr(one[:80]) for one in questions)
+    if wanted and not chosen:
+        raise Unclear(f"no heading contains {table.told.question!r}; there are {listed}")
+    text = f"the table has {len(questions)} questions, and each is a contest of its own: {listed}."
+    answers = tuple(Answer(one[:80], f"question={one}") for one in chosen)
+    raise Unclear(Doubt(f"{text} Which one counts?", answers, is_sure=True), is_sure=True)
+
+
+def _is_turned(body: Body, columns: Sequence[int]) -> bool:
+    """Returns whether each column is a ranking, and most rows are none."""
+    rows = [[number(row[j]) or 0 for j in columns] for row in body.rows]
+    if body.table.kind != "r" or not 2 <= len(rows) <= TURNED_ROWS_MAX or len(columns) < 3:
+        return False
+    whole = list(range(1, len(rows) + 1))
+    rankings = sum(len({*row} - {0}) == sum(map(bool, row)) for row in rows) / len(rows)
+    turned = sum(sorted(column) == whole for column in zip(*rows, strict=True)) / len(columns)
+    return (rankings <= FEW and turned > 0.5) or (rankings < 0.5 and turned == 1)
+
+
+def _leaves_gaps(body: Body, votes: Sequence[int], j: int) -> bool:
+    """Returns whether ranks are missing without a column, as it belongs to a candidate."""
+    if body.table.kind != "r" or body.table.told.numbers not in (None, "ranks"):
+        return False
+    given = [{i: n for i in votes if (n := number(row[i]))} for row in body.rows]
+    missing = sum(_lacks_ranks([*line.values()]) for line in given)
+    without = sum(_lacks_ranks([n for i, n in line.items() if i != j]) for line in given)
+    return without > missing + FEW * len(given)
+
+
+def _is_export(body: Body) -> bool:
+    """Returns whether a program has written votes and candidates, as `writers.ballots_csv` does."""
+    if body.headings[0] != "Votes" or body.table.kind == "r" or body.table.sheet.name:
+        return False
+    cells = {cell for column in body.columns[1:] for cell in column}
+    return all(map(str.isdecimal, cells)) if body.table.kind == "s" else cells <= {"", "x"}
+
+
+def _belongs_beside(body: Body, votes: Sequence[int], j: int) -> bool:
+    """Returns whether a column without usual votes belongs to a candidate, too.
+
+    Perhaps nobody has chosen this one, or the cells have mistakes.
+    """
+    if not votes or not body.headings[j] or meaning_of(body.headings[j]):
+        return False
+    kinds = {*body.kinds[j]} - {"blank"}
+    if not kinds:
+        return bool({j - 1, j + 1} & {*votes})
+    return min(votes) < j < max(votes) and bool(kinds & {*VOTES}) and "text" in kinds
+
+
+def _within_range(body: Body, columns: list[int]) -> list[int]:
+    """Returns the columns whose numbers and marks can be votes beside the others."""
+    kind, values = body.table.kind, {j: body.numbers(j) for j in columns}
+    if kind in "av":
+        return _with_marks(body, columns)
+
+    def fits(j: int, highest: int) -> bool:
+        return sum(n > highest for n in values[j]) <= FEW * len(values[j])
+
+    if kind == "s":
+        for limit in SCORES[1:]:
+            low = [j for j in columns if fits(j, limit)]
+            if len(low) * 2 >= len(columns):
+                return low
+        return columns
+    ranks = list(columns)
+    while wide := [
+        j for j in ranks if not fits(j, len(ranks) * (1 if meaning_of(body.headings[j]) else 2))
+    ]:
+        ranks.remove(max(wide, key=lambda j: max(values[j])))
+    if len(ranks) * 2 > len(columns) or len(ranks) > 2:
+        return ranks
+    return [j for j in columns if fits(j, SCORES[1])] or columns
+
+
+def _with_marks(body: Body, columns: list[int]) -> list[int]:
+    """Returns the columns without higher numbers than 1, if those of most candidates have none."""
+    low = []
+    for j in columns:
+        numbers = body.numbers(j)
+        marks = any(kind in ("mark", "no") for kind in body.kinds[j])
+        if sum(n > 1 for n in numbers) <= max(marks, FEW * len(numbers)):
+            low.append(j)
+    names = [j for j in columns if not meaning_of(body.headings[j])] or columns
+    return low if len({*low} & {*names}) * 2 > len(names) else columns  # ranks or scores
+
+
+def _with_other_signs(body: Body, columns: Sequence[int]) -> list[int]:
+    """Returns the columns whose marks differ from those of most candidates.
+
+    "x", "Yes" and "TRUE" are not from one question.
+    """
+    usual = {}
+    for j in columns:
+        if signs := Counter(sign for cell in body.columns[j] if (sign := _sign(cell))):
+            usual[j] = signs.most_common(1)[0][0]
+    names = [j for j in usual if not meaning_of(body.headings[j])]
+    if not names:
+        return []
+    main = Counter(usual[j] for j in names).most_common(1)[0][0]
+    return [j for j in usual if usual[j] != main]
+
+
+@lru_cache(WORDS_MAX)
+def _sign(cell: str) -> str:
+    """Returns with which kind of signs a cell marks votes."""
+    kind, word = kind_of(cell), key(cell)
+    if kind == "number" or word == "-1":
+        return "1"
+    if kind == "blank" or len(word) < 2 or not word.isalpha():
+        return "" if kind == "blank" else "y" if word in "yn" else "x"
+    return "true" if word in ("true", "false") else "yes"
+
+
+# --- which columns belong to candidates ----------------------------------------------------------
+
+
+def _other_columns(
+    body: Body, reading: Reading, rows: Sequence[Sequence[str]]
+) -> tuple[list[int], list[Doubt]]:
+    """Returns the columns that cannot be candidates, and a doubt for each one that need not.
+
+    Ranks tell it: a ward repeats ranks of the same ballots, and without a candidate, ranks are
+    missing. Else the heading is a reason to ask.
+    """
+    table, columns, rows = body.table, reading.columns, rows[:ROWS_COMPARED_MAX]
+    if not rows or len(columns) < 2 + (table.kind == "r"):
+        return [], []
+    others: list[int] = []
+    doubts: list[Doubt] = []
+    given = [{j: n for j in columns if (n := number(row[j]))} for row in rows]
+    is_ranked = table.kind == "r" and table.told.numbers in (None, "ranks")
+    alien = _repeating(columns, given) if is_ranked else []
+    needed = _completing(given) if is_ranked and not table.ties else set()
+    odd = _with_other_signs(body, columns) if table.kind in "av" else []
+    has_voters = any(body.kinds[j].count("text") * 2 > len(body.rows) for j in table.all)
+    for j in columns:
+        label, says = reading.label(j), meaning_of(reading.headings[j])
+        if j in body.candidates or (table.kind == "v" and kind_of(label) in ("mark", "no")):
+            continue  # the answers of a motion
+        is_odd = j in odd or (table.kind == "s" and _is_beyond(given, j))
+        if (j in alien and not table.ties) or (is_odd and says == "voter"):
+            others.append(j)
+        elif j in needed:
+            continue
+        elif (
+            has_voters
+            and is_check(reading.headings[j])
+            and all(kind == "mark" for kind in body.kinds[j])
+        ):
+            others.append(j)  # all voters are members
+        elif says or is_odd or j in alien:
+            doubts.append(_about_candidate(reading, j))
+    return others, doubts
+
+
+def _about_candidate(reading: Reading, j: int) -> Doubt:
+    label = reading.label(j)
+    answers = (
+        Answer("yes", f"candidate={label}"),
+        Answer("no", f"ignore={label}", change=lambda r: r.without(j)),
+        Answer(
+            "no, it says how many ballots each line stands for",
+            f"count={label}",
+            change=lambda r: r.counted_by(j),
+        ),
+    )
+    can_count = meaning_of(reading.headings[j]) in ("count", "unsure")
+    return Doubt(f"Is {label!r} a candidate?", answers if can_count else answers[:2])
+
+
+def _said_to_be_gone(body: Body, reading: Reading) -> list[str]:
+    """Returns the candidates whose names say that they have withdrawn, if nobody says otherwise."""
+    told = {*map(key, body.table.told.withdrawn)}
+    return [
+        name
+        for j, name in zip(reading.columns, reading.names, strict=True)
+        if says_withdrawn(name) and j not in body.candidates and key(name) not in told
+    ]
+
+
+def _about_withdrawn(reading: Reading, name: str) -> Doubt:
+    def stays(other: Reading) -> Reading:
+        return replace(other, withdrawn=tuple(one for one in other.withdrawn if one != name))
+
+    label = reading.label(reading.columns[reading.names.index(name)])
+    answers = Answer("yes", f"withdrawn={name}"), Answer("no", f"candidate={label}", change=stays)
+    return Doubt(f"Has {name!r} withdrawn?", answers)
+
+
+def _repeats(ranks: list[int]) -> bool:
+    return len({*ranks}) < len(ranks)
+
+
+def _lacks_ranks(ranks: list[int]) -> bool:
+    return max(ranks, default=0) > len(ranks)
+
+
+def _repeating(columns: Sequence[int], given: Sequence[dict[int, int]]) -> list[int]:
+    """Returns the columns that repeat ranks of the same ballots, if without them none is repeated.
+
+    Of a single one, it must be certain which one it is. `given` has the ranks of each line.
+    """
+    found: list[int] = []
+    alone = _repeated_without(columns, given)
+    lines = given
+    while len(found) < 3 and sum(_repeats([*line.values()]) for line in lines) > 2 * FEW * len(
+        given
+    ):
+        repeated = _repeated_without([j for j in columns if j not in found], lines)
+        found.append(min(repeated, key=repeated.__getitem__))
+        lines = [{j: n for j, n in line.items() if j not in found} for line in given]
+    few = FEW / 2 * len(given)
+    is_solved = sum(_repeats([*line.values()]) for line in lines) <= few
+    return found if is_solved and sum(n <= few for n in alone.values()) <= 1 else []
+
+
+def _repeated_without(columns: Sequence[int], given: Sequence[dict[int, int]]) -> dict[int, int]:
+    """Returns on how many lines ranks are repeated without each column."""
+    lines, solved = 0, Counter[int]()
+    for line in given:
+        uses = Counter(line.values())
+        if repeated := len(line) - len(uses):
+            lines += 1
+            solved.update(j for j, n in line.items() if repeated == 1 and uses[n] > 1)
+    return {j: lines - solved[j] for j in columns}
+
+
+def _completing(given: Sequence[dict[int, int]]) -> set[int]:
+    """Returns the columns without which ranks are missing on further lines."""
+    further = Counter[int]()
+    for line in given:
+        ranks = sorted(line.values())
+        is_missing = _lacks_ranks(ranks)
+        for j, n in line.items():
+            highest = ranks[-2] if n == ranks[-1] and len(ranks) > 1 else ranks[-1]
+            further[j] += (len(ranks) > 1 and highest > len(ranks) - 1) - is_missing
+    return {j for j, lines in further.items() if lines > FEW * len(given)}
+
+
+def _is_beyond(given: Sequence[dict[int, int]], j: int) -> bool:
+    """Returns whether only this column has higher numbers than a usual best score."""
+    highest = max((line.get(j, 0) for line in given), default=0)
+    others = max((n for line in given for i, n in line.items() if i != j), default=0)
+    return any(others <= limit < highest for limit in SCORES[:2])
+
+
+# --- what the numbers mean -----------------------------------------------------------------------
+
+
+def numbers_mean(
+    table: Table, lines: Sequence[Sequence[str]], *, is_export: bool = False
+) -> tuple[Numbers, list[Doubt], float]:
+    """Returns what the numbers mean, doubts about it, and how many lines contradict.
+
+    `lines` has the cells of the candidates.
+    """
+    kind, told = table.kind, table.told.numbers
+    usual: Numbers = "scores" if kind == "s" else "marks" if kind in "av" else "ranks"
+    if told:
+        return told, [], 0.0
+    given = [line for cells in lines if (line := [n for cell in cells if (n := number(cell))])]
+    has_texts = any(kind_of(cell) == "text" for cells in lines for cell in cells)
+    if not given or has_texts:  # texts are errors in their lines, and come first
+        return usual, [], 0.0
+    width = len(lines[0])
+    if kind in "av":
+        return usual, _about_marks(given, lines), 0.0
+    if kind == "s":
+        complete = all(sorted(line) == list(range(1, width + 1)) for line in given)
+        is_ranking = complete and width > 2 and len(given) > 2 and not is_export
+        return usual, [_about_rankings()] if is_ranking else [], 0.0
+    wrong = sum(not _is_ranking(line, width, ties=table.ties) for line in given) / len(given)
+    is_named = _name_candidates(lines, given, width)
+    if is_named is not None:
+        answers = (
+            Answer("a candidate", "candidate-numbers"),
+            Answer("a rank", "ranks", change=partial(replace, numbers="ranks")),
+        )
+        doubt = Doubt("Does a number name a candidate, or is it the rank of its column?", answers)
+        return "candidate-numbers", [] if is_named else [doubt], 0.0
+    return "ranks", _about_best(given, width, ties=table.ties), wrong
+
+
+def _about_marks(given: Sequence[list[int]], lines: Sequence[Sequence[str]]) -> list[Doubt]:
+    """Asks what ranks or scores mean where each candidate needs a mark."""
+    if sum(max(line) > 1 for line in given) * 2 <= len(lines):
+        return []
+    text = "The table has ranks or scores, and this method needs a mark for each choice."
+    answers = (
+        Answer("only 1 is a vote", "ranks"),
+        Answer("each number is a vote", "marks"),
+        Answer("these are ranks: count them as such", method="irv"),
+        Answer("these are scores: count them as such", method="star"),
+    )
+    return [Doubt(f"{text} What do the numbers mean?", answers, is_sure=True)]
+
+
+def _about_rankings() -> Doubt:
+    text = "Each line has all numbers from 1 on, as a ranking has. Is 1 or the highest the best?"
+    answers = (
+        Answer("1: count a ranked method", method="irv"),
+        Answer("the highest: these are scores", "scores"),
+    )
+    return Doubt(text, answers, is_sure=True)
+
+
+def _about_best(given: Sequence[list[int]], width: int, *, ties: bool) -> list[Doubt]:
+    """Asks whether 1 or the highest number is the best if most lines are no usual ranking."""
+    best, times = Counter(map(max, given)).most_common(1)[0]  # most voters give the highest score
+    if no_first := mostly(1 not in line for line in given):
+        why = "most ballots have no 1"
+    elif mostly(_share_first(line, width) for line in given):
+        why = "on most ballots more than half of the candidates share number 1"
+    elif not ties and len(given) > 3 and mostly(map(_repeats, given)):
+        why = "on most ballots candidates share a number"
+    elif best > width and best in SCORES and times * 2 > len(given):
+        why = f"most ballots have a {best}"
+    else:
+        return []
+    highest = Answer("the highest number: rank the candidates by their scores", "highest-best")
+    answers = [
+        highest._replace(change=partial(replace, numbers="highest-best")),
+        Answer("1: these are ranks", "ranks"),
+        Answer("the highest number: add up the scores (STAR)", method="star"),
+    ]
+    if not no_first:
+        answers = [answers[1], answers[0], answers[2]]
+    text = f"What is the best, 1 or the highest number? The numbers may be scores: {why}."
+    return [Doubt(text, tuple(answers), is_sure=True)]
+
+
+def _is_ranking(line: Sequence[int], width: int, *, ties: bool) -> bool:
+    """Returns whether these are ranks from 1 on. With ties, the next ranks may be left out."""
+    ranks = sorted(line)
+    if not ties:
+        return ranks == list(range(1, len(ranks) + 1))
+    return ranks[0] == 1 and ranks[-1] <= width
+
+
+def _name_candidates(
+    lines: Sequence[Sequence[str]], given: Sequence[list[int]], width: int
+) -> bool | None:
+    """Returns whether numbers name candidates in order of preference, instead of ranking columns.
+
+    Then all lines are filled from the left, and some leave candidates out. Rankings look like this,
+    too, if few voters rank the last column. But with three ranks, these are 1, 2 and 3. False: few
+    lines say it. None: they do not name candidates.
+    """
+    for line in lines:
+        numbers = [n for cell in line if (n := number(cell))]
+        is_list = [number(cell) for cell in line[: len(numbers)]] == numbers
+        if not is_list or _repeats(numbers) or max(numbers, default=0) > width:
+            return None
+    incomplete = [numbers for numbers in given if len(numbers) < width]
+    gaps = [numbers for numbers in incomplete if _lacks_ranks(numbers)]
+    without_1 = [numbers for numbers in incomplete if 1 not in numbers]
+    short = [numbers for numbers in without_1 if len(numbers) < max(2, width - 1)]
+    if len(short) * 2 > len(without_1) > FEW * len(given) or len(gaps) * 2 > len(incomplete) > 2:
+        return True
+    is_likely = len(gaps) > 1 and len(gaps) * 2 >= len(incomplete)
+    return False if is_likely or short or any(len(line) < width - 1 for line in gaps) else None
+
+
+def _share_first(line: Sequence[int], width: int) -> bool:
+    """Returns whether most candidates share rank 1, and the next rank leaves their places out."""
+    first = line.count(1)
+    later = [rank for rank in line if rank > 1]
+    return first * 2 > width and (not later or min(later) > first)

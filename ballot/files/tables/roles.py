@@ -1,0 +1,414 @@
+"""The possible meanings of the columns and lines of a table of ballots, by their cells.
+
+Cells decide what is possible. Headings only say which possibility comes first, and which doubts are
+worth a question. A `Reading` is one complete meaning of a table. `marked_columns.py` finds those
+with a number or a mark for each candidate, `named_columns.py` those with names in the cells, and
+`table.py` counts them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import lru_cache
+from itertools import pairwise
+from typing import Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from ballot.election.messages import BallotKind
+from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number
+from ballot.files.sheets.sheet import ENDS, FIRST_ROWS, Sheet
+from ballot.files.tables.headings import COUNT_HEADINGS, is_sum, meaning_of, words_of
+from ballot.files.tables.questions import Answer, Doubt, Numbers, Told, Unclear
+
+HEAD_ROWS_MAX = 10
+"""How many titles and other lines may stand above the ballots."""
+
+ROWS_MAX = 2_000
+"""So many rows tell what the columns are."""
+
+FEW = 0.1
+"""The share of lines that may contradict a reading: mistakes of voters."""
+
+SCORES = (5, 10, 100)
+"""The usual highest scores."""
+
+PERSON_WORDS = {"mail", "email", "token", "code", "member", "voter", "osis"}
+
+_MAIL = re.compile(r"[^@\s]+@[^@\s]+\.[^@\s]+")
+_DATE = re.compile(r"\d{1,4}[-/.]\d{1,2}[-/.]\d{1,4}.*|\w+ \d{1,2}, \d{4}.*")
+_WHOLE = re.compile(r"\d{1,9}|\d{1,3}(?:[,.'\u2019 ]\d{3}){1,3}")
+_DECIMAL = re.compile(r"\d+[.,]\d+")
+_NO_NAME = re.compile(rf"{_MAIL.pattern}|{_DATE.pattern}|[\d.,]+\s*%|{_WHOLE.pattern}")
+_YEARS = re.compile(r"(?:(?:19|20)\d\d\s*[;,>]?\s*)+")
+
+Shape = Literal["grid", "choices", "answers", "long"]
+
+
+class Reading(msgspec.Struct, frozen=True):
+    """One complete meaning of a table. Columns are numbered from 0, lines from 1.
+
+    - shape: a column for each candidate (grid) or for each rank (choices), one cell with all names
+      (answers), or a line for each rank (long)
+    - headings: those of all columns, from the line `heading`; 0 if there is none
+    - start: the first line that can be a ballot; `out`: the later ones that are none
+    - columns: those of the ballot; in the shape "long" those of ballot, rank and choice
+    - names: the candidate of each column in a grid; else the cells name them
+    - numbers: what the numbers in a grid mean
+    - count, person: the columns that say how many ballots a line stands for, and who has answered
+    - stray: columns without a heading that have some votes, which are errors
+    - separator: stands between several names in one cell
+    - question: the one that counts, if the table has several
+    - withdrawn: candidates whose column is ignored; later ranks move up
+    - cost: how little the cells fit, to choose between sheets and separators
+    """
+
+    sheet: Sheet
+    shape: Shape
+    headings: tuple[str, ...]
+    heading: int
+    start: int
+    columns: tuple[int, ...]
+    names: tuple[str, ...] = ()
+    numbers: Numbers = "ranks"
+    count: int | None = None
+    person: int | None = None
+    stray: tuple[int, ...] = ()
+    separator: str = ""
+    question: str = ""
+    withdrawn: tuple[str, ...] = ()
+    out: frozenset[int] = frozenset()
+    cost: float = 0.0
+    doubts: tuple[Doubt, ...] = ()
+
+    def label(self, j: int) -> str:
+        """Returns how `--read` names a column: by its heading, or else by its number."""
+        heading = self.headings[j] if j < len(self.headings) else ""
+        is_usable = heading.isprintable() and self.headings.count(heading) == 1
+        return heading if heading and is_usable else f"{j + 1}"
+
+    def without(self, j: int) -> Reading:
+        """Returns this reading if a column belongs to no candidate."""
+        kept = [i for i, column in enumerate(self.columns) if column != j]
+        names = tuple(self.names[i] for i in kept) if self.names else ()
+        return replace(self, columns=tuple(self.columns[i] for i in kept), names=names)
+
+    def counted_by(self, j: int) -> Reading:
+        """Returns this reading if a column says how many ballots each line stands for."""
+        return replace(self.without(j), count=j)
+
+
+class Table:
+    """The rows of a sheet that say something, each with a cell in all columns.
+
+    Of a large table, it is a sample with the first and the last rows.
+    """
+
+    def __init__(self, sheet: Sheet, kind: BallotKind, told: Told, *, ties: bool) -> None:
+        self.sheet, self.kind, self.told, self.ties = sheet, kind, told, ties
+        filled = [
+            (line, row) for line, row in zip(sheet.lines, sheet.rows, strict=True) if any(row)
+        ]
+        if step := len(filled) // ROWS_MAX:
+            filled = [*filled[:FIRST_ROWS], *filled[FIRST_ROWS : -ENDS : step + 1], *filled[-ENDS:]]
+        width = max((len(row) for _, row in filled), default=0)
+        self.all = range(width)
+        self.lines = [line for line, _ in filled]
+        self.rows = [[*row, *[""] * (width - len(row))] for _, row in filled]
+        self.columns = [list(column) for column in zip(*self.rows, strict=True)]
+        self.kinds = [[kind_of(cell) for cell in column] for column in self.columns]
+        for j, column in enumerate(self.columns):
+            # Years can be names, but neither ranks nor scores.
+            heading = next((cell for cell in column if cell and not is_year(cell)), "")
+            cells = list(zip(column, self.kinds[j], strict=True))
+            if not meaning_of(heading) and mostly(
+                is_year(cell) for cell, kind in cells if kind == "number" and cell != heading
+            ):
+                self.kinds[j] = ["text" if is_year(cell) else kind for cell, kind in cells]
+
+    def row_of(self, line: int) -> int:
+        """Returns the row of a line that a person has named. Raises Unclear."""
+        if line not in self.lines[:HEAD_ROWS_MAX]:
+            raise Unclear(f"line {line} is not one of the first {HEAD_ROWS_MAX} lines with cells")
+        return self.lines.index(line)
+
+    def first_line(self, row: int) -> int:
+        """Returns the line of the first ballot, which can be blank, if the headings end above a
+        row."""
+        return self.lines[row - 1] + 1 if row else self.lines[0]
+
+
+class Body:
+    """The rows of a table from `start` on, with the headings in the row `head`; -1: there are none.
+
+    Rows and columns are numbered from 0.
+    """
+
+    def __init__(self, table: Table, head: int, start: int) -> None:
+        self.table, self.head, self.start = table, head, start
+        self.headings = tuple(self._heading(j) for j in table.all)
+        self.rows = table.rows[start:]
+        self.lines = table.lines[start:]
+        self.columns = [column[start:] for column in table.columns]
+        self.kinds = [kinds[start:] for kinds in table.kinds]
+        self.candidates = self._said(table.told.candidate)
+        self.ignored = self._said(table.told.ignore)
+        self.counts = self._said([table.told.count] if table.told.count else [])
+
+    def _heading(self, j: int) -> str:
+        """Returns the heading of a column. It may stand higher than the names of candidates."""
+        if self.head < 0:
+            return ""
+        above = [row for row in self.table.rows[: self.head] if sum(map(bool, row)) > 1]
+        cells = (row[j] for row in (self.table.rows[self.head], *reversed(above)))
+        return next((" ".join(cell.split()) for cell in cells if cell), "")
+
+    def _said(self, names: Iterable[str]) -> set[int]:
+        """Returns the columns that a person has named."""
+        return {j for name in names for j in columns_named(self.headings, name)}
+
+    def numbers(self, j: int) -> list[int]:
+        """Returns the numbers of a column, without the last one, which may be a sum."""
+        cells = self.columns[j][: -1 if len(self.rows) > 2 else None]
+        return [n for cell in cells if (n := number(cell)) is not None]
+
+    def is_series(self, j: int) -> bool:
+        """Returns whether the lines are numbered in a column."""
+        numbers = [number(cell) for cell in self.columns[j]]
+        while numbers and numbers[-1] is None:  # a signature
+            numbers.pop()
+        steps = {(b or 0) - (a or 0) for a, b in pairwise(numbers)}
+        return steps == {1}
+
+    def is_total(self, j: int, others: Sequence[int]) -> bool:
+        """Returns whether each cell of a column is the sum of its line.
+
+        Without a heading that says so, only sums of marks differ from other numbers.
+        """
+        others = [i for i in others if i != j]
+        others = [i for i in others if not meaning_of(self.headings[i])] or others
+        is_told = not self.headings[j] or meaning_of(self.headings[j]) in ("sum", "count")
+        is_likely = is_told or (self.table.kind in "av" and len(self.rows) > 2)
+        if len(others) < 2 or not is_likely or max(self.numbers(j), default=0) <= 1:
+            return False
+        rows = [row for row in self.rows if row[j]]
+        sums = [sum(value(row[i]) for i in others) for row in rows]
+        is_high = any(total > 1 for total in sums[: max(1, len(sums) - 1)])
+        return is_high and sums == [number(row[j]) for row in rows]
+
+    def end(self, columns: Sequence[int], count: int | None, is_vote: Callable[[str], bool]) -> End:
+        """Returns which of the last lines are no ballots: signatures, remarks and sums."""
+        told, out = self.table.told, set[int]()
+        last = len(self.rows) - 1
+        while last > max(0, len(self.rows) - ENDS) and self._is_remark(last, columns, is_vote):
+            out.add(self.lines[last])
+            last -= 1
+        doubts: list[Doubt] = []
+        if last > 0 and (is_sure := self._has_sums(last, columns, count)) is not None:
+            line = self.lines[last]
+            if is_sure:
+                out.add(line)
+            else:
+                doubts = [about_sum(line, told)] if line not in told.ballots else []
+        ballots = [line for line in self.lines if line not in out]
+        if out and ballots:  # empty lines above a sum are no blank ballots
+            out |= {*range(ballots[-1] + 1, max(out))}
+        out = (out - {*told.ballots}) | {*told.no_ballots}
+        return frozenset(out), [doubt for doubt in doubts if not out & {*self.lines[last:]}]
+
+    def _is_remark(self, i: int, columns: Sequence[int], is_vote: Callable[[str], bool]) -> bool:
+        """Returns whether a row has texts where votes or numbers belong, and no vote."""
+        cells = [self.rows[i][j] for j in columns if self.rows[i][j]]
+        others = [j for j in self.table.all if self.rows[i][j]]
+        if not cells and len(others) == 1:
+            kinds = self.kinds[others[0]]
+            return kinds[i] == "text" and kinds[:i].count("number") * 2 > i
+        texts = sum(kind_of(cell) == "text" for cell in cells)
+        return texts > 0 and not any(map(is_vote, cells))
+
+    def _has_sums(self, i: int, columns: Sequence[int], count: int | None) -> bool | None:
+        """Returns whether a row has the sums of the rows above it. None: it has none.
+
+        False: it can also be a ballot.
+        """
+        row = self.rows[i]
+        others = [j for j in self.table.all if j not in columns]
+        if any(is_sum(row[j]) for j in others):
+            return True
+        given = [j for j in columns if row[j]]
+        if not given:
+            return True if count is not None and self.is_sum_below(i, [count]) else None
+        numbers = [whole(row[j]) or 0 for j in columns]
+        usual = {"r": len(columns), "s": SCORES[1]}.get(self.table.kind, 1)
+        if i < 2 or max(numbers) <= 1:
+            return None
+        kinds = {kind for j in columns for kind in self.kinds[j][:i]}
+        if self.table.kind in "av" and "mark" in kinds and "number" not in kinds:
+            return True  # numbers of marks
+        if not self.is_sum_below(i, columns, count):
+            return None
+        return max(numbers) > usual
+
+    def is_sum_below(self, i: int, columns: Sequence[int], count: int | None = None) -> bool:
+        """Returns whether a row has the sum of each column, or of the ballots if lines have some.
+
+        The table can be large, and `rows` a sample of it.
+        """
+        given = [whole(self.rows[i][j]) or 0 for j in columns]
+        above = self.rows[:i]
+        if any(
+            n < max(value(row[j]) for row in above) for n, j in zip(given, columns, strict=True)
+        ):
+            return False
+        sums, weighted = [0] * len(columns), [0] * len(columns)
+        for _, cells, times in self.table.sheet.added_up(self.lines[0], self.lines[i]):
+            n = value(cells[count]) if count is not None and count < len(cells) else 1
+            for place, j in enumerate(columns):
+                found = value(cells[j]) * times if j < len(cells) else 0
+                sums[place] += found
+                weighted[place] += found * n
+        return given in (sums, weighted)
+
+    def stray(self, columns: Sequence[int], is_vote: Callable[[str], bool]) -> tuple[int, ...]:
+        """Returns the columns right of all headings that have votes, but no sums."""
+        last = max((j for j, heading in enumerate(self.headings) if heading), default=-1)
+        found = []
+        for j in {*self.table.all[last + 1 :]} - self.ignored - self.counts:
+            votes = [cell for cell in self.columns[j] if cell and is_vote(cell)]
+            is_full = len(votes) > len(self.rows) * (1 - FEW)
+            is_high = is_full and max(map(value, votes)) > len(columns) + 1
+            if votes and not is_high and not self.is_total(j, columns):
+                found.append(j)
+        return tuple(found)
+
+    def person(self, others: Collection[int]) -> int | None:
+        """Returns the column that says who has answered, or None."""
+        return next((j for j in self.table.all if j not in others and self._is_person(j)), None)
+
+    def _is_person(self, j: int) -> bool:
+        cells = [cell for cell in self.columns[j] if cell]
+        if not cells or _DATE.fullmatch(cells[0]):
+            return False
+        if mostly(_MAIL.fullmatch(cell) for cell in cells):
+            return True
+        return bool(words_of(self.headings[j]) & PERSON_WORDS) and len({*cells}) * 2 > len(cells)
+
+    def number_of_ballots(
+        self, reading: Reading, known: Collection[int]
+    ) -> tuple[int | None, list[Doubt]]:
+        """Returns the column that says how many ballots a line stands for, and doubts about others.
+
+        `known` has the columns with another meaning. Raises Unclear if there are two.
+        """
+        if self.counts:
+            return min(self.counts), []
+        rows = [
+            row for row, line in zip(self.rows, self.lines, strict=True) if line not in reading.out
+        ]
+        rows = [row for row in rows if any(row)]
+        free = [j for j in self.table.all if j not in known]
+        found = {j: self._counts_ballots(j, rows) for j in free}
+        sure = [j for j in found if found[j]]
+        if len(sure) > 1:
+            names = [reading.label(j) for j in sure]
+            answers = tuple(Answer(name[:80], f"count={name}") for name in names)
+            question = "Which column says how many ballots each line stands for?"
+            raise Unclear(Doubt(question, answers, is_sure=True), is_sure=True)
+        doubts = [about_number(reading, j) for j in found if found[j] is None]
+        return (sure[0] if sure else None), doubts
+
+    def _counts_ballots(self, j: int, rows: Sequence[Sequence[str]]) -> bool | None:
+        """Returns whether a column says how many ballots each line stands for. None: perhaps."""
+        heading, says = self.headings[j], meaning_of(self.headings[j])
+        if j in self.ignored or j in self.candidates:
+            return False
+        given = [n for row in rows if (n := whole(row[j])) is not None]
+        decimals = [row[j] for row in rows if is_fraction(row[j])]
+        has_numbers = len(given) + len(decimals) >= len(rows) * (1 - FEW)
+        if says in ("count", "") and decimals and has_numbers:  # votes of members by share
+            return True if says == "count" else None
+        if key(heading) in COUNT_HEADINGS and len(given) * 2 >= len(rows):
+            return True
+        is_full = len(given) >= len(rows) * (1 - FEW) and max(given, default=0) > 1
+        if not is_full or says in ("voter", "sum") or self._has_ids(j, given, says):
+            return False
+        return True if says == "count" else None
+
+    def _has_ids(self, j: int, given: Sequence[int], says: str) -> bool:
+        """Returns whether the numbers of a column are those of lines or voters."""
+        steps = {b - a for a, b in pairwise(given)}
+        if steps <= {1} and len(given) > 1:
+            return says != "count" or "number" in words_of(self.headings[j])
+        return not self.headings[j] and len({*given}) == len(given)
+
+
+End = tuple[frozenset[int], list[Doubt]]
+"""Lines that are no ballots, and a doubt about another one."""
+
+
+def columns_named(headings: Sequence[str], name: str) -> set[int]:
+    """Returns the columns with this heading, or with this number."""
+    found = {j for j, heading in enumerate(headings) if key(heading) == key(name)}
+    is_number = name.isascii() and name.isdecimal() and len(name) < len("100000")
+    return found or ({int(name) - 1} & {*range(len(headings))} if is_number else set())
+
+
+def about_number(reading: Reading, j: int) -> Doubt:
+    """Asks whether a column is a number of ballots."""
+    label = reading.label(j)
+    return Doubt(
+        f"Does {label!r} say how many ballots each line stands for?",
+        (
+            Answer("no", f"ignore={label}"),
+            Answer("yes", f"count={label}", change=lambda r: r.counted_by(j)),
+        ),
+    )
+
+
+def about_sum(line: int, told: Told) -> Doubt:
+    """Asks whether a line at the end has votes, or the sum of the others."""
+    return Doubt(
+        f"Does line {line} have votes, or the sum?",
+        (
+            Answer("votes", f"ballots={line}"),
+            Answer(
+                "the sum", f"no-ballots={line}", change=lambda r: replace(r, out=r.out | {line})
+            ),
+        ),
+    )
+
+
+def mostly(facts: Iterable[object]) -> bool:
+    """Returns whether more than half of the facts are true."""
+    found = [*map(bool, facts)]
+    return sum(found) * 2 > len(found)
+
+
+def is_year(cell: str) -> bool:
+    """Returns whether a cell has a year, or a list of years."""
+    return _YEARS.fullmatch(cell) is not None
+
+
+def is_no_name(cell: str) -> bool:
+    """Returns whether a cell has a mail address, a date, a share or a number."""
+    return _NO_NAME.fullmatch(cell) is not None and not is_year(cell)
+
+
+def is_fraction(cell: str) -> bool:
+    """Returns whether a cell is a number such as 85.25, and not one such as 1,031."""
+    return _DECIMAL.fullmatch(cell) is not None and whole(cell) is None
+
+
+@lru_cache(WORDS_MAX)
+def whole(cell: str) -> int | None:
+    """Returns a whole number, which spreadsheets can also write as 1,031. None: it is none."""
+    if _WHOLE.fullmatch(cell):
+        return int(re.sub(r"\D", "", cell))
+    return number(cell)
+
+
+def value(cell: str) -> int:
+    """Returns what a cell adds to a sum."""
+    return int(kind_of(cell) == "mark") or whole(cell) or 0

@@ -1,0 +1,1 @@
+"""Languages, and how each writes numbers and times."""

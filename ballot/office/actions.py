@@ -1,0 +1,446 @@
+"""Commands of an officer in a sealed vote: each goes to all questions of the paper.
+
+If a command reaches only some of them, the page shows that, and a repetition completes it. So each
+form has the id of its command, and a repetition never does anything twice.
+
+The sender chooses this id, so it says nothing about the content: questions can have different
+requests with the same one. `View.requests` keeps these apart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, TypeVar, cast, get_args
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from ballot.client import CommandTimeout, Elections
+from ballot.election.codes import code_hashes
+from ballot.election.messages import (
+    COMMAND_ID_BYTES,
+    Action,
+    Command,
+    ConfirmAction,
+    CorrectName,
+    CountSlips,
+    DecideTie,
+    DeclineAction,
+    GiveSlips,
+    Officer,
+    Recorded,
+    Refused,
+    RemoveVoters,
+    RequestAdded,
+    Secrecy,
+    SkipCommunity,
+    WithdrawCandidate,
+)
+from ballot.election.officers import is_for_two
+from ballot.election.paper_ballots import ON_PAPER, are_missing
+from ballot.election.rules import ALLOWED_WITH_CODES
+from ballot.election.state import Status
+from ballot.election.waiting import POSSIBLE_IN
+from ballot.i18n.language import later, say
+from ballot.office.database import Member, OfficeError, Vote
+from ballot.requests import CODES_MAX, OfficeStatus
+
+T = TypeVar("T")
+
+SECONDS_MAX = 8.0
+"""How long an officer waits for the writers."""
+NUMBER_CHARS_MAX = 18
+"""Of a number in a form: Python refuses to read very long ones, and messages have 64 bits."""
+NO_ANSWER = later(
+    "The elections do not answer now. Perhaps it was done: try again, which does no harm."
+)
+LOOK_AGAIN = later("Something has changed since you opened this page. Look again.")
+NO_OFFICER = later("You are not an officer of this vote. Its officers can add you.")
+NOT_CLOSED = ("sealed", "open")
+ORDER: tuple[Status, ...] = get_args(Status)
+
+STATUS_FOR = cast(
+    Mapping[type[Command], Sequence[Status]],
+    {
+        **ALLOWED_WITH_CODES,
+        **{kind: POSSIBLE_IN[kind] for kind in (SkipCommunity, CountSlips, DecideTie)},
+        GiveSlips: NOT_CLOSED,
+    },
+)
+"""In which status a question can carry out a command. All others: in each."""
+
+
+HASHES_KEPT_MAX = 200_000
+"""Each look at a vote needs the hashes of all its codes: 0.2 KB for each."""
+
+
+@lru_cache(HASHES_KEPT_MAX)
+def _hash(code: str, secrecy: Secrecy) -> bytes:
+    (hashed,) = code_hashes([code], secrecy)
+    return hashed
+
+
+class Missing(OfficeError):
+    """The cluster does not have a question: sealing was interrupted."""
+
+
+class NoOfficer(OfficeError):
+    """A question does not have the sender among its officers."""
+
+
+class Request(msgspec.Struct, frozen=True):
+    """One thing that an officer asks for. `actions` has it for each question where it waits.
+
+    They have the same `gist`, and differ only in what each question has of its own.
+    """
+
+    gist: Action
+    actions: dict[str, Action]
+
+    @property
+    def id(self) -> str:
+        """The id of its command. Another request can have the same one."""
+        return self.gist.command_id.hex()
+
+
+def gist(action: Action) -> Action:
+    """Returns an action without the fields in which the questions of one request differ."""
+    own: dict[str, Any] = {"seen": UNSET, "expected_version": None, "lasting": UNSET}
+    own["reason"] = action.reason or UNSET
+    if not isinstance(action, WithdrawCandidate | CorrectName | DecideTie):
+        own["key"] = ""  # but the id of a candidate means somebody else in another question
+    if isinstance(action, RemoveVoters):
+        own["ballots"] = UNSET
+    if isinstance(action, CountSlips):
+        own |= {"ballots": (), "given": 0}
+    return msgspec.structs.replace(action, **own)
+
+
+class View(msgspec.Struct, frozen=True):
+    """The answers of all writers. `ballots` has the present ballot of each code."""
+
+    questions: dict[str, OfficeStatus]
+    ballots: dict[str, dict[str, bytes | None]]
+
+    @property
+    def status(self) -> Status:
+        """The status of the question that is behind the others."""
+        return min((each.status for each in self.questions.values()), key=ORDER.index)
+
+    @property
+    def seen(self) -> str:
+        """The last change of each question, as a field of a form."""
+        return " ".join(str(each.changed) for each in self.questions.values())
+
+    @property
+    def officer_list(self) -> tuple[Officer, ...]:
+        """Those who are officers of every question, with the hashes of their tokens."""
+        questions = self.questions.values()
+        return tuple(o for o in self.any_officers if all(o in q.officers for q in questions))
+
+    @property
+    def any_officers(self) -> tuple[Officer, ...]:
+        """Also those of only some questions: a change of the officers has not reached all."""
+        return tuple(dict.fromkeys(o for each in self.questions.values() for o in each.officers))
+
+    @property
+    def needs_two(self) -> bool:
+        """Whether some question has a second officer, who must agree to changes."""
+        return any(len(each.officers) > 1 for each in self.questions.values())
+
+    @property
+    def officers(self) -> tuple[str, ...]:
+        """The names of the officers."""
+        return tuple(each.name for each in self.officer_list)
+
+    @property
+    def complete(self) -> bool:
+        """Whether each question has had the whole list of members."""
+        return all(each.complete for each in self.questions.values())
+
+    @property
+    def closes(self) -> int:
+        """When the last question closes, in ms since 1970, or 0."""
+        return max(each.closes for each in self.questions.values())
+
+    @property
+    def requests(self) -> list[Request]:
+        """All that waits for a second officer. Each action of each question is in one of them."""
+        found: dict[Action, dict[str, Action]] = {}
+        for key, question in self.questions.items():
+            for action in question.requests:
+                found.setdefault(gist(action), {})[key] = action
+        return [Request(*each) for each in found.items()]
+
+    @property
+    def request_ids(self) -> set[str]:
+        """The ids of the requests that wait at some question."""
+        return {r.command_id.hex() for each in self.questions.values() for r in each.requests}
+
+    def waits(self, kind: type[Command]) -> bool:
+        """Returns whether a request of this kind waits at each question that can carry it out."""
+        able = [q for q in self.questions.values() if q.status in STATUS_FOR.get(kind, ORDER)]
+        return bool(able) and all(any(isinstance(r, kind) for r in q.requests) for q in able)
+
+    @property
+    def mailings(self) -> set[str]:
+        """The ids of the mailings that every question has recorded."""
+        recorded = [{id.hex() for id in each.mailings} for each in self.questions.values()]
+        return set.intersection(*recorded) if recorded else set()
+
+    def is_valid(self, code: str) -> bool:
+        """Returns whether a code entitles to a ballot for every question that has not closed."""
+        return self.is_known(code) and all(
+            ballot is not None or self.questions[key].status not in NOT_CLOSED
+            for key, ballot in self.ballots[code].items()
+        )
+
+    def is_known(self, code: str) -> bool:
+        """Returns whether a code entitles to a ballot for some question."""
+        return any(ballot is not None for ballot in self.ballots.get(code, {}).values())
+
+    def has_voted(self, code: str) -> bool:
+        """Returns whether there is a ballot for every question, also if it is on paper."""
+        return bool(code) and all(self.ballots.get(code, {"": None}).values())
+
+    def has_ballot_or_slip(self, code: str) -> bool:
+        """Returns whether there is a ballot for some question, also if it is on paper."""
+        return any(self.ballots.get(code, {}).values())
+
+    def from_browsers(self, key: str) -> int:
+        """Returns how many ballots from browsers a question has."""
+        found = (ballots.get(key) for ballots in self.ballots.values())
+        return sum(ballot not in (None, b"", ON_PAPER) for ballot in found)
+
+    def has_ballot(self, code: str) -> bool:
+        """Returns whether there is a ballot from a browser for some question."""
+        return any(each not in (None, b"", ON_PAPER) for each in self.ballots[code].values())
+
+    def on_paper(self, code: str) -> set[bool]:
+        """Returns whether a code votes on paper, as each question says that is not closed.
+
+        They can differ: some questions did not answer, or had a ballot from a browser.
+        """
+        return {
+            ballot == ON_PAPER
+            for key, ballot in self.ballots.get(code, {}).items()
+            if self.questions[key].status in NOT_CLOSED
+        }
+
+    def is_on_paper(self, code: str) -> bool:
+        """Returns whether all questions that are not closed know that a code votes on paper."""
+        return self.on_paper(code) == {True}
+
+    def counts_slips(self, now: int) -> bool:
+        """Returns whether voting is over at a time in ms, but ballots on paper are missing."""
+        return any(
+            each.status == "open" and are_missing(each.slips) and 0 < each.closes <= now
+            for each in self.questions.values()
+        )
+
+
+class Desk:
+    """Sends the commands of one officer. `elections` has the officer's token.
+
+    `can_read` returns whether all nodes and sites know a kind of event. Without it, requests are of
+    the earlier kind, which ends as soon as anything is carried out.
+    """
+
+    def __init__(
+        self,
+        elections: Elections,
+        vote: Vote,
+        can_read: Callable[[str], Awaitable[bool]] | None = None,
+    ) -> None:
+        self._elections, self._vote, self._can_read = elections, vote, can_read
+
+    async def look(self, members: Sequence[Member] = ()) -> View:
+        """Asks all writers, also for the ballots of these members. Raises OfficeError.
+
+        It raises `Missing` only if all questions that exist have accepted the token.
+        """
+        codes = [code for m in members for code in (m.code, *m.offers) if code]
+        answers = await _ask_all(self._vote.sealed, lambda key: self._status(key, codes))
+        ballots: dict[str, dict[str, bytes | None]] = {code: {} for code in codes}
+        for key, (_, found) in answers.items():
+            for code, ballot in zip(codes, found, strict=True):
+                ballots[code][key] = ballot
+        return View({key: status for key, (status, _) in answers.items()}, ballots)
+
+    async def _status(
+        self, key: str, codes: Sequence[str]
+    ) -> tuple[OfficeStatus, list[bytes | None]]:
+        parts = []
+        for start in range(0, max(1, len(codes)), CODES_MAX):
+            some = [_hash(code, self._vote.secrecy) for code in codes[start : start + CODES_MAX]]
+            answer = await self._elections.office(key, some, timeout=SECONDS_MAX)
+            if isinstance(answer, Refused):
+                if answer.reason == "not_authorized":
+                    raise NoOfficer(say(NO_OFFICER))
+                is_missing = answer.reason == "no_such_election"
+                raise (Missing if is_missing else OfficeError)(_text(answer, key))
+            parts.append(answer)
+        return parts[-1], [ballot for part in parts for ballot in part.ballots]
+
+    async def act(
+        self,
+        kind: type[Command],
+        id: str,
+        seen: str,
+        of_question: Callable[[str], Mapping[str, Any]] = lambda key: {},
+        *,
+        waiting: Sequence[Request] | None = None,
+        only: Collection[str] | None = None,
+        **fields: Any,
+    ) -> None:
+        """Sends a command to each question that can carry it out. Raises OfficeError.
+
+        `id` and `seen` come from the page. `of_question` returns more fields for one question. With
+        `waiting`, only questions where exactly one of these requests still waits get the command.
+        `only` has the keys of the questions that get it.
+        """
+        view = await self.look()
+        versions = seen.split()
+        are_numbers = all(v.isdecimal() and len(v) <= NUMBER_CHARS_MAX for v in versions)
+        if len(versions) != len(view.questions) or not are_numbers:
+            raise OfficeError(say(LOOK_AGAIN))
+        given = dict(zip(view.questions, map(int, versions), strict=True))
+        allowed = STATUS_FOR.get(kind, ORDER)
+        keys = [
+            key
+            for key, status in view.questions.items()
+            if status.status in allowed
+            and (only is None or key in only)
+            and (waiting is None or any(r.actions.get(key) in status.requests for r in waiting))
+        ]
+        if not keys:
+            raise OfficeError(say(LOOK_AGAIN))
+        try:
+            command_id = bytes.fromhex(id)
+        except ValueError:
+            raise OfficeError(say(LOOK_AGAIN)) from None
+
+        def command(key: str) -> Command:
+            more: dict[str, Any] = {"seen": given[key], **fields, **of_question(key)}
+            # The writer takes the actor from the token.
+            return kind(command_id=command_id, key=key, actor="officer", **more)
+
+        if isinstance(first := command(keys[0]), Action):
+            sent = msgspec.structs.replace(gist(first), actor="")
+            same_id = (each.gist for each in view.requests if each.gist.command_id == command_id)
+            if any(msgspec.structs.replace(each, actor="") != sent for each in same_id):
+                raise OfficeError(say(LOOK_AGAIN))
+        if view.needs_two and is_for_two(first):
+            fields["lasting"] = await self._is_lasting(view, id)
+
+        async def send(key: str) -> Recorded | Refused:
+            return await self._elections.command(command(key), timeout=SECONDS_MAX)
+
+        answers = await _ask_all(keys, send)
+        problems = [(key, each) for key, each in answers.items() if isinstance(each, Refused)]
+        if problems:
+            key, refused = problems[0]
+            text = _text(refused, key)
+            if len(problems) < len(keys):
+                title = self._vote.sealed[key].title
+                done = say("This was done for other questions, but not for “{title}”.", title=title)
+                text = f"{done} {text}"
+            raise OfficeError(text)
+
+    async def _is_lasting(self, view: View, id: str) -> bool | UnsetType:
+        """Returns the field `lasting` of a request. A repetition has the same one as the first."""
+        actions = [action for each in view.questions.values() for action in each.requests]
+        for known in actions:
+            if known.command_id.hex() == id:
+                return known.lasting
+        is_read = any(each.lasting for each in actions)
+        if is_read or (self._can_read and await self._can_read(RequestAdded.kind)):
+            return True
+        return UNSET
+
+    async def confirm(self, request: Request, seen: str) -> None:
+        """Confirms a request, at the questions where it still is the same. Raises OfficeError.
+
+        `seen` covers the moment after this check: the writers refuse if anything has changed.
+        """
+        await self.act(ConfirmAction, request.id, seen, waiting=[request])
+
+    async def decline(self, requests: Sequence[Request], seen: str) -> None:
+        """Ends some requests that have the same id. Raises OfficeError."""
+        asked = requests[0].gist.command_id
+        id = hashlib.sha256(f"decline {asked.hex()}".encode()).digest()[:COMMAND_ID_BYTES].hex()
+        await self.act(DeclineAction, id, seen, waiting=requests, request=asked)
+
+
+async def _ask_all(questions: Collection[str], ask: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+    """Returns the answers of the writers of all these questions. Raises OfficeError."""
+    missing: list[Missing] = []
+
+    async def one(key: str) -> T | None:
+        try:
+            return await ask(key)
+        except Missing as error:  # it must not hide the refusal of another question
+            missing.append(error)
+            return None
+
+    try:
+        answers = cast(list[T], await asyncio.gather(*map(one, questions)))
+    except CommandTimeout:
+        raise OfficeError(say(NO_ANSWER)) from None
+    if missing:
+        raise missing[0]
+    return dict(zip(questions, answers, strict=True))
+
+
+def _text(refused: Refused, key: str) -> str:
+    """Returns why the writer of a question has refused something. Its own words are English."""
+    if refused.reason == "wrong_version":
+        return say(LOOK_AGAIN)
+    return say("This is not possible: {reason}.", reason=refused.text.removeprefix(f"{key}: "))
+
+
+def settled(members: Sequence[Member], view: View) -> list[Member]:
+    """Returns the members for whom a request was carried out, as they are now.
+
+    The cluster knows: the new code is valid, or a removed one is not. So nothing is lost if the
+    site was killed after the second officer had confirmed.
+    """
+    found, requests = [], view.request_ids
+    for member in members if view.complete else ():
+        code = member.code
+        if not member.offers and (not code or view.is_known(code)):
+            continue  # nobody has asked for a change: that is almost everybody
+        codes = filter(None, (code, *member.offers))
+        if member.request in requests or not all(each in view.ballots for each in codes):
+            continue  # the view is older than this change
+        old = (*member.old_codes, *filter(None, [code]))
+        if new := next(filter(view.is_valid, member.offers), ""):
+            owner = member.owners.get(new)
+            found.append(
+                msgspec.structs.replace(
+                    member,
+                    code=new,
+                    old_codes=old,
+                    email=member.offers[new] or member.email,
+                    name=(owner and owner.name) or member.name,
+                    share=(owner and owner.share) or member.share,
+                    owners={},
+                    wrong=False,
+                    proxy=member.proxy if not code or (owner and owner.keeps_proxy) else None,
+                    voted_at=0,
+                    offers={},
+                    request="",
+                )
+            )
+        elif code and not any(map(view.is_known, (code, *member.offers))):
+            found.append(msgspec.structs.replace(member, code="", old_codes=old, request=""))
+    return found
+
+
+def mark(view: View, member: Member) -> str:
+    """Returns a short hash of a member's ballots: a page sends it back, to say what it showed."""
+    ballots = sorted((view.ballots.get(member.code) or {}).items())
+    return hashlib.sha256(repr(ballots).encode()).hexdigest()[:16]

@@ -1,0 +1,264 @@
+"""The file of `ballot create`: what people write, and the definitions that it means."""
+
+from __future__ import annotations
+
+import textwrap
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import yaml
+from msgspec import UNSET, UnsetType
+
+from ballot.election.messages import (
+    Candidate,
+    Contest,
+    Definition,
+    Overvote,
+    Rules,
+    credential_hash,
+)
+from ballot.election.quorum import quorum_number, words_fault
+from ballot.election.validation import KIND_OF_METHOD, definition_fault, new_rules
+from ballot.files.lists.voters import read_credentials
+from ballot.files.reading import FileError, read_text
+from ballot.i18n.language import say
+from ballot.i18n.local_time import BadTime, time_ms, zone_of
+from ballot.i18n.machine_zone import machine_zone
+from ballot.office.ballot_size import CANDIDATES_THAT_FIT, fits
+from ballot.requests import key_fault, question_key
+
+METHODS = textwrap.fill(f"methods: {', '.join(KIND_OF_METHOD)}", 98, subsequent_indent="  ")
+
+FILE_EXAMPLE = f"""an election file (YAML):
+  key: lake/site                 # facility/id
+  title: Choose a site for the fair
+  method: irv                    # or one of the list below
+  candidates: {{heron: Heron Island, ferry: Ferry Meadow, mill: Old Sawmill}}
+  voters: voters.txt             # optional: one credential in each line; else everybody may vote
+
+Methods: {", ".join(KIND_OF_METHOD)}.
+A motion has the candidates yes, no and, if you like, abstain. Three more fields are optional:
+  seats: 3
+  choices: 5                     # candidates that a ballot may rank or choose
+  rules: {{threshold: 2/3, quorum: 25%}}
+
+A credential is a secret code that entitles to one ballot. Lines that begin with # are comments.
+The list of voters can be a table (CSV), if the heading of the column with credentials is "code".
+An election cannot be changed later, except for voters: `ballot add-voters`.
+
+members vote in a browser, each with a personal link:
+  key: lake/board
+  title: General meeting 2027
+  people: members.csv            # a table with headings, such as name and email
+  opens: 2027-01-24 09:00        # optional, like the next two
+  closes: 2027-01-31 18:00
+  time_zone: Europe/Berlin       # default: that of this machine
+  questions:                     # for one question, write its fields without this line
+    - title: Who leads the club?
+      method: irv
+      candidates: {{ann: Ann Lee, bo: {{name: Bo Ruiz, about: Treasurer since 2021}}}}
+    - title: A new boat?
+      about: It costs 12,000.
+      method: motion
+      candidates: {{yes: "Yes", no: "No"}}
+
+The links are in members-links.csv, a new file beside the list. Send them with any mail program, and
+keep the file secret: who has a link can vote."""
+
+FOR_PEOPLE = ("questions", "about", "opens", "closes", "time_zone")
+"""Fields that only files with `people:` have."""
+
+QUESTIONS_MAX = 50
+"""Each question is an election with five copies, and people see all of them on one page."""
+
+
+class BadFile(ValueError):
+    """An input file is wrong; the message has its name."""
+
+
+class TooLarge(BadFile):
+    """Members could not send a ballot with all questions. The message has whole sentences."""
+
+
+class _Texts(yaml.BaseLoader):
+    """Loads each value as a text, so that ids may be numbers. Refuses keys that are there twice."""
+
+    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
+        seen = set()
+        for key, _ in node.value:
+            if key.value in seen:
+                raise yaml.MarkedYAMLError(
+                    problem=f"{key.value!r} is there twice", problem_mark=key.start_mark
+                )
+            seen.add(key.value)
+        return super().construct_mapping(node, deep)
+
+
+class Person(msgspec.Struct, forbid_unknown_fields=True):
+    """A candidate with more than a name."""
+
+    name: str
+    about: str | UnsetType = UNSET
+    none_of_the_above: bool = False
+    """If it wins, nobody is elected."""
+
+
+class Question(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """One question, with its candidates by id."""
+
+    title: str
+    method: str
+    candidates: dict[str, str | Person]
+    seats: int = 1
+    choices: int | None = None
+    """How many candidates a ballot may rank or choose."""
+    rules: Rules = Rules()
+
+    def contest(self) -> Contest:
+        """Returns the contest, with the rule on overvotes that fits the method."""
+        candidates = tuple(
+            Candidate(id, each)
+            if isinstance(each, str)
+            else Candidate(
+                id, each.name, about=each.about, none_of_the_above=each.none_of_the_above
+            )
+            for id, each in self.candidates.items()
+        )
+        rules = self.rules
+        if rules.overvote is None:
+            ranked = KIND_OF_METHOD.get(self.method) == "r"
+            overvote: Overvote = "skip" if ranked else "not-counted"
+            rules = msgspec.structs.replace(rules, overvote=overvote)
+        limit = "max_ranks" if KIND_OF_METHOD.get(self.method) == "r" else "max_choices"
+        given: Any = {"seats": self.seats, limit: self.choices}
+        return Contest("question", self.method, candidates, rules, **given)
+
+
+class ElectionFile(Question, kw_only=True):
+    """The file for an election in which credentials entitle to vote."""
+
+    key: str
+    voters: str | None = None
+
+    def definition(self) -> Definition:
+        """Returns the definition. Raises BadFile if it is not valid."""
+        roll = "open" if self.voters is None else "listed"
+        definition = Definition(self.title, self.contest(), roll=roll)  # type: ignore[arg-type]
+        if fault := key_fault(self.key) or definition_fault(definition) or words_fault(self.rules):
+            raise BadFile(fault)
+        quorum = self.rules.quorum
+        if not self.voters and isinstance(quorum, str) and quorum_number(quorum, None) is None:
+            raise BadFile(f"the quorum {quorum} needs a list of voters: add `voters:`")
+        return definition
+
+
+class PaperQuestion(Question, kw_only=True):
+    """One of the questions that members answer together."""
+
+    about: str | UnsetType = UNSET
+
+
+class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """The file for a vote of members with personal links."""
+
+    key: str
+    title: str
+    people: str
+    questions: tuple[PaperQuestion, ...]
+    about: str | UnsetType = UNSET
+    opens: str | None = None
+    closes: str | None = None
+    time_zone: str | None = None
+
+    def definitions(self) -> dict[str, Definition]:
+        """Returns the definition of each question by its key, without its `paper`.
+
+        Raises BadFile if one is not valid.
+        """
+        if fault := key_fault(self.key) or key_fault(question_key(self.key, QUESTIONS_MAX)):
+            raise BadFile(fault)
+        if not 1 <= len(self.questions) <= QUESTIONS_MAX:
+            raise BadFile(f"{len(self.questions)} questions; expected 1 to {QUESTIONS_MAX}")
+        zone = zone_of(self.time_zone or machine_zone()).key
+        several = len(self.questions) > 1
+        found = {}
+        for number, question in enumerate(self.questions, start=1):
+            about = [self.about if number == 1 else UNSET, question.about]
+            definition = Definition(
+                question.title,
+                question.contest(),
+                roll="codes",
+                about="\n\n".join(text for text in about if text) or UNSET,
+                opens=time_ms(self.opens, zone) if self.opens else UNSET,
+                closes=time_ms(self.closes, zone) if self.closes else UNSET,
+                time_zone=zone,
+            )
+            if fault := definition_fault(definition) or words_fault(question.rules):
+                raise BadFile(f"question {number}: {fault}" if several else fault)
+            found[question_key(self.key, number) if several else self.key] = definition
+        if not fits(found.values()):
+            text = (
+                "With {n} candidates in all, a ballot is too large to send. Move some questions to "
+                "another vote: {most} candidates fit."
+            )
+            number = sum(len(question.candidates) for question in self.questions)
+            raise TooLarge(say(text, n=number, most=CANDIDATES_THAT_FIT))
+        return found
+
+
+def read_election_file(path: Path, notes: list[str] | None = None) -> ElectionFile | PaperFile:
+    """Reads an election file. Raises BadFile.
+
+    `notes` gets sentences for people about how the file was read.
+    """
+    try:
+        content = yaml.load(read_text(path, "an election in YAML", notes), _Texts)
+        file = _converted(content)
+        if isinstance(file, ElectionFile):
+            file.definition()
+        else:
+            file.definitions()
+    except yaml.MarkedYAMLError as error:
+        line = f"{path}:{error.problem_mark.line + 1}" if error.problem_mark else str(path)
+        colon = "; put a text with a colon in quotes" if "mapping values" in str(error) else ""
+        raise BadFile(f"{line}: {error.problem}{colon}") from None
+    except (yaml.YAMLError, msgspec.ValidationError) as error:
+        help_ = "`ballot create --help` shows an example"
+        raise BadFile(f"{path}: {' '.join(str(error).split())}; {help_}") from None
+    except (BadFile, FileError, BadTime) as error:
+        raise BadFile(str(error) if str(path) in str(error) else f"{path}: {error}") from None
+    return file
+
+
+def _converted(content: Any) -> ElectionFile | PaperFile:
+    """Returns the content of a file. One question may stand in it without `questions:`."""
+    if not isinstance(content, dict):
+        return msgspec.convert(content, ElectionFile, strict=False)
+    if "people" not in content:
+        if given := [name for name in FOR_PEOPLE if name in content]:
+            raise BadFile(f"`{given[0]}` needs a list of members: add `people: members.csv`")
+        return msgspec.convert(_with_rules(content), ElectionFile, strict=False)
+    if "questions" not in content:
+        one = PaperQuestion.__struct_fields__
+        question = {name: value for name, value in content.items() if name in one}
+        content = {name: value for name, value in content.items() if name not in one}
+        content |= {"title": question.get("title", ""), "questions": [question]}
+    if isinstance(content["questions"], list):
+        content["questions"] = [_with_rules(question) for question in content["questions"]]
+    return msgspec.convert(content, PaperFile, strict=False)
+
+
+def _with_rules(question: Any) -> Any:
+    """Adds the rules that the method prescribes."""
+    if isinstance(question, dict) and isinstance(given := question.get("rules", {}), dict):
+        return {**question, "rules": new_rules(str(question.get("method")), given)}
+    return question
+
+
+def read_voters(path: Path, notes: list[str] | None = None) -> list[bytes]:
+    """Returns the hashes of the credentials in a file. Raises BadFile."""
+    try:
+        return [credential_hash(credential) for credential in read_credentials(path, notes)]
+    except FileError as error:
+        raise BadFile(str(error)) from None

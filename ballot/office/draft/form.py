@@ -1,0 +1,538 @@
+"""The ballot paper as officers write it in a form, and the elections that it means."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Container, Iterator, Mapping, Sequence
+from itertools import count
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from ballot.election import majorities
+from ballot.election.counting.result import Result, Undecided
+from ballot.election.messages import Definition, Rules
+from ballot.election.quorum import share
+from ballot.election.validation import (
+    ABOUT_CHARS_MAX,
+    CANDIDATES_MAX,
+    NAME_CHARS_MAX,
+    OFFICERS_DECIDE_TIES,
+    ONE_SEAT,
+    SECRET_CANDIDATES_MAX,
+    definition_fault,
+    new_rules,
+)
+from ballot.i18n.language import later, say, say_count
+from ballot.i18n.local_time import BadTime, time_ms
+from ballot.i18n.machine_zone import machine_zone
+from ballot.i18n.numbers import listing
+from ballot.office.draft.election_file import (
+    QUESTIONS_MAX,
+    BadFile,
+    PaperFile,
+    PaperQuestion,
+    Person,
+    TooLarge,
+)
+from ballot.office.draft.reminders import hours_of
+from ballot.report.names import ANSWERS, NOBODY, own_answers, visible
+from ballot.report.notes import reason_text
+from ballot.report.sentences import NAMES_MAX, answer
+
+METHODS = {
+    "motion": later("Yes or no"),
+    "plurality": later("One choice for each seat"),
+    "approval": later("As many choices as you like"),
+    "irv": later("Ranking, for one seat"),
+    "stv-scottish-wigm": later("Ranking, for several seats"),
+    "schulze": later("Ranking, each pair is compared"),
+    "star": later("Scores from 0 to 5"),
+}
+"""What officers can choose, in words. The command line has more."""
+SEATS_FAULT = later("The number of seats is “{text}”, and not a number from 1.")
+CHOICES_FAULT = later("The number of choices is “{text}”, and not a number from 1.")
+WITH_QUORUM = ("motion", "schulze")
+
+PAPER_CHARS_MAX = 200_000
+"""Of all texts of a draft. Pages read all drafts, and each question must fit into one command."""
+TOO_MANY_QUESTIONS = later("A vote has at most {n} questions. Move the others to another vote.")
+
+PAPER_END = "\n\n\n"
+"""The end of the text about all questions, in the `about` of the first one."""
+
+_AND = re.compile(r"\s*(?:[;·\n]|,\s|\band\b)\s*")
+"""Between several majorities."""
+_WITH_WORDS = re.compile(r"more than|of (?:the )?all |members", re.IGNORECASE)
+"""A majority that only `Rules.majorities` can have."""
+_BREAKS = re.compile(r"\n{3,}")
+_LINK = re.compile(r"https?://\S")
+_METHOD_FIELD = re.compile(r"method([1-9][0-9]{0,3})")
+
+
+class BadPaper(ValueError):
+    """A ballot paper is not complete or not possible; the message says what to change."""
+
+
+class QuestionForm(msgspec.Struct, frozen=True, kw_only=True):
+    """A question as it stands in the form. `candidates` has one line for each."""
+
+    title: str = ""
+    about: str = ""
+    method: str = "motion"
+    seats: str = "1"
+    choices: str = ""
+    quorum: str = ""
+    majority: str = ""
+    candidates: str = ""
+    none: str = ""
+    """Whether members can vote for `NOBODY`: anything or nothing, as browsers send a check box."""
+    yes: str = ""
+    no: str = ""
+    abstain: str = ""
+    """The answers to a motion, in the language of the members; nothing for `ANSWERS`."""
+    tie: str = ""
+    """Whether officers decide ties, in the same way. Else a lot does, or a motion is rejected."""
+
+
+class PaperForm(msgspec.Struct, frozen=True, kw_only=True):
+    """The whole form. Times are local ones, as in "2027-01-31 18:00"."""
+
+    title: str = ""
+    about: str = ""
+    contact: str = ""
+    opens: str = ""
+    closes: str = ""
+    time_zone: str = ""
+    reminders: str = ""
+    """Hours before the close, as in "48, 4": then those get a mail who have not voted."""
+    secret: str = ""
+    """Whether members vote with envelopes: anything or nothing, as browsers send a check box."""
+    shares: str = ""
+    """Whether members have different numbers of votes: anything or nothing, as a check box."""
+    proxies: str = ""
+    """For how many others a member can vote at most; nothing means that there is no limit."""
+    language: str = ""
+    """Of the mails and pages of members whose list has none, such as pl; nothing for English."""
+    questions: tuple[QuestionForm, ...] = (QuestionForm(),)
+
+
+def read_form(form: Mapping[str, Sequence[str]]) -> PaperForm:
+    """Returns what a browser has sent. The fields of question 2 are `title2`, `method2`, ..."""
+
+    def given(name: str) -> str:
+        return "".join(form.get(name, ())[:1]).replace("\r\n", "\n").strip()
+
+    fields = PaperForm.__struct_fields__[:-1]
+    numbers = sorted(int(found[1]) for name in form if (found := _METHOD_FIELD.fullmatch(name)))
+    questions = tuple(
+        QuestionForm(**{name: given(f"{name}{n}") for name in QuestionForm.__struct_fields__})
+        for n in numbers
+    )
+    return PaperForm(**{name: given(name) for name in fields}, questions=questions)
+
+
+def check_size(form: PaperForm) -> None:
+    """Raises BadPaper if a form is too large even for a draft."""
+    parts = (_texts(form), *map(_texts, form.questions))
+    size = sum(len(text) for texts in parts for text in texts.values())
+    if size > PAPER_CHARS_MAX:
+        text = (
+            "This ballot paper has {n} characters, and the limit is {most}. Shorten it, or move "
+            "some questions to another vote."
+        )
+        raise BadPaper(say(text, n=size, most=PAPER_CHARS_MAX))
+
+
+def length_fault(text: str, most: int = NAME_CHARS_MAX) -> str | None:
+    """Returns what to say about a text that is too long, or None."""
+    if len(text) <= most:
+        return None
+    fault = "“{text}…” has {n} characters, and the limit is {most}. Shorten it."
+    return say(fault, text=" ".join(text[:30].split()), n=len(text), most=most)
+
+
+def _texts(part: PaperForm | QuestionForm) -> dict[str, str]:
+    fields = msgspec.structs.asdict(part)
+    return {name: text for name, text in fields.items() if isinstance(text, str)}
+
+
+def _check_lengths(part: PaperForm | QuestionForm) -> None:
+    """Raises BadPaper for a field that is too long. Each field has a limit, also a new one."""
+    limits = {"about": ABOUT_CHARS_MAX, "candidates": PAPER_CHARS_MAX}
+    for name, text in _texts(part).items():
+        if fault := length_fault(text, limits.get(name, NAME_CHARS_MAX)):
+            raise BadPaper(fault)
+
+
+def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
+    """Returns the definition of each question, without its list of members. Raises BadPaper."""
+    if not form.title:
+        raise BadPaper(say("The vote needs a title."))
+    if len(form.questions) > QUESTIONS_MAX:
+        raise BadPaper(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
+    check_size(form)
+    _check_lengths(form)
+    if form.shares and form.secret:
+        raise BadPaper(
+            say(
+                "A vote by share cannot be secret: a rare share names its owner. Take out one of "
+                "the two marks."
+            )
+        )
+    several, time_zone = len(form.questions) > 1, form.time_zone or machine_zone()
+    questions = []
+    for number, question in enumerate(form.questions, start=1):
+        try:
+            title = form.title if not several else ""
+            _check_lengths(question)
+            _check_candidates(question, is_secret=bool(form.secret))
+            questions.append(_question(question, title, by_share=bool(form.shares)))
+        except (BadPaper, msgspec.ValidationError) as error:
+            text = say("Question {n}: {text}", n=number, text=error) if several else str(error)
+            raise BadPaper(text) from None
+    if questions and (several or questions[0].about):
+        questions[0].about = _joined(form.about, questions[0].about or "") or msgspec.UNSET
+    elif questions:
+        questions[0].about = form.about or msgspec.UNSET
+    if questions and len(questions[0].about or "") > ABOUT_CHARS_MAX:
+        text = (
+            "The words for members and the text about the first question have more than {n} "
+            "characters together. Shorten one of them."
+        )
+        raise BadPaper(say(text, n=ABOUT_CHARS_MAX - len(PAPER_END)))
+    file = PaperFile(
+        key=key,
+        title=form.title,
+        people="members",
+        questions=tuple(questions),
+        opens=form.opens or None,
+        closes=form.closes or None,
+        time_zone=time_zone,
+    )
+    try:
+        hours_of(form.reminders)
+    except ValueError as error:
+        raise BadPaper(say("Reminders: {reason}.", reason=error)) from None
+    if form.proxies and not limit_of(form.proxies):
+        text = "Votes for others: “{text}” is no number from 1."
+        raise BadPaper(say(text, text=form.proxies[:20]))
+    try:
+        times = [time_ms(t, time_zone, only_once=True) for t in (form.opens, form.closes) if t]
+        if len(times) > 1 and times[0] >= times[1]:
+            raise BadPaper(say("Voting would close before it opens."))
+        found = file.definitions()
+        if form.shares:
+            found = {key: replace(each, roll="shares") for key, each in found.items()}
+            if fault := next(filter(None, map(definition_fault, found.values())), None):
+                raise BadFile(fault)
+        return found
+    except TooLarge as error:
+        raise BadPaper(str(error)) from None
+    except (BadFile, BadTime) as error:
+        raise _impossible(error) from None
+
+
+def _impossible(reason: object) -> BadPaper:
+    """Returns the error for what the rules of elections or of times refuse."""
+    return BadPaper(say("This is not possible: {reason}.", reason=reason_text(reason)))
+
+
+def _joined(of_paper: str, of_first: str) -> str:
+    """Returns both texts for the `about` of the first question: the log has no other place."""
+    return f"{_BREAKS.sub(PAPER_END[:2], of_paper)}{PAPER_END}{of_first}" if of_paper else of_first
+
+
+def texts_about(definition: Definition) -> tuple[str, str]:
+    """Returns the text about all questions, which the first one has, and that about this one."""
+    text = definition.about or ""
+    of_paper, end, of_question = text.partition(PAPER_END)
+    return (of_paper, of_question) if end else ("", text)
+
+
+def motion_buttons(form: PaperForm) -> dict[int, str]:
+    """Returns buttons that ask yes or no, by the number of their question.
+
+    They are for questions with a seat for each candidate: all of them would win.
+    """
+    buttons = {}
+    for number, question in enumerate(form.questions, start=1):
+        names = [_name_and_link(line)[0] for line in _lines(question.candidates)]
+        has_seats = question.method not in ONE_SEAT and question.seats.isdecimal()
+        seats = int(question.seats[:4]) if has_seats else 1
+        too_many = len(form.questions) + len(names) - 1 > QUESTIONS_MAX
+        if question.method != "motion" and 0 < len(names) <= seats and not too_many:
+            if len(names) <= NAMES_MAX:
+                buttons[number] = say(
+                    "Ask yes or no about {names}", names=listing(map(visible, names))
+                )
+            else:
+                buttons[number] = say_count(
+                    len(names),
+                    "Ask yes or no about {n} candidate",
+                    "Ask yes or no about each of {n} candidates",
+                )
+    return buttons
+
+
+def with_motions(form: PaperForm, number: int) -> PaperForm:
+    """Returns a form that asks yes or no about each candidate of a question, counted from 1."""
+    before, questions = form.questions[: number - 1], form.questions[number - 1 : number]
+    motions = []
+    for question in questions:
+        for line in _lines(question.candidates):
+            name, link = _name_and_link(line)
+            title = answer(question.title or form.title, f"{name}?")
+            about = "\n".join(filter(None, (question.about, link)))
+            motions.append(QuestionForm(title=title, about=about))
+    return msgspec.structs.replace(form, questions=(*before, *motions, *form.questions[number:]))
+
+
+def form_of(sealed: Sequence[Definition], contact: str = "") -> PaperForm:
+    """Returns the form that means these questions, so that a new vote can begin with them."""
+    first = sealed[0]
+    title = first.paper.title if first.paper and first.paper.title else first.title
+    of_paper, of_first = texts_about(first)
+    is_one_text = len(sealed) == 1 and not of_paper
+    return PaperForm(
+        title=title,
+        about=of_first if is_one_text else of_paper,
+        contact=contact,
+        time_zone=first.time_zone or "",
+        secret="1" if first.secrecy == "secret" else "",
+        shares="1" if first.by_share else "",
+        questions=tuple(
+            _question_form(each, "" if is_one_text else texts_about(each)[1]) for each in sealed
+        ),
+    )
+
+
+def run_off(definition: Definition, result: Result) -> QuestionForm | None:
+    """Returns a question between candidates whose tie left seats open or was decided by lot."""
+    open_seats = [
+        Undecided(tie.candidates, len(tie.chosen))
+        for tie in result.ties
+        if (tie.outcome, tie.by) == ("elected", "lot")
+    ]
+    open_seats += [result.undecided] if result.undecided else []
+    if not open_seats:
+        return None
+    if definition.contest.method == "motion":  # people answer it once more
+        return _question_form(definition, texts_about(definition)[1])
+    last = open_seats[-1]
+    tied = tuple(each for each in definition.contest.candidates if each.id in last.candidates)
+    contest = replace(definition.contest, candidates=tied, seats=last.seats, max_choices=None)
+    return _question_form(replace(definition, contest=contest), texts_about(definition)[1])
+
+
+def _question_form(definition: Definition, about: str) -> QuestionForm:
+    contest = definition.contest
+    rules, one_seat = contest.rules, contest.method in ONE_SEAT
+    choices = contest.max_ranks or contest.max_choices
+    own = own_answers(contest)
+    return QuestionForm(
+        title=definition.title,
+        about=about,
+        method=contest.method,
+        seats="1" if one_seat else str(contest.seats),
+        choices=str(choices) if choices else "",
+        quorum=str(rules.quorum or "; ".join(rules.quorums or ())),
+        majority=rules.threshold or rules.majority or "; ".join(rules.majorities or ()),
+        candidates="\n".join(
+            f"{c.name} {c.about or ''}".strip()
+            for c in contest.candidates
+            if not c.none_of_the_above and not own
+        ),
+        none="1" if any(c.none_of_the_above for c in contest.candidates) else "",
+        tie="1" if rules.tie == "officers" else "",
+        **own,
+    )
+
+
+def _share(text: str) -> str:
+    """Returns a share such as "66,7 %" as rules have it."""
+    return re.sub(r"(\d),(\d+ ?%)", r"\1.\2", " ".join(text.split()))
+
+
+def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> PaperQuestion:
+    form = replace(form, quorum=_share(form.quorum), majority=_share(form.majority))
+    if form.method not in METHODS:
+        raise BadPaper(say("Choose how people vote."))
+    candidates = _candidates(form)
+    if not (form.title or title):
+        raise BadPaper(say("The question is missing."))
+    if by_share:
+        _check_share(form)
+    rules: dict[str, Any] = {}
+    if form.method in WITH_QUORUM:
+        majority = "threshold" if form.method == "motion" else "majority"
+        rules = {"quorum": _whole(form.quorum) or None, majority: form.majority or None}
+        if form.method == "motion" and (more := _majorities(form, by_share=by_share)):
+            rules = more
+    elif form.quorum or form.majority:
+        text = "This way to vote has no quorum and no majority. Empty these fields."
+        raise BadPaper(say(text))
+    if form.tie and form.method in OFFICERS_DECIDE_TIES:  # the form hides it for others
+        rules["tie"] = "officers"
+    given = {name: value for name, value in rules.items() if value is not None}
+    one_seat = form.method in ONE_SEAT  # the form hides the field
+    return PaperQuestion(
+        title=form.title or title,
+        method=form.method,
+        candidates=dict[str, str | Person](candidates),
+        seats=1 if one_seat else _number(form.seats or "1", SEATS_FAULT),
+        choices=_number(form.choices, CHOICES_FAULT) if form.choices else None,
+        about=form.about or msgspec.UNSET,
+        rules=msgspec.convert(new_rules(form.method, given), Rules),
+    )
+
+
+def _check_candidates(form: QuestionForm, *, is_secret: bool) -> None:
+    """Raises BadPaper if a question has too many candidates."""
+    number = len(_lines(form.candidates)) + bool(form.none)
+    if form.method == "motion":  # the form hides its candidates
+        return
+    if number > CANDIDATES_MAX:
+        text = "There are {n} candidates, and the limit is {most}. Split the question."
+        raise BadPaper(say(text, n=number, most=CANDIDATES_MAX))
+    if is_secret and number > SECRET_CANDIDATES_MAX:
+        text = (
+            "There are {n} candidates, and the limit for secret ballots is {most}. Split the "
+            "question."
+        )
+        raise BadPaper(say(text, n=number, most=SECRET_CANDIDATES_MAX))
+
+
+def _check_share(form: QuestionForm) -> None:
+    """Raises BadPaper if members with different numbers of votes cannot have this question."""
+    if form.method.startswith("stv"):
+        text = "By share, members cannot rank for several seats. Choose another way to vote."
+        raise BadPaper(say(text))
+    if form.tie and form.method in OFFICERS_DECIDE_TIES:
+        text = "By share, a lot decides ties: the history would say that two sums are equal."
+        raise BadPaper(say(text))
+
+
+def _majorities(form: QuestionForm, *, by_share: bool) -> dict[str, Any]:
+    """Returns the rules of a motion that counts votes and members, or all of them.
+
+    Without such words, a majority is a part of yes and no, and a quorum a number of members.
+    """
+    needed, quorums = (
+        [each for each in _AND.split(text) if each] for text in (form.majority, form.quorum)
+    )
+    has_words = any(_WITH_WORDS.search(each) for each in (*needed, *quorums))
+    if not (by_share or has_words or len(needed) > 1):
+        return {}
+    needed = [each if " of " in each else f"{_with_more(each)} of votes" for each in needed]
+    quorums = [
+        each
+        if " " in each.strip("% ")
+        else f"{each} {'of all ' if set(each) & {*'/%'} else ''}members"
+        for each in quorums
+    ]
+    if fault := majorities.fault(needed, quorums):
+        raise _impossible(fault)
+    return {"majorities": tuple(needed) or None, "quorums": tuple(quorums) or None}
+
+
+def _with_more(part: str) -> str:
+    """Returns "more than 1/2" for "1/2", as motions have it whose members have one vote each."""
+    try:
+        number, whole = share(part)
+    except ValueError:
+        return part  # `majorities.fault` says what is wrong
+    return f"more than {part}" if number * 2 == whole else part
+
+
+def _number(text: str, fault: str) -> int:
+    if not (text.isascii() and text.isdecimal() and len(text) < 5 and int(text)):
+        raise BadPaper(say(fault, text=text[:20]))
+    return int(text)
+
+
+def limit_of(text: str) -> int:
+    """Returns the limit that officers have written, 0 for none, or if it is no number."""
+    return int(text) if text.isascii() and text.isdecimal() and len(text) < 4 else 0
+
+
+def _whole(text: str) -> int | str:
+    return int(text) if text.isascii() and text.isdecimal() and len(text) < 9 else text
+
+
+def _candidates(form: QuestionForm) -> dict[str, Person]:
+    """Returns the candidates by id. A line can end with a link."""
+    lines = _lines(form.candidates)
+    if form.method == "motion":
+        return _answers(form, lines)
+    if not lines:
+        raise BadPaper(say("Write the candidates, one in each line."))
+    if len(lines) == 1:
+        raise BadPaper(say("With one candidate, ask yes or no."))
+    found: dict[str, Person] = {}
+    names, untried = set[str](), dict[str, Iterator[str]]()
+    for line in lines:
+        name, link = _name_and_link(line)
+        if not name:
+            raise BadPaper(say("The link {link} has no name before it.", link=line[:80]))
+        if fault := length_fault(name) or length_fault(link, ABOUT_CHARS_MAX):
+            raise BadPaper(fault)
+        if name.casefold() in names:
+            text = "“{name}” is there twice. Add what tells the two from each other."
+            raise BadPaper(say(text, name=name))
+        names.add(name.casefold())
+        stem = _stem(name)  # the same for all names without Latin letters
+        id = next(id for id in untried.setdefault(stem, _ids(stem)) if id not in found)
+        found[id] = Person(name, about=link or msgspec.UNSET)
+    if form.none:
+        if NOBODY.casefold() in names:
+            text = "“{name}” is there twice. Take it out of the list."
+            raise BadPaper(say(text, name=NOBODY))
+        if form.method not in ONE_SEAT and form.seats not in ("", "1"):
+            raise BadPaper(say("“{name}” is for one seat only.", name=NOBODY))
+        found[id_of_name(NOBODY, found)] = Person(NOBODY, none_of_the_above=True)
+    return found
+
+
+def _answers(form: QuestionForm, lines: Sequence[str]) -> dict[str, Person]:
+    """Returns the answers to a motion. Their ids are always English, since rules read them.
+
+    Forms of earlier versions have the answers in `lines`, in English, perhaps without "Abstain".
+    """
+    given = [form.yes, form.no, form.abstain]
+    if lines and not any(given):
+        return {name.lower(): Person(name) for name in lines}
+    names = [" ".join(name.split()) or usual for name, usual in zip(given, ANSWERS, strict=True)]
+    if len({name.casefold() for name in names}) < len(names):
+        raise BadPaper(say("Two answers are the same."))
+    return {usual.lower(): Person(name) for usual, name in zip(ANSWERS, names, strict=True)}
+
+
+def _lines(text: str) -> list[str]:
+    return [" ".join(line.split()) for line in text.splitlines() if line.strip()]
+
+
+def _name_and_link(line: str) -> tuple[str, str]:
+    """Returns the name of a candidate, and the link at the end of the line, if any."""
+    link = _LINK.search(line, line.rfind(" ") + 1)
+    if link is None:
+        return line, ""
+    name = line[: link.start()].rstrip()
+    return name[:-1].rstrip() if name.endswith(("|", ";")) else name, line[link.start() :]
+
+
+def id_of_name(name: str, taken: Container[str]) -> str:
+    """Returns a short id from the letters of a name, which is not taken yet."""
+    return next(id for id in _ids(_stem(name)) if id not in taken)
+
+
+def _stem(name: str) -> str:
+    plain = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode().lower()
+    return "-".join(re.findall(r"[a-z0-9]+", plain))[:40].strip("-") or "no-name"
+
+
+def _ids(stem: str) -> Iterator[str]:
+    yield stem
+    yield from (f"{stem}-{number}" for number in count(2))

@@ -1,0 +1,104 @@
+"""What officers should know before they seal a vote: what cannot work, or not as they expect.
+
+All of it is possible, and some of it is meant. So pages show it, and forbid nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+import msgspec
+
+from ballot.election.messages import Definition
+from ballot.election.quorum import quorum_number, share
+from ballot.election.validation import KIND_OF_METHOD
+from ballot.i18n.language import current, say, say_count
+from ballot.report.conditions import rules_without_effect
+
+
+def doubts(questions: Sequence[Definition], members: int, now: int) -> list[str]:
+    """Returns sentences on a ballot paper. `now` is the time in milliseconds since 1970."""
+    first, several = questions[0], len(questions) > 1
+    found = []
+    for title, uses in Counter(each.title for each in questions).items():
+        if uses > 1:
+            found.append(
+                say_count(
+                    uses,
+                    "{n} question has the title “{title}”.",
+                    "{n} questions have the same title, “{title}”.",
+                    title=title,
+                )
+            )
+    if first.closes and first.closes <= now:
+        closes = current().when(first.closes, first.time_zone or "")
+        found.append(say("This closing time is over: {time}. Write a later one.", time=closes))
+    for each in questions:
+        texts = _doubts(each, members)
+        if several:
+            texts = (say("“{title}”: {text}", title=each.title, text=text) for text in texts)
+        found += texts
+    return found
+
+
+def _doubts(definition: Definition, members: int) -> Iterable[str]:
+    contest = definition.contest
+    rules = contest.rules
+    yield from rules_without_effect(contest)
+    if contest.method == "motion":
+        needed = quorum_number(rules.quorum, members) if rules.quorum else None
+        if needed and members and needed > members:
+            quorum = say_count(
+                needed, "The quorum needs {n} ballot.", "The quorum needs {n} ballots."
+            )
+            reached = say_count(
+                members,
+                "Only {n} member can vote, so nobody can reach this quorum.",
+                "Only {n} members can vote, so nobody can reach this quorum.",
+            )
+            yield f"{quorum} {reached}"
+        part, whole = share(rules.threshold or "1/2")
+        if part > whole:
+            text = "A majority of {part} is more than all votes: nobody can reach it."
+            yield say(text, part=rules.threshold)
+    elif contest.seats >= len(contest.candidates):
+        if KIND_OF_METHOD[contest.method] == "r":
+            wins = say("There is a seat for each candidate. So each wins, even without a vote.")
+        else:
+            wins = say("There is a seat for each candidate. So each wins, even with a single vote.")
+        yield f"{wins} {say('To let members say no, ask yes or no about each candidate.')}"
+
+
+def same_title(one: str, other: str) -> bool:
+    """Returns whether members would take one title for the other."""
+    return _plain(one) == _plain(other)
+
+
+def _plain(title: str) -> str:
+    return " ".join(title.casefold().split())
+
+
+class Namesake(msgspec.Struct, frozen=True):
+    """Another vote with the same title. It closed or closes at `at`, or 0 if that is not known."""
+
+    is_sealed: bool = False
+    has_closed: bool = False
+    at: int = 0
+    zone: str = ""
+
+
+def namesake_sentence(others: Sequence[Namesake]) -> str:
+    """Returns a sentence on the latest vote with the same title, or nothing if there is none."""
+    if not others:
+        return ""
+    latest = max(others, key=lambda each: (each.is_sealed, each.at or float("inf")))
+    day = current().day(latest.at, latest.zone)
+    if not latest.is_sealed:
+        state = say("It is not sealed yet.")
+    elif latest.has_closed:
+        state = say("It closed on {day}.", day=day) if latest.at else say("It has closed.")
+    else:
+        state = say("It closes on {day}.", day=day) if latest.at else say("It has no closing time.")
+    more = say("Add the year, for example, so that members can tell them apart.")
+    return f"{say('Another vote has the same title.')} {state} {more}"

@@ -1,0 +1,1 @@
+"""Mails to members and officers: their texts, their queue, and SMTP."""

@@ -1,0 +1,381 @@
+"""The texts of all mails, and how officers change them. Each line is translated by itself.
+
+A text has placeholders such as `{name}`. A line whose placeholder has no content is left out, such
+as the one with `{second link}` for a single community.
+
+The store keeps the text with its placeholders. Only `filled` puts names and codes in, when a mail
+leaves or somebody looks at it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
+
+import msgspec
+
+from ballot.election.candidates import sentences
+from ballot.election.codes import new_code
+from ballot.election.officers import SECRETS, SUBJECT_CHARS_MAX, TEXT_CHARS_MAX
+from ballot.files.lists.links import personal_link
+from ballot.i18n.catalog import PLACEHOLDER
+from ballot.i18n.language import Language, address, current, language, languages, say, speaking
+from ballot.i18n.numbers import listing
+from ballot.office.database import CODE_MARK, Mail, MailKind, Member, Vote, hash_text
+from ballot.report.names import visible
+from ballot.report.stages import ABOUT_BALLOTS, WITH_LINKS, Stage, stage_of
+
+TO_NON_VOTERS = ("reminder", "new time")
+PLACEHOLDERS = (
+    *("name", "vote", "link", "second link", "code", "closing time", "contact", "result"),
+)
+NO_NAME, NO_CONTACT = "member", "just answer this mail"
+SAMPLE = "Sample: "
+HIDDEN = "····-····-····-····"
+"""Stands in place of a code for those who may not see it."""
+
+_MARKED = re.compile(f"{CODE_MARK}(\\d+){CODE_MARK}")
+_LINK = f"(?:{'|'.join(map(re.escape, SECRETS))})"
+_JOINED = re.compile(rf"(?<=[^ \n]){_LINK}|{_LINK}(?=[^ \n])")
+
+
+class Template(msgspec.Struct, frozen=True):
+    """The subject and the text of a mail, with placeholders."""
+
+    subject: str
+    text: str
+
+
+ALWAYS = {
+    "second link": "If it does not open, vote at another community: {second link}",
+    "code": "If a page asks for your code: {code}",
+    "closing time": "Voting closes: {closing time}.",
+    "contact": "Questions? {contact}",
+}
+"""Lines that each mail with a link has. Those that officers take out are added at its end."""
+
+AGAIN = "Until voting closes, you can open your link and vote again. Only your last ballot counts."
+"""Stands in mails about ballots, which can leave after the close: then it is left out."""
+
+_LINES = "\n".join(ALWAYS.values())
+_SECRET = "Keep this mail to yourself: who has your link can vote in your place."
+
+TEMPLATES: dict[MailKind, Template] = {
+    "invitation": Template(
+        "{vote}: your link to vote",
+        f"Dear {{name}},\n\nthis is your personal link to vote in “{{vote}}”:\n\n{{link}}\n\n"
+        f"{_LINES}\n\n{_SECRET}\n",
+    ),
+    "reminder": Template(
+        "{vote}: your ballot is missing",
+        "Dear {name},\n\nyour ballot in “{vote}” is still missing. This is your personal link:\n\n"
+        f"{{link}}\n\n{_LINES}\n\n{_SECRET}\n",
+    ),
+    "new link": Template(
+        "{vote}: your new link",
+        "Dear {name},\n\nyou have a new personal link to vote in “{vote}”:\n\n{link}\n\n"
+        "Your old link has ended. If you have voted with it, that ballot does not count any more: "
+        "please vote again.\n"
+        f"{_LINES}\n\n{_SECRET}\n",
+    ),
+    "link": Template(
+        "{vote}: your link again",
+        "Dear {name},\n\nsomebody has asked for your link to vote in “{vote}”. Here it is:\n\n"
+        f"{{link}}\n\n{_LINES}\n\n{_SECRET}\n",
+    ),
+    "receipt": Template(
+        "{vote}: your ballot is in the box",
+        "Dear {name},\n\nyour ballot in “{vote}” is in the box.\n\nNot you? Tell us: {contact}\n\n"
+        f"{AGAIN}\n",
+    ),
+    "replaced": Template(
+        "{vote}: your ballot was replaced",
+        "Dear {name},\n\nyour ballot in “{vote}” was replaced by a newer one.\n\n"
+        "Not you? Tell us: {contact}\n\n"
+        f"{AGAIN}\n",
+    ),
+    "on paper": Template(
+        "{vote}: you vote on paper",
+        "Dear {name},\n\nthe officers have noted that you vote on paper in “{vote}”. So you "
+        "cannot vote with your personal link any more.\n\nNot you? Tell us: {contact}\n",
+    ),
+    "proxy": Template(
+        "{vote}: {proxy} votes for you",
+        "Dear {name},\n\n{proxy} has got the link for your vote in “{vote}”, and votes for you. "
+        "You get a mail when that is done.\n\nIs this wrong, or do you want to vote yourself? "
+        "Tell us: {contact}\n",
+    ),
+    "new time": Template(
+        "{vote}: a new closing time",
+        "Dear {name},\n\nthe closing time of “{vote}” has changed.\n\n"
+        "Voting closes: {closing time}.\n\nYour personal link stays the same.\n\n"
+        "Questions? {contact}\n",
+    ),
+    "candidates": Template(
+        "{vote}: a candidate has changed",
+        "Dear {name},\n\nthe ballot of “{vote}” has changed:\n\n{changes}\n\n"
+        "If you have voted, your ballot is still in the box. Until voting closes, you can open "
+        "your personal link and vote again.\n\nQuestions? {contact}\n",
+    ),
+    "void": Template(
+        "{vote}: this vote is void",
+        "Dear {name},\n\nthe officers have declared the vote “{vote}” void. No ballot counts, and "
+        "you cannot vote any more.\n\nWhat has happened: {result}\n\nQuestions? {contact}\n",
+    ),
+    "result": Template(
+        "{vote}: the result",
+        "Dear {name},\n\nthe result of “{vote}” is here:\n\n{result}\n\nQuestions? {contact}\n",
+    ),
+}
+"""The texts that officers begin with."""
+
+
+def language_for(member: Member, vote: Vote, *, link: bool = False) -> Language:
+    """Returns the language of a member, or of who votes for this one if it is about the `link`."""
+    code = member.proxy.language if link and member.proxy else member.language
+    return language(code or vote.paper.language)
+
+
+@cache
+def usual_text(kind: MailKind, to: Language) -> Template:
+    """Returns the text with which officers begin, in a language."""
+    with speaking(to):
+        text = "\n".join(map(_translated, TEMPLATES[kind].text.split("\n")))
+        return Template(say(TEMPLATES[kind].subject), text)
+
+
+def _translated(line: str) -> str:
+    return say(line) if PLACEHOLDER.sub("", line).strip() else line
+
+
+def is_usual(kind: MailKind, template: Template) -> bool:
+    """Returns whether a text is the usual one, in some language."""
+    return any(template == usual_text(kind, each) for each in languages().values())
+
+
+def has_links(template: Template) -> bool:
+    """Returns whether members get a link or a code with this text."""
+    return any(secret in template.text for secret in SECRETS)
+
+
+def placeholders() -> str:
+    """Returns all placeholders that officers can write, as "{name}, {vote} and {link}"."""
+    return listing(f"{{{name}}}" for name in PLACEHOLDERS)
+
+
+def template_fault(kind: MailKind, template: Template) -> str | None:
+    """Returns in one sentence what is wrong with a text of an officer, or None."""
+    subject, text = template.subject, template.text
+    in_subject, in_text = (set(PLACEHOLDER.findall(part)) for part in (subject, text))
+    own = {"candidates": {"changes"}, "proxy": {"proxy"}}.get(kind, set())
+    if unknown := sorted((in_subject | in_text) - {*PLACEHOLDERS} - own):
+        fault = "{word} is not known. Use one of these: {words}."
+        return say(fault, word=f"{{{unknown[0][:40]}}}", words=placeholders())
+    if secret := [each for each in SECRETS if each in subject]:
+        return say("Subjects are easy to see: put {word} into the text.", word=secret[0])
+    if kind in WITH_LINKS and "link" not in in_text:
+        return say("The text needs {link}: without it, members cannot vote.")
+    if joined := _JOINED.search(text):  # such as https://other.example/?{code}
+        fault = "Put a space before and after {word}: else it becomes a part of other words."
+        return say(fault, word=joined[0])
+    if not subject.strip() or not text.strip():
+        return say("A mail needs a subject and a text.")
+    if len(subject) > SUBJECT_CHARS_MAX:
+        return say("The subject has more than {n} characters.", n=SUBJECT_CHARS_MAX)
+    if len(text) > TEXT_CHARS_MAX:
+        return say("The text has more than {n} characters.", n=TEXT_CHARS_MAX)
+    for each in {*subject, *text} - {*"\n\t"}:
+        if visible(each).startswith("[U+"):
+            return say("Take out the invisible character {character}.", character=visible(each))
+    return None
+
+
+def can_get(kind: MailKind, member: Member) -> bool:
+    """Returns whether a member has an address for a mail.
+
+    A receipt also goes to one that an officer has marked as wrong: else that officer could vote in
+    place of this member, and nobody would notice.
+    """
+    if kind in WITH_LINKS and member.proxy:
+        return bool(member.proxy.email)
+    return bool(member.email) and (kind in ABOUT_BALLOTS or not member.wrong)
+
+
+def new_mails(
+    kind: MailKind,
+    vote: Vote,
+    members: Iterable[Member],
+    now: int,
+    template: Template | None = None,
+) -> list[Mail]:
+    """Returns a mail for each of these members who should get one of this kind.
+
+    That is nobody without a valid code or a good address. Some mails are only for those who have
+    not voted. Without a `template` of the officers, each gets the usual text in the own language.
+    """
+    own = None if template is None or is_usual(kind, template) else template
+    texts = dict[str, Template]()
+    mails = []
+    for member in members:
+        if not member.code or not can_get(kind, member):
+            continue
+        if kind in TO_NON_VOTERS and member.voted_at:
+            continue
+        to = language_for(member, vote, link=kind in WITH_LINKS)
+        if to.code not in texts:
+            texts[to.code] = _with_links(kind, own or usual_text(kind, to), to)
+        text = texts[to.code]
+        mails.append(
+            Mail(
+                key=vote.key,
+                member=member.number,
+                kind=kind,
+                address=member.link_email if kind in WITH_LINKS else member.email,
+                subject=text.subject,
+                text=text.text,
+                code=hash_text(member.code) if has_links(text) else "",
+                at=now,
+                language=to.code if to.query else "",
+            )
+        )
+    return mails
+
+
+def _with_links(kind: MailKind, template: Template, to: Language) -> Template:
+    """Returns a text with all lines that each mail with a link has."""
+    if kind not in WITH_LINKS:
+        return template
+    with speaking(to):
+        missing = [say(line) for name, line in ALWAYS.items() if f"{{{name}}}" not in template.text]
+    return Template(template.subject, "\n".join([template.text.rstrip(), *missing, ""]))
+
+
+def sample_mail(
+    kind: MailKind,
+    vote: Vote,
+    address: str,
+    now: int,
+    template: Template | None = None,
+    language: str = "",
+) -> Mail:
+    """Returns a mail as members will get it, for an officer. Its code is not valid."""
+    nobody = msgspec.structs.replace(_nobody(address), language=language)
+    (mail,) = new_mails(kind, vote, [nobody], now, template)
+    return msgspec.structs.replace(mail, kind="sample", subject=f"{SAMPLE}{mail.subject}")
+
+
+def _nobody(address: str) -> Member:
+    return Member(number=0, name="Sample Member", email=address, code=new_code(bytes(10)))
+
+
+def filled(
+    mail: Mail,
+    vote: Vote,
+    members: Iterable[Member],
+    sites: Sequence[str],
+    *,
+    shows_codes: bool = True,
+) -> Template:
+    """Returns the subject and the text of a mail as it is sent, or without its codes.
+
+    `members` are those of the mail. `sites` are the addresses of the own community, and of a second
+    one, if any.
+    """
+    with speaking(language(mail.language)):
+        return _written(mail, vote, [*members], sites, shows_codes=shows_codes)
+
+
+def _written(
+    mail: Mail, vote: Vote, members: list[Member], sites: Sequence[str], *, shows_codes: bool
+) -> Template:
+    people = [_nobody(mail.address)] if mail.kind == "sample" else members
+    codes = {member.number: member.code if shows_codes else HIDDEN for member in people}
+    if mail.complete:
+        complete = _MARKED.sub(lambda found: codes.get(int(found[1])) or HIDDEN, mail.text)
+        return Template(mail.subject, complete)
+    present = mail.text.replace(f"\n{say(AGAIN)}\n", "") if vote.closed_at else mail.text
+    subject, text = (
+        [PLACEHOLDER.split(line) for line in part.splitlines()] for part in (mail.subject, present)
+    )
+    of_vote = _of_vote(vote, sites)
+    subjects: list[str] = []
+    texts: list[str] = []
+    for member in people:
+        code = codes[member.number] or HIDDEN
+        links = [personal_link(site, vote.key, code, current().query) for site in sites[:2]]
+        represents = member.proxy if mail.kind in WITH_LINKS else None
+        name = _one_line(member.name) or say(NO_NAME)
+        content = {
+            **of_vote,
+            "name": _one_line(represents.name) if represents else name,
+            "proxy": _one_line(member.proxy.name) if member.proxy else "",
+            "link": links[0],
+            "second link": "".join(links[1:]),
+            "code": code,
+        }
+        whose = f" ({say('for {name}', name=name)})" if represents else ""
+        subjects.append(f"{' '.join(_filled(subject, content).split())}{whose}")
+        if represents:
+            first = say("With the link in this mail, you vote for {name}.", name=name)
+            texts.append(f"{first}\n\n{_filled(text, content)}")
+        else:
+            texts.append(_filled(text, content))
+    if vote.is_of_guests:
+        guests = community_of(vote)
+        texts.append(
+            say("This mail is from officers of {name}, who are guests here.", name=guests) + "\n"
+        )
+    return Template(subjects[0] if subjects else mail.subject, "\n\n".join(texts))
+
+
+def stage_of_vote(vote: Vote) -> Stage:
+    """Returns the stage of a sealed vote, as the site saw it last."""
+    if vote.is_void:
+        return stage_of("voided")
+    if vote.counts_slips:
+        return stage_of("open", counts_slips=True)
+    return stage_of("certified" if vote.ended_at else "closed" if vote.closed_at else "open")
+
+
+def community_of(vote: Vote) -> str:
+    """Returns the community whose officers have begun a vote."""
+    return vote.key.partition("/")[0].upper()
+
+
+def _of_vote(vote: Vote, sites: Sequence[str]) -> dict[str, str]:
+    """Returns what replaces the placeholders that are the same for all members."""
+    first = next(iter(vote.sealed.values()), None)
+    title = first.title if first else vote.key
+    if first and first.paper and first.paper.title:
+        title = first.paper.title
+    closes = vote.closes or (first.closes if first else 0) or 0
+    return {
+        "vote": _one_line(title),
+        "closing time": current().when(closes, (first and first.time_zone) or "") if closes else "",
+        "contact": _one_line(vote.contact) or say(NO_CONTACT),
+        "changes": "\n".join(
+            _one_line(text)
+            for key, changes in vote.candidates.items()
+            for text in sentences(vote.sealed[key], changes, say)
+        ),
+        "result": address(f"{sites[0].rstrip('/')}/elections/{vote.key}"),
+    }
+
+
+def _one_line(text: str) -> str:
+    return visible(" ".join(text.split()))
+
+
+def _filled(lines: Sequence[Sequence[str]], content: Mapping[str, str]) -> str:
+    """Fills in a text once, so that a name such as `{link}` stays a name.
+
+    Each line has its texts and its placeholders in turn.
+    """
+    filled = []
+    for line in lines:
+        parts = list(line)
+        parts[1::2] = [content.get(name, f"{{{name}}}") for name in line[1::2]]
+        if all(parts[1::2]):
+            filled.append("".join(parts))
+    return "\n".join(filled) + "\n"

@@ -1,0 +1,397 @@
+"""Sends the mails that wait in the store, through the mail server of the community.
+
+Each attempt is saved before the mail leaves, and its outcome after it. So after a crash only the
+mail on its way is sent again, with the same Message-ID: mail programs can drop the copy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import re
+import sys
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from email.errors import HeaderParseError
+from email.header import decode_header, make_header
+from email.headerregistry import Address
+from email.message import EmailMessage
+from email.utils import formatdate, parseaddr
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+import aiosmtplib
+import msgspec
+from msgspec.structs import replace
+
+from ballot.cluster.records import LOOPBACK
+from ballot.office.clock import now_ms
+from ballot.office.database import (
+    URGENCY,
+    Mail,
+    MailState,
+    Member,
+    OfficeError,
+    Store,
+    Vote,
+    hash_text,
+)
+from ballot.office.mail.headers import address_header, text_header
+from ballot.office.mail.mail_texts import (
+    TO_NON_VOTERS,
+    can_get,
+    community_of,
+    filled,
+    stage_of_vote,
+)
+from ballot.office.mail.rate_limit import Pace
+from ballot.office.mail.smtp_replies import Fault, common_words, fault_of, is_certain, names_address
+from ballot.office.members.member_list import ascii_domain, mail_address
+from ballot.report.stages import WITH_LINKS
+
+MAILS_PER_HOUR = 200
+"""Without a setting. Usual web hosters accept 250, and throw the rest away."""
+MAILS_PER_HOUR_MIN, MAILS_PER_HOUR_MAX = 10, 1_000_000
+TRIES_MAX = 16
+"""How often a mail is tried if the server refuses it for now: for 32 hours.
+
+An answer about the sender is no try, such as at a daily limit. That mail waits until it is outdated
+or its vote is deleted.
+"""
+RETRY_MS_FIRST, RETRY_MS_MAX = 60_000, 4 * 3_600_000
+"""The pause before the next try of a mail. It doubles."""
+SERVER_SECONDS_FIRST, SERVER_SECONDS_MAX = 5.0, 900.0
+"""The pause of all mails if the server does not work. It doubles, too, without an end."""
+SENDER_SECONDS_MAX = 60.0
+"""The same if the server refuses the sender: perhaps it means only some mails."""
+TEXT_TRIES_MAX = 3
+"""How often a mail is tried if the server refuses its text."""
+ALIKE_MAX = 3
+"""Mails in a row that a server refuses with the same words, until it has the fault itself."""
+ANSWER_SECONDS_MAX, DATA_SECONDS_MAX = 300.0, 600.0
+"""How long the server may need for an answer, and for that to a message: RFC 5321, 4.5.3.2. Whoever
+waits less, sends copies to people whose server checks a message for long.
+"""
+QUIT_SECONDS_MAX = 2.0
+POLL_SECONDS = 1.0
+TURN = 10
+"""One of so many mails is the oldest of those that are less urgent: they never starve."""
+IDLE_MS_MAX = 30_000
+"""How long a connection stays open without a mail. Servers close it after some minutes."""
+ANSWER_CHARS_MAX = 500
+
+TRIES_OF: dict[Fault, int] = {
+    "sender": TRIES_MAX,
+    "later": TRIES_MAX,
+    "mail": TEXT_TRIES_MAX,
+    "address": 1,
+}
+REFUSED = (aiosmtplib.SMTPRecipientsRefused, aiosmtplib.SMTPDataError)
+
+PORTS = {"smtp": 587, "smtps": 465}
+URL_HELP = (
+    "SMTP_URL: expected smtp://user:password@host:587, or smtps:// for a port with TLS only; "
+    "write special characters of the password as %XX, such as %40 for @"
+)
+HOUR_HELP = (
+    f"MAILS_PER_HOUR: expected a number from {MAILS_PER_HOUR_MIN} to {MAILS_PER_HOUR_MAX:,}, "
+    "without a comma: how many mails your provider accepts in an hour"
+)
+FROM_HELP = "MAIL_FROM: expected the address of the sender, such as Lake Club <vote@lake.example>"
+
+
+class MailServer(msgspec.Struct, frozen=True, kw_only=True):
+    """The server through which mails leave, and their sender. `tls`: from the first byte on."""
+
+    host: str
+    port: int
+    user: str | None = None
+    password: str | None = None
+    tls: bool = False
+    sender: Address
+    per_hour: int = MAILS_PER_HOUR
+
+
+class NoAnswer(Exception):
+    """The server has not answered to a message. Perhaps it delivers it."""
+
+
+class Connection(aiosmtplib.SMTP):
+    """A connection to the server, not open yet. To other machines, it is always encrypted."""
+
+    def __init__(self, server: MailServer) -> None:
+        super().__init__(
+            hostname=server.host,
+            port=server.port,
+            username=server.user,
+            password=server.password,
+            use_tls=server.tls,
+            start_tls=not server.tls and server.host not in LOOPBACK,
+            local_hostname=server.sender.domain,  # many servers refuse the usual "localhost"
+            timeout=ANSWER_SECONDS_MAX,
+        )
+
+    async def open(self) -> None:
+        """Connects if necessary. Raises OSError or SMTPException: no error is about a mail."""
+        if self.is_connected:
+            return
+        self.close()
+        try:
+            await self.connect()
+        except (ValueError, aiosmtplib.SMTPNotSupported) as error:  # such as an odd host name
+            raise ConnectionError(_words(error)) from None
+
+    async def data(self, message: str | bytes, /, **_: Any) -> aiosmtplib.SMTPResponse:
+        """Sends a message. Raises NoAnswer if it can have arrived."""
+        try:
+            return await super().data(message, timeout=DATA_SECONDS_MAX)
+        except (aiosmtplib.SMTPServerDisconnected, aiosmtplib.SMTPTimeoutError) as error:
+            raise NoAnswer(f"no answer to the message: {_words(error)}") from None
+
+    async def leave(self) -> None:
+        """Ends the connection, if there is one."""
+        if self.is_connected:
+            with suppress(OSError, aiosmtplib.SMTPException):
+                await self.quit(timeout=QUIT_SECONDS_MAX)
+        self.close()
+
+
+def mail_server(environment: Mapping[str, str]) -> MailServer | None:
+    """Returns the server of `SMTP_URL`, `MAIL_FROM` and `MAILS_PER_HOUR`, None without the first.
+
+    Raises OfficeError.
+    """
+    if not (url := environment.get("SMTP_URL", "").strip()):
+        return None
+    try:
+        parts = urlsplit(url)
+        port = parts.port or PORTS[parts.scheme]
+    except (ValueError, KeyError):
+        raise OfficeError(URL_HELP) from None
+    if not parts.hostname or parts.path.strip("/") or parts.query or parts.fragment:
+        raise OfficeError(URL_HELP)
+    if (parts.username is None) != (parts.password is None):
+        raise OfficeError(URL_HELP)
+    name, address = parseaddr(environment.get("MAIL_FROM", ""))
+    with suppress(HeaderParseError, LookupError, ValueError):  # else it is no encoded word
+        name = str(make_header(decode_header(name))) if name.isascii() else name
+    if not (mail_address(address) == address and address.isascii() and name.isprintable()):
+        raise OfficeError(FROM_HELP)
+    per_hour = environment.get("MAILS_PER_HOUR", "").strip() or str(MAILS_PER_HOUR)
+    if not (
+        re.fullmatch("[0-9]{1,7}", per_hour)
+        and MAILS_PER_HOUR_MIN <= int(per_hour) <= MAILS_PER_HOUR_MAX
+    ):
+        raise OfficeError(HOUR_HELP)
+    return MailServer(
+        host=parts.hostname,
+        port=port,
+        user=None if parts.username is None else unquote(parts.username),
+        password=None if parts.password is None else unquote(parts.password),
+        tls=parts.scheme == "smtps",
+        sender=Address(name, addr_spec=address),
+        per_hour=int(per_hour),
+    )
+
+
+async def send_mails(
+    store: Store,
+    server: MailServer,
+    sites: Sequence[str],
+    *,
+    now: Callable[[], int] = now_ms,
+    sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
+) -> None:
+    """Sends mails until it is cancelled. Raises OfficeError if the store cannot be written.
+
+    `sites` are the addresses for links: of the own community, and of a second one, if any.
+    """
+    smtp, failures, alike = Connection(server), 0, _Alike()
+    pace, turn, last = Pace(server.per_hour, store.tries()), 0, now()
+    accepted_at = 0
+
+    async def rest(seconds: float) -> None:
+        if now() - last > IDLE_MS_MAX:
+            await smtp.leave()
+        await sleep(min(seconds, POLL_SECONDS))
+
+    try:
+        while True:
+            mail = _next(store, pace, now(), is_turn_of_others=turn >= TURN)
+            if mail is None:
+                await rest(POLL_SECONDS)
+                continue
+            vote, members = store.vote(mail.key), members_of(store, mail)
+            if vote is None or _is_outdated(mail, vote, members):
+                store.update_mail(replace(mail, state="outdated", at=now()))
+                continue
+            is_urgent = not URGENCY[mail.kind]
+            if wait := pace.wait_ms(now(), is_urgent=is_urgent):
+                await rest(wait / 1000)
+                continue
+            last = now()
+            tried = replace(mail, tries=mail.tries + 1, at=last, due=last + _pause_ms(mail))
+            try:
+                message = _message(tried, vote, members, server.sender, sites)
+            except Exception as error:  # whatever is wrong with it, the others must leave
+                store.update_mail(replace(tried, state="refused", answer=_words(error)))
+                continue
+            store.begin_try(tried)
+            pace.add(last, is_urgent=is_urgent)
+            turn = 1 if turn >= TURN else turn + 1
+            try:
+                await smtp.open()
+                to = ascii_domain(mail.address)
+                _, answer = await smtp.send_message(
+                    message, sender=server.sender.addr_spec, recipients=[to]
+                )
+            except (OSError, ValueError, NoAnswer, aiosmtplib.SMTPException) as error:
+                fault = _fault(error)
+                tried = replace(tried, answer=_words(error))
+                if is_about_sender := fault == "sender":  # only the pause of this mail grows
+                    tried = replace(tried, tries=mail.tries)
+                # If the server has taken others since the last try, it means this one. But words
+                # that name no cause can be those of a limit, which was reached again.
+                is_sure = mail.tries > 0 and accepted_at > mail.at and names_address(tried.answer)
+                is_refused = fault in ("address", "mail") and not is_sure
+                if is_refused and (again := alike.add(tried, error)):
+                    fault = "sender"
+                    for each in again:
+                        if each.tries < TRIES_MAX:
+                            store.update_mail(each)
+                if fault == "server":  # this was no try
+                    store.update_mail(replace(mail, answer=tried.answer))
+                else:
+                    is_last = tried.tries >= TRIES_OF[fault] and not is_about_sender
+                    state: MailState = "refused" if is_last else "waiting"
+                    store.update_mail(replace(tried, state=state))
+                if fault in ("server", "sender"):
+                    await smtp.leave()
+                    longest = SENDER_SECONDS_MAX if fault == "sender" else SERVER_SECONDS_MAX
+                    pause = min(SERVER_SECONDS_FIRST * 2**failures, longest)
+                    failures = min(failures + 1, 10)
+                    print(
+                        f"mails wait for {pause:g} s: {tried.answer}", file=sys.stderr, flush=True
+                    )
+                    await sleep(pause)
+            else:
+                failures, alike, accepted_at = 0, _Alike(), last
+                store.update_mail(replace(tried, state="sent", answer=answer[:ANSWER_CHARS_MAX]))
+    finally:
+        await smtp.leave()
+
+
+class _Alike:
+    """The last mails, if a server has refused them with the same words."""
+
+    def __init__(self) -> None:
+        self.words, self.ids, self.mails = "", set[int](), list[Mail]()
+
+    def add(self, mail: Mail, error: Exception) -> list[Mail]:
+        """Returns the mails that wait again, since the server has the fault and not they."""
+        if not isinstance(error, REFUSED) or is_certain(mail.answer.partition(" ")[2]):
+            return []
+        words = common_words(mail.answer, mail.address)
+        if words != self.words:
+            self.words, self.ids, self.mails = words, set(), []
+        self.ids.add(mail.id)
+        self.mails.append(mail)
+        if len(self.ids) < ALIKE_MAX:
+            return []
+        again, self.mails = self.mails, []
+        return again
+
+
+def members_of(store: Store, mail: Mail) -> list[Member]:
+    """Returns the members who get their text with a mail.
+
+    Others with the same address do not if they were removed, or have a link for a new address.
+    """
+    found = [store.member(mail.key, number) for number in (mail.member, *mail.also)]
+    return [
+        member
+        for member in found
+        if member is not None
+        and (
+            member.number == mail.member
+            or (member.code and member.link_email.casefold() == mail.address.casefold())
+        )
+    ]
+
+
+def _next(store: Store, pace: Pace, now: int, *, is_turn_of_others: bool) -> Mail | None:
+    """Returns the mail that leaves next, perhaps after a pause."""
+    first = store.next_mail(now)
+    if first and is_turn_of_others and not pace.wait_ms(now, is_urgent=False):
+        return store.next_mail(now, after=URGENCY[first.kind]) or first
+    return first
+
+
+def _pause_ms(mail: Mail) -> int:
+    """Returns the pause after one more attempt: twice the last one."""
+    return min(max(2 * (mail.due - mail.at), RETRY_MS_FIRST), RETRY_MS_MAX)
+
+
+def _is_outdated(mail: Mail, vote: Vote, members: Sequence[Member]) -> bool:
+    """Returns whether a mail has lost its purpose while it waited."""
+    if mail.kind in ("sample", "request"):  # these are to officers
+        return False
+    member = next((each for each in members if each.number == mail.member), None)
+    if member is None or not can_get(mail.kind, member):
+        return True
+    if (mail.code or mail.kind in WITH_LINKS) and mail.code != hash_text(member.code):
+        return True
+    if mail.kind not in stage_of_vote(vote).mails:
+        return True
+    return mail.kind in TO_NON_VOTERS and member.voted_at > 0
+
+
+def _message(
+    mail: Mail, vote: Vote, members: Sequence[Member], sender: Address, sites: Sequence[str]
+) -> EmailMessage:
+    """Returns a mail as it is sent. Raises ValueError if its address cannot be one."""
+    if mail_address(mail.address) != mail.address:
+        raise ValueError("this is not a mail address")
+    # Not the text: it changes if voting is extended between two tries of the same mail.
+    same = msgspec.json.encode([mail.id, mail.key, mail.address, mail.kind, mail.code])
+    written = filled(mail, vote, members, sites)
+    name = sender.display_name
+    if vote.is_of_guests:
+        name = f"{community_of(vote)}, guest of {name or sender.domain}"
+    message = EmailMessage()
+    message["From"] = address_header("From", sender.addr_spec, name)
+    message["To"] = address_header("To", ascii_domain(mail.address))
+    message["Subject"] = text_header("Subject", written.subject)
+    message["Date"] = formatdate(mail.at / 1000)
+    message["Message-ID"] = f"<{hashlib.sha256(same).hexdigest()[:32]}@{sender.domain}>"
+    message["Auto-Submitted"] = "auto-generated"  # so that nobody's holiday notice answers
+    if (answers := mail_address(vote.contact)) and answers.isascii():
+        message["Reply-To"] = address_header("Reply-To", answers)
+    message.set_content(written.text, cte="quoted-printable")
+    return message
+
+
+def _fault(error: Exception) -> Fault:
+    """Returns who has the fault if a mail has not left."""
+    if isinstance(error, aiosmtplib.SMTPRecipientsRefused):
+        (error,) = error.recipients
+    match error:
+        case aiosmtplib.SMTPRecipientRefused():
+            return fault_of("RCPT", error.code, error.message)
+        case aiosmtplib.SMTPDataError():
+            return fault_of("DATA", error.code, error.message)
+        case NoAnswer():
+            return "later"
+        case aiosmtplib.SMTPNotSupported() | ValueError():
+            return "address"  # such as one that needs SMTPUTF8
+    return "server"
+
+
+def _words(error: Exception) -> str:
+    """Returns what the server said, or what else went wrong."""
+    if isinstance(error, aiosmtplib.SMTPRecipientsRefused):
+        (error,) = error.recipients
+    text = str(error) or type(error).__name__
+    if isinstance(error, aiosmtplib.SMTPResponseException):
+        text = f"{error.code} {error.message}"
+    return " ".join(text.split())[:ANSWER_CHARS_MAX]

@@ -1,0 +1,160 @@
+"""Mails to officers: another one asks for something, and needs a second one.
+
+Each officer gets one mail for each request, without codes, and with a link that has no token. Who
+has had it stands in the store, so a restart sends nothing again. A mail that still waits when its
+request has ended is not sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from ballot.client import Elections
+from ballot.i18n.language import ENGLISH, Language, say, speaking
+from ballot.office.actions import Desk, Request, View
+from ballot.office.clock import now_ms
+from ballot.office.database import Mail, OfficeError, Store, Vote
+from ballot.office.request_words import request_in_words
+from ballot.report.names import visible
+
+LOOK_SECONDS = 5.0
+
+
+class Told(msgspec.Struct, frozen=True):
+    """Which of the other officers get a mail about a request, and which do not."""
+
+    by_mail: tuple[str, ...]
+    not_yet: tuple[str, ...]
+
+
+def told(store: Store, vote: Vote, view: View, asker: str) -> Told:
+    """Returns who gets a mail if this officer asks for something."""
+    known = _addresses(store, vote, view)
+    others = [name for name in view.officers if name != asker]
+    return Told(
+        tuple(name for name in others if name in known),
+        tuple(name for name in others if name not in known),
+    )
+
+
+def _addresses(store: Store, vote: Vote, view: View) -> dict[str, str]:
+    """Returns the mail addresses of the officers of a vote, as far as this site knows them.
+
+    An officer of this community can have the name of a guest, but not the token.
+    """
+    emails, known = store.officer_emails(), store.officers()
+    return {
+        officer.name: emails[officer.name]
+        for officer in view.officer_list
+        if officer.name in emails and (officer in known or not vote.guests)
+    }
+
+
+def write_request_mails(
+    store: Store, key: str, view: View, site: str, now: int, language: Language = ENGLISH
+) -> None:
+    """Writes the mails that are missing, and drops those whose request has ended.
+
+    `site` is the address of the own site.
+    """
+    with store.change():
+        if (vote := store.vote(key)) is None:
+            return
+        before, requests = store.request_mails(key), _by_name(view.requests)
+        for mail in before:
+            is_needed = mail.request in requests and mail.officer in view.officers
+            if mail.state == "waiting" and not is_needed:
+                store.update_mail(replace(mail, state="outdated", at=now))
+        had = {(mail.request, mail.officer) for mail in before}
+        with speaking(language):
+            mails = [
+                _mail(vote, id, request, name, address, site, now)
+                for name, address in _addresses(store, vote, view).items()
+                for id, request in requests.items()
+                if name != request.gist.actor and (id, name) not in had
+            ]
+        store.add_mails(mails)
+
+
+def _by_name(requests: Sequence[Request]) -> dict[str, Request]:
+    """Returns the requests by what the store calls them: the id, unless several have the same."""
+    uses = Counter(each.id for each in requests)
+    return {each.id if uses[each.id] == 1 else _content_hash(each): each for each in requests}
+
+
+def _content_hash(request: Request) -> str:
+    return hashlib.sha256(msgspec.msgpack.encode(request.gist)).hexdigest()
+
+
+def _mail(
+    vote: Vote, id: str, request: Request, name: str, address: str, site: str, now: int
+) -> Mail:
+    action, zone = request.gist, vote.sealed[min(request.actions)].time_zone or ""
+    asks = say(
+        "{name} asks for this in “{vote}”: {request}",
+        name=_one_line(action.actor),
+        vote=_one_line(vote.paper.title or vote.key),
+        request=_one_line(request_in_words(request, zone, vote.named)),
+    )
+    why = say("Why: {reason}", reason=_one_line(action.reason)) if action.reason else None
+    lines = (
+        say("Dear {name},", name=_one_line(name)),
+        "",
+        asks,
+        why,
+        "",
+        say("Read it, and agree or decline:"),
+        "",
+        f"{site.rstrip('/')}/office/{vote.key}",
+        "",
+        say("If the page asks who you are, open your personal link as an officer first."),
+        "",
+    )
+    return Mail(
+        key=vote.key,
+        kind="request",
+        address=address,
+        subject=asks,
+        text="\n".join(line for line in lines if line is not None),
+        at=now,
+        complete=True,
+        officer=name,
+        request=id,
+    )
+
+
+def _one_line(text: str) -> str:
+    return visible(" ".join(text.split()))
+
+
+async def tell_officers(
+    store: Store,
+    folders: Callable[[], Sequence[str]],
+    token: str,
+    sites: Sequence[str],
+    language: Language = ENGLISH,
+) -> None:
+    """Looks at all votes once, writes mails to officers, and rests.
+
+    The arguments are those of `background.run_office`.
+    """
+    votes = [vote for vote in store.votes() if vote.sealed and (not vote.ended_at or vote.mailings)]
+    if votes and (nodes := folders()):
+        async with Elections(nodes, token=token) as elections:
+
+            async def tell(vote: Vote) -> None:
+                with suppress(OfficeError):  # such as no answer: `watch_votes` reports it
+                    view = await Desk(elections, vote).look()
+                    write_request_mails(store, vote.key, view, sites[0], now_ms(), language)
+
+            outcomes = await asyncio.gather(*map(tell, votes), return_exceptions=True)
+        for error in filter(None, outcomes):  # whatever is wrong with one vote, the others are done
+            raise error
+    await asyncio.sleep(LOOK_SECONDS)

@@ -1,0 +1,366 @@
+"""Changes of the members after a vote was sealed: a new link, an addition, a removal, or that one
+votes on paper.
+
+If there are several officers, the change waits in the store until another one confirms it. The
+cluster knows what has become of it: see `desk.settled`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from ballot.client import new_id
+from ballot.election.messages import (
+    AddVoters,
+    GiveSlips,
+    InvalidateBallot,
+    RemoveVoters,
+    ValidateBallot,
+)
+from ballot.election.paper_ballots import ON_PAPER
+from ballot.i18n.language import say
+from ballot.office.actions import NOT_CLOSED, Desk, View, mark, settled
+from ballot.office.clock import now_ms
+from ballot.office.database import Member, NewOwner, OfficeError, Store, Vote
+from ballot.office.draft.form import length_fault
+from ballot.office.mail.mail_texts import new_mails
+from ballot.office.mail.mailings import write_recorded
+from ballot.office.members.member_list import mail_address
+from ballot.office.members.proxies import refreshed, represented_by
+from ballot.office.members.share_column import in_words
+from ballot.office.sealing import random_code
+
+
+def settle(store: Store, vote: Vote, view: View, members: Sequence[Member]) -> Sequence[Member]:
+    """Saves what has become of requests. Members with a new code get a mail, if others have one.
+
+    `members` are those of the view. Returns them as they are now.
+    """
+    write_recorded(store, vote.key, view, now_ms())
+    if any(_is_new_on_paper(view, member) for member in members):
+        with store.change():  # the members can be others than before the answer of the cluster
+            members = store.members(vote.key)
+            marked = [member for member in members if _is_new_on_paper(view, member)]
+            store.save_members(vote.key, [replace(member, slip=member.code) for member in marked])
+            members = store.members(vote.key)
+    if not settled(members, view):
+        return members
+    with store.change():
+        changed = settled(store.members(vote.key), view)
+        store.save_members(vote.key, changed)
+        store.save_members(vote.key, refreshed(store.members(vote.key)))
+        numbers = {member.number for member in changed}
+        changed = [each for each in store.members(vote.key) if each.number in numbers]
+        if store.has_mail(vote.key, "invitation"):
+            first = [member for member in changed if not member.old_codes]
+            again = [member for member in changed if member.old_codes]
+            store.add_mails(new_mails("invitation", vote, first, now_ms()))
+            store.add_mails(new_mails("proxy", vote, (m for m in first if m.proxy), now_ms()))
+            store.add_mails(new_mails("new link", vote, again, now_ms()))
+        return store.members(vote.key)
+
+
+def _is_new_on_paper(view: View, member: Member) -> bool:
+    return member.slip != member.code and view.is_on_paper(member.code)
+
+
+def with_slip(member: Member, ballots: Mapping[str, bytes | None]) -> Mapping[str, bytes | None]:
+    """Returns the ballots of a member, with what the cluster lacks after `ballot recover`."""
+    if not member.slip or member.slip != member.code:
+        return ballots
+    return {key: ON_PAPER if ballot == b"" else ballot for key, ballot in ballots.items()}
+
+
+class Click(msgspec.Struct, frozen=True):
+    """A request of an officer on the page of the members.
+
+    `id` is that of the command, and `seen` what the page knew of the vote. `marks` has the chosen
+    members, with what the page showed of each. `returned`: they have no ballot on paper any more.
+    """
+
+    id: str
+    seen: str
+    reason: str = ""
+    marks: Mapping[int, str] = {}
+    returned: bool = False
+
+
+SAME: Final = NewOwner()
+
+
+class Changes:
+    """Changes the members of one sealed vote."""
+
+    def __init__(self, store: Store, desk: Desk, vote: Vote) -> None:
+        self._store, self._desk, self._vote = store, desk, vote
+
+    async def look(self) -> tuple[View, Sequence[Member]]:
+        """Returns what the writers say, and the members after what has become of requests."""
+        before = self._store.members(self._vote.key)
+        view = await self._desk.look(before)
+        members = settle(self._store, self._vote, view, before)
+        lost = [
+            member
+            for member in members
+            if member.slip and member.slip == member.code and False in view.on_paper(member.code)
+            if not view.has_ballot(member.code)
+        ]
+        if lost:  # after `ballot recover`
+            with suppress(OfficeError):  # such as no answer: the next look repeats it
+                await self._give(new_id().hex(), view, lost)
+            view = await self._desk.look(members)
+        return view, members
+
+    async def _chosen(self, click: Click) -> tuple[View, list[Member]]:
+        """Returns what the writers say, and the members whom an officer has chosen on a page.
+
+        If somebody has voted since the page was shown, nothing happens. Raises OfficeError.
+        """
+        view, members = await self.look()
+        found = [member for member in members if member.number in click.marks]
+        if not found:
+            raise OfficeError(say("Choose at least one member."))
+        for member in found:
+            name = member.name
+            if mark(view, member) != click.marks[member.number]:
+                text = "{name} has voted since you opened this page. Look again."
+                raise OfficeError(say(text, name=name))
+            if not member.code:
+                raise OfficeError(say("{name} was removed before.", name=name))
+            _check_no_request(view, member)
+        return view, found
+
+    async def give_slips(self, click: Click) -> list[Member]:
+        """Marks members who vote on paper. Returns them: each can get one ballot now.
+
+        Raises OfficeError, also if only some questions accept it: then nobody gets a ballot. Who
+        tries again with the same click learns whether it was done.
+        """
+        view, members = await self.look()
+        again = [m for m in members if m.number in click.marks and m.request == click.id]
+        if again and all(view.is_on_paper(member.code) for member in again):
+            return again
+        if again:
+            marks = {member.number: mark(view, member) for member in again}
+            click = msgspec.structs.replace(click, marks=marks)
+        view, found = await self._chosen(click)
+        if any(question.status not in NOT_CLOSED for question in view.questions.values()):
+            raise OfficeError(say("Voting has closed."))
+        for member in found:
+            if view.is_on_paper(member.code):
+                raise OfficeError(say("{name} votes on paper already.", name=member.name))
+            if view.has_ballot(member.code) or None in view.ballots[member.code].values():
+                text = (
+                    "{name} has voted in a browser. To vote on paper, this member needs a new link "
+                    "first: that takes the ballot out of the box."
+                )
+                raise OfficeError(say(text, name=member.name))
+        found = [replace(member, request=click.id) for member in found]
+        self._store.save_members(self._vote.key, found)
+        await self._give(click.id, view, found)
+        view, members = await self.look()
+        marked = [member for member in members if member.number in click.marks]
+        if not all(view.is_on_paper(member.code) for member in marked):
+            raise OfficeError(say("Something has changed at this moment. Look again."))
+        return marked
+
+    async def _give(self, id: str, view: View, members: Sequence[Member]) -> None:
+        """Marks members at each question that does not know yet that they vote on paper."""
+
+        def missing(key: str) -> tuple[bytes, ...]:
+            codes = [m.code for m in members if view.ballots[m.code].get(key) == b""]
+            return self._vote.hashes(codes)
+
+        keys = [key for key in view.questions if missing(key)]
+        await self._desk.act(
+            GiveSlips, id, view.seen, lambda key: {"credentials": missing(key)}, only=keys
+        )
+
+    async def new_links(self, click: Click, address: str = "", owner: NewOwner = SAME) -> None:
+        """Gives members new codes; the old ones and their ballots do not count any more.
+
+        An address changes only together with the code: else an officer could get a member's link.
+        So do a name and a share, such as after a flat was sold: see `owner`. Who has read the mails
+        of these members also had the links with which they vote for others, so these get new codes.
+        """
+        if fault := length_fault(owner.name):
+            raise OfficeError(fault)
+        view, found = await self._chosen(click)
+        if owner != SAME and len(found) > 1:
+            raise OfficeError(say("Choose one member for a new name or share."))
+        if address and (len(found) > 1 or mail_address(address) is None):
+            raise OfficeError(say("Choose one member, and write one mail address."))
+        # A code that some questions have already comes first: this completes the earlier change.
+        own = {each.number: (address, _completed(view, each, owner)) for each in found}
+        found += self._represented(view, found)
+        for_others = "", NewOwner(keeps_proxy=not owner.name)
+        codes = [next(filter(view.is_known, each.offers), random_code()) for each in found]
+        changed, shares = list[Member](), list[int]()
+        for each, code in zip(found, codes, strict=True):
+            to, new_owner = own.get(each.number, for_others)
+            offers = {**each.offers, code: to or each.offers.get(code, "")}
+            changed.append(replace(each, offers=offers, owners={**each.owners, code: new_owner}))
+            shares.append(new_owner.share or each.share)
+        has_new_share = any(new_owner.share for _, new_owner in own.values())
+        given = tuple(shares) if has_new_share else UNSET
+        await self._remove(click, view, changed, self._vote.hashes(codes), given)
+
+    def _represented(self, view: View, chosen: Sequence[Member]) -> list[Member]:
+        """Returns those for whom the chosen members vote in a browser. Raises OfficeError."""
+        found = represented_by(chosen, self._store.members(self._vote.key))
+        found = [member for member in found if True not in view.on_paper(member.code)]
+        for member in found:
+            _check_no_request(view, member)
+        return found
+
+    async def remove(self, click: Click) -> None:
+        """Removes members together with their ballots."""
+        view, found = await self._chosen(click)
+        if others := self._represented(view, found):
+            text = "A chosen member votes for {name}. Give {name} a new link first: that ends it."
+            raise OfficeError(say(text, name=others[0].name))
+        await self._remove(click, view, found)
+
+    async def _remove(
+        self,
+        click: Click,
+        view: View,
+        found: Sequence[Member],
+        new: tuple[bytes, ...] = (),
+        shares: tuple[int, ...] | UnsetType = UNSET,
+    ) -> None:
+        if not click.returned:
+            for member in found:
+                if True in view.on_paper(member.code):
+                    text = (
+                        "{name} votes on paper. Take the ballot on paper back first, and tick that "
+                        "you have it. Nobody can take one out of the box."
+                    )
+                    raise OfficeError(say(text, name=member.name))
+        # Before the command: else nobody would know the new codes.
+        self._store.save_members(
+            self._vote.key, [replace(each, request=click.id) for each in found]
+        )
+        await self._desk.act(
+            RemoveVoters,
+            click.id,
+            click.seen,
+            lambda key: {"ballots": tuple(view.ballots[m.code].get(key) or b"" for m in found)},
+            credentials=self._vote.hashes([each.code for each in found]),
+            replacements=new,
+            shares=shares,
+            reason=click.reason,
+        )
+        await self.look()
+
+    async def add(self, click: Click, new: Sequence[Member]) -> None:
+        """Adds members who were not on the sealed list."""
+        view, _ = await self.look()
+        with self._store.change():
+            added = self._additions(view, new)
+            added = [replace(member, request=click.id) for member in added]
+            self._store.save_members(self._vote.key, added)
+        codes = self._vote.hashes([code for member in added for code in member.offers])
+        shares = tuple(member.share for member in added for _ in member.offers)
+        await self._desk.act(
+            AddVoters,
+            click.id,
+            click.seen,
+            credentials=codes,
+            reason=click.reason,
+            shares=shares if self._vote.paper.shares else UNSET,
+        )
+        await self.look()
+
+    def _additions(self, view: View, new: Sequence[Member]) -> list[Member]:
+        members = self._store.members(self._vote.key)
+        known = {_person(each): each for each in members if each.code or each.offers}
+        gone = (each for each in members if each.old_codes and not each.code)
+        unclear = {_person(each) for each in gone} if self._vote.guests else set()
+        first = max((each.number for each in members), default=0) + 1
+        added, numbers = list[Member](), dict[int, int]()
+        # By their codes: a command that was refused has given `Member.request` another id, too.
+        asked = (each.gist for each in view.requests)
+        waiting = {code for r in asked if isinstance(r, AddVoters) for code in r.credentials}
+        for number, member in enumerate(new, start=first):
+            before = known.get(_person(member))
+            if before is not None and before.code:
+                raise OfficeError(say("{name} is on the list already.", name=member.name))
+            if _person(member) in unclear:
+                text = (
+                    "{name} was removed, or has a newer link than your backup. Two links are two "
+                    "votes."
+                )
+                raise OfficeError(say(text, name=member.name))
+            # Whoever was asked for before keeps the code: else there could be two valid ones.
+            offers = before.offers if before else {random_code(): ""}
+            is_asked = before and (
+                not waiting.isdisjoint(self._vote.hashes(offers)) or any(map(view.is_known, offers))
+            )
+            if before and is_asked and before.share != member.share:
+                text = (
+                    "An earlier request gives {name} another share: {votes}. Write the same, or "
+                    "decline it first."
+                )
+                raise OfficeError(say(text, name=member.name, votes=in_words(before.share)))
+            if before and is_asked and _link_goes_to(before) != _link_goes_to(member):
+                text = "Another change of {name} waits for an officer."
+                raise OfficeError(say(text, name=member.name))
+            numbers[member.number] = before.number if before else number
+            added.append(replace(member, number=numbers[member.number], offers=offers))
+        return [
+            replace(member, proxy=replace(proxy, number=numbers.get(proxy.number, proxy.number)))
+            if (proxy := member.proxy)
+            else member
+            for member in added
+        ]
+
+    async def judge(self, click: Click, kind: type[InvalidateBallot | ValidateBallot]) -> None:
+        """Declares the ballots of one member valid or invalid, after the close."""
+        view, found = await self._chosen(click)
+        if len(found) > 1 or not view.has_voted(found[0].code):
+            raise OfficeError(say("Choose one member who has voted."))
+        if not view.has_ballot(found[0].code):
+            text = "{name} has voted on paper. Nobody knows which is whose."
+            raise OfficeError(say(text, name=found[0].name))
+        (code,) = self._vote.hashes([found[0].code])
+        await self._desk.act(kind, click.id, click.seen, credential=code.hex(), reason=click.reason)
+
+
+def _check_no_request(view: View, member: Member) -> None:
+    """Raises OfficeError if a change of a member waits for another officer."""
+    if member.request in view.request_ids:
+        text = "Another change of {name} waits for an officer."
+        raise OfficeError(say(text, name=member.name))
+
+
+def _completed(view: View, member: Member, owner: NewOwner) -> NewOwner:
+    """Returns the new name and share of a member. If some questions have them, they stay.
+
+    Raises OfficeError: else the questions could have different shares.
+    """
+    code = next(filter(view.is_known, member.offers), "")
+    if code not in member.owners:
+        return owner
+    before = member.owners[code]
+    if owner not in (SAME, before):
+        text = (
+            "Some questions have an earlier change of {name} already. Leave the name and the share "
+            "empty: that completes it."
+        )
+        raise OfficeError(say(text, name=member.name))
+    return before
+
+
+def _link_goes_to(member: Member) -> tuple[str, str]:
+    return member.proxy.name if member.proxy else "", member.link_email.lower()
+
+
+def _person(member: Member) -> tuple[str, str]:
+    return member.name.casefold(), member.email.lower()

@@ -1,0 +1,1 @@
+"""The list of members, with their shares, languages and proxies."""

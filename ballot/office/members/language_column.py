@@ -1,0 +1,62 @@
+"""The languages of members, from a column of their list."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from ballot.files.lists.people import People
+from ballot.files.sheets.cells import key
+from ballot.i18n.language import Language, language_of, languages, say
+from ballot.i18n.numbers import listing
+from ballot.office.database import Member
+from ballot.office.members.member_list import WrongLines
+
+HEADING = "language"
+_HEADING = re.compile(
+    r"language|sprache|langue|lingua|língua|idioma|llengua|język|jezyk|jazyk|taal|språk|мова|"
+    r"اللغة|لغة"
+)
+
+
+def spoken(people: People) -> list[Language | None]:
+    """Returns the language of each line, or None for who has none or an unknown one."""
+    return [language_of(cell) if cell else None for cell in _cells(people)]
+
+
+def unknown(people: People) -> Iterator[tuple[int, str]]:
+    """Yields each line with an unknown language, and what is wrong."""
+    for person, cell in zip(people.people, _cells(people), strict=True):
+        if cell and language_of(cell) is None:
+            text = "“{text}” is no language of this site. Write one of these: {codes}"
+            yield person.line, say(text, text=cell[:40], codes=listing(languages()))
+
+
+def _cells(people: People) -> list[str]:
+    """Returns what stands in the column with the languages, in each line.
+
+    A column with another heading than "language" is one if this site knows a language in it.
+    """
+    column = next((each for each in people.headings if _HEADING.fullmatch(key(each))), None)
+    if column is None or len(languages()) == 1:  # there is nothing to choose from
+        return [""] * len(people.people)
+    cells = [" ".join(person.cells.get(column, "").split()) for person in people.people]
+    is_other = key(column) != HEADING and not any(map(language_of, {*cells} - {""}))
+    return [""] * len(cells) if is_other else cells
+
+
+def with_languages(people: People, members: Sequence[Member]) -> list[Member]:
+    """Returns the members of a list with their languages. Raises OfficeError.
+
+    `members` are those of the lines, in the same order.
+    """
+    wrong = WrongLines()
+    for line, problem in unknown(people):
+        wrong.add(line, problem)
+    wrong.check()
+    return [
+        replace(member, language=language.code if language else "")
+        for member, language in zip(members, spoken(people), strict=True)
+    ]

@@ -1,0 +1,219 @@
+"""The members of a vote, from any table with names or mail addresses."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+
+import idna
+
+from ballot.files.lists.people import EMAIL, NAME, People
+from ballot.files.reading import PROBLEMS_SHOWN
+from ballot.files.sheets.cells import key
+from ballot.i18n.language import say, say_count
+from ballot.office.database import Member, OfficeError
+from ballot.office.draft.form import length_fault
+
+_NAME = re.compile(
+    r"(full|member|first|given|last|family|sur|fore|middle)?[ _-]*names?|first|last"
+    r"|name|vorname|nachname|familienname|nom|prénom|nombre|apellidos?"
+)
+"""Headings of names. A list can have several columns, such as first and last names."""
+_LIKE_NAME = re.compile(r"(?<![^\W_])(?:(?:vor|nach|zu|familien)?names?|nom|nombre)(?![^\W_])")
+"""In another heading, such as "Name, Vorname" or "Name of the member"."""
+_FIRST = re.compile(r"(first|given|fore)[ _-]*names?|first|vorname|prénom|nombre")
+_LAST_FIRST = re.compile(r"(last|family|sur)[ _-]*names?|last|nachname|familienname|apellidos?|nom")
+_NUMBER = re.compile(
+    r"(?:member(?:ship)?|mitgl(?:ieds?)?\.?)[ _-]*(?:id|no\.?|nr\.?|number|nummer|#)"
+    r"|numéro d.adhérent"
+)
+"""Headings of member numbers. A column such as "No" can also count the lines."""
+_ATOM = r"[^\s@.,:;<>()\[\]\\\"]+"
+_ADDRESS = re.compile(rf"{_ATOM}(\.{_ATOM})*@{_ATOM}(\.{_ATOM})*\.[^\s@.,:;<>()\[\]\\\"]{{2,}}")
+"""A Mailbox of RFC 5321, without quotes and comments: programs read those in different ways."""
+_PLAIN_ADDRESS = re.compile(r"[\w+-]+(\.[\w+-]+)*@[\w-]+(\.[\w-]+)+", re.ASCII)
+"""Most addresses. The other expression is slower."""
+_ENCODED_WORD = re.compile(r"=\?[^?]*\?[bq]\?", re.IGNORECASE)
+"""RFC 2047 forbids it in an address. Some programs decode it there, and get another address."""
+_WITH_NAME = re.compile(r"[^<>]*<([^<>]*)>")
+ADDRESS_CHARS_MAX = 254
+_TOTAL = frozenset({"total", "totals", "sum", "summe", "gesamt", "somme", "totale", "suma"})
+_BESIDE_TOTAL = frozenset(
+    {"number", "count", "of", "members", "people", "persons", "anzahl", "gesamtzahl", "insgesamt"}
+    | {"mitglieder", "personen", "nombre", "de", "membres", "numero", "soci", "número", "socios"}
+)
+"""Words that stand beside the number of members below a list."""
+_SEVERAL = re.compile(r"\w\s*[&+/;\n]\s*\w|\w\s(?:and|und|et)\s\w", re.IGNORECASE)
+_WORDS = re.compile(r"[^\W\d_]+")
+NUMBER = "member number"
+"""The heading that tells members with the same name and address apart."""
+
+
+class WrongLines:
+    """The faults of a list, so that officers see all of them at once."""
+
+    def __init__(self) -> None:
+        self._found: list[tuple[int, str]] = []
+
+    def add(self, line: int, problem: str) -> None:
+        """Adds what is wrong with a line, in whole sentences."""
+        self._found.append((line, problem))
+
+    def check(self) -> None:
+        """Raises OfficeError if there are any."""
+        if not self._found:
+            return
+        texts = [
+            say("Line {line}: {problem}", line=str(line), problem=problem)
+            for line, problem in sorted(self._found)[:PROBLEMS_SHOWN]
+        ]
+        if left := len(self._found) - len(texts):
+            texts.append(say_count(left, "{n} more line is wrong.", "{n} more lines are wrong."))
+        raise OfficeError("\n".join(texts))
+
+
+def members_of(people: People, notes: list[str]) -> list[Member]:
+    """Returns a member for each person on a list. Raises OfficeError with all wrong lines.
+
+    A total below the list is one of them: see `totals`. `notes` gets sentences about what may
+    surprise.
+    """
+    # Without this column, a single new member with a wrong address would silently have none.
+    email, names = people.email_column or people.column(EMAIL), _name_columns(people)
+    if not names and email is None:
+        text = "This list needs a column with the heading {name} or {email}."
+        raise OfficeError(say(text, name=NAME, email=EMAIL))
+    numbers = number_columns(people)
+    wrong, seen = WrongLines(), dict[tuple[str, ...], int]()
+    members: list[Member] = []
+    for line, cells in people.people:
+        name = " ".join(" ".join(cells[heading] for heading in names).split())
+        filled = [cell for cell in cells.values() if cell]
+        said = filled[0] if len(filled) == 1 else f"{name} {cells[email] if email else ''}".strip()
+        if _is_total(said) and not length_fault(said):
+            members.append(Member(number=len(members) + 1, name=said))
+            continue
+        address = mail_address(cells[email]) if email and cells[email] else ""
+        if address is None:
+            text = " ".join(cells[email or ""].split())
+            problem = say("“{text}” is no mail address.", text=text[:80])
+            more = f" {say('Each member needs one line.')}" if text.count("@") > 1 else ""
+            wrong.add(line, f"{problem}{more}")
+            continue
+        name = name.replace(f"<{address}>", "").strip()
+        if fault := length_fault(name):
+            wrong.add(line, fault)
+            continue
+        if not (address or any(map(str.isalnum, name))):
+            wrong.add(line, say("Name and mail address are missing."))
+            continue
+        # Father and son can share name and address.
+        who = key(name), address.lower(), *(key(cells[heading]) for heading in numbers)
+        if (before := seen.setdefault(who, line)) != line:
+            text = (
+                "This is the same member as in line {line}. Each member needs one line, or another "
+                "number in a column “{heading}”."
+            )
+            wrong.add(line, say(text, line=str(before), heading=NUMBER))
+        members.append(Member(number=len(members) + 1, name=name or address, email=address))
+    wrong.check()
+    notes += _surprises(members)
+    return members
+
+
+def number_columns(people: People) -> list[str]:
+    """Returns the headings above the numbers that an organisation gives its members."""
+    return [heading for heading in people.headings if _NUMBER.fullmatch(key(heading))]
+
+
+def shared_lines(people: People) -> list[str]:
+    """Returns what to say if a line has the names of several people, such as "Ann & Bo Lee"."""
+    names = _name_columns(people)
+    texts = (cells[name] for _, cells in people.people for name in names)
+    found = [" ".join(text.split()) for text in texts if _SEVERAL.search(text.strip())]
+    if not found:
+        return []
+    text = "“{name}”: one line has one vote. Two members need two lines."
+    notes = [say(text, name=found[0])]
+    if more := len(found) - 1:
+        notes.append(
+            say_count(more, "{n} more line is like this.", "{n} more lines are like this.")
+        )
+    return notes
+
+
+def _name_columns(people: People) -> list[str]:
+    names = [heading for heading in people.headings if _NAME.fullmatch(key(heading))]
+    if names:
+        return sorted(names, key=_place_in_name)
+    others = (heading for heading in people.headings if heading != people.email_column)
+    return [heading for heading in others if _LIKE_NAME.search(key(heading))][:1]
+
+
+def _place_in_name(heading: str) -> int:
+    """Returns where a column belongs: in many lists, the last name stands first."""
+    return bool(_LAST_FIRST.fullmatch(key(heading))) - bool(_FIRST.fullmatch(key(heading)))
+
+
+def mail_address(text: str) -> str | None:
+    """Returns the address in a text such as "Ann Lee <ann@example.org>", or None."""
+    text = text.strip()
+    if not _PLAIN_ADDRESS.fullmatch(text):
+        named = _WITH_NAME.fullmatch(text)
+        text = named[1].strip() if named else text
+        if not (_ADDRESS.fullmatch(text) and text.isprintable()) or _ENCODED_WORD.search(text):
+            return None
+        try:
+            ascii_domain(text)
+        except ValueError:
+            return None
+    return text if len(text) <= ADDRESS_CHARS_MAX else None
+
+
+def ascii_domain(address: str) -> str:
+    """Returns an address with its domain as the DNS has it. Raises ValueError if it has none.
+
+    By IDNA 2008: the older standard, which Python has, makes another domain of some names.
+    """
+    name, _, domain = address.rpartition("@")
+    if domain.isascii():
+        return address
+    return f"{name}@{idna.encode(domain, uts46=True).decode()}"
+
+
+def totals(members: Sequence[Member]) -> list[Member]:
+    """Returns those who look like the total below a list, such as "25" or "Total: 25"."""
+    found = [member for member in members if not member.email and _is_total(member.name)]
+    return found if len(found) < len(members) else []
+
+
+def _is_total(text: str) -> bool:
+    words = _WORDS.findall(key(text))
+    if any(map(str.isdigit, text)):
+        return (_TOTAL | _BESIDE_TOTAL).issuperset(words)
+    return len(words) == 1 and words[0] in _TOTAL
+
+
+def _surprises(members: Sequence[Member]) -> list[str]:
+    notes = []
+    without = sum(not member.email for member in members)
+    if without:
+        notes.append(
+            say_count(
+                without,
+                "{n} without a mail address: print this letter.",
+                "{n} without a mail address: print their letters.",
+            )
+        )
+    uses = Counter(member.email.lower() for member in members if member.email)
+    shared = sum(number for number in uses.values() if number > 1)
+    if shared:
+        notes.append(
+            say_count(
+                shared,
+                "{n} shares an address with others. Each gets a mail of their own.",
+                "{n} share an address with others. Each gets a mail of their own.",
+            )
+        )
+    return notes

@@ -1,0 +1,1 @@
+"""The foundation of all pages: fresh reads, forms, access checks and jobs."""

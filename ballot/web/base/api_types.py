@@ -1,0 +1,248 @@
+"""What the API of a site answers. Pages show the same values.
+
+Before an election closes, the answers have no results, and no number that changes with each ballot:
+positions in the log would show when somebody votes.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, TypeAlias
+
+import msgspec
+from msgspec import UNSET, Meta, UnsetType
+
+from ballot.election.counting.result import Result
+from ballot.election.messages import UNCHANGED, CandidateChanges, Definition
+from ballot.election.state import Status
+
+
+class Turnout(msgspec.Struct, frozen=True):
+    """The number of ballots, and the time of this number in seconds since 1970.
+
+    `exact` is false while voting is open: the number is then rounded down, and a minute old.
+    """
+
+    ballots: int
+    at: int
+    exact: bool
+
+
+class ElectionInfo(msgspec.Struct, frozen=True):
+    """An election. `turnout` is null before the first number."""
+
+    key: str
+    title: str
+    status: Status
+    turnout: Turnout | None
+
+
+class CopyInfo(msgspec.Struct, frozen=True):
+    """The copy that this site reads: its node, and whether it has all recent entries.
+
+    `position` is its last entry, and `behind` how many entries the writer has more. Both are null
+    while voting is open.
+    """
+
+    node: str
+    up_to_date: bool
+    position: int | None = None
+    behind: int | None = None
+
+
+class Broken(msgspec.Struct, frozen=True):
+    """An event of the log that breaks a rule. The site neither counts nor signs such a log.
+
+    - event: its kind, such as `voters_removed`
+    - rule: what is wrong with it, in words
+    - writer: the node that has written it, or nothing if the log does not say
+    """
+
+    event: str
+    rule: str
+    writer: str
+
+
+class ElectionDetails(msgspec.Struct, frozen=True):
+    """An election with its candidates and rules. `copy` is null if no copy answers.
+
+    `definition` is as it was sealed. `changes` has the ids of candidates who have `withdrawn` since
+    then, and `names` that were corrected, each with its id. `broken` is null unless this site has
+    audited its copy of the log, and has found that it breaks a rule.
+    """
+
+    election: ElectionInfo
+    definition: Definition
+    copy: CopyInfo | None
+    changes: CandidateChanges = UNCHANGED
+    broken: Broken | None = None
+
+
+class ElectionList(msgspec.Struct, frozen=True):
+    """Elections in the order of their keys. `next` is the key after which the list continues."""
+
+    community: str
+    elections: tuple[ElectionInfo, ...]
+    next: str | None = None
+
+
+Name: TypeAlias = Annotated[str, Meta(max_length=256)]
+Hex: TypeAlias = Annotated[str, Meta(max_length=128, pattern="^[0-9a-f]*$")]
+Seconds: TypeAlias = Annotated[int, Meta(ge=0, le=253_402_300_799)]
+"""Until the end of the year 9999, the last one that dates can have."""
+Position: TypeAlias = Annotated[int, Meta(ge=0, le=10**15)]
+
+
+class Count(msgspec.Struct, frozen=True):
+    """How a community counted an election.
+
+    - node: whose copy of the log was counted
+    - position, log: the last entry of the log, and its hash. It identifies the whole log
+    - hash: of the result, as canonical JSON. Equal results have equal hashes
+    - at: the time, in seconds since 1970
+    - signature: by the key of the community (Ed25519), over these fields and the key and status of
+      the election: see `ballot.web.base.signatures`. Without a key, both are missing
+
+    Other sites send counts, so all fields have limits.
+    """
+
+    community: Name
+    node: Name
+    position: Position
+    log: Hex
+    hash: Hex
+    at: Seconds
+    public_key: Hex | UnsetType = UNSET
+    signature: Hex | UnsetType = UNSET
+
+
+class Basis(msgspec.Struct, frozen=True):
+    """The basis of a count: the ballots, and who could vote.
+
+    - ballots: the SHA-256 of `ballots.jsonl` in an export
+    - eligible: how many people could vote, or null if there is no list
+    - lot: the text from which lots are drawn
+    - voters: with secret ballots, the SHA-256 of `voters.jsonl` in an export
+    - signature: a second one, over these fields and those of the count
+    """
+
+    ballots: Hex
+    eligible: Position | None
+    lot: Name
+    signature: Hex | UnsetType = UNSET
+    voters: Hex | UnsetType = UNSET
+
+
+class Community(msgspec.Struct, frozen=True):
+    """A community, and the public key (Ed25519) with which it signs its counts.
+
+    `fingerprint` is a short form of the key, for people. Both are null if it signs nothing.
+    `events` are the kinds of changes and ballots that its site can read. `version` is that of the
+    site, and `level` grows with each version that can read something new.
+    """
+
+    name: str
+    public_key: str | None
+    fingerprint: str | None
+    events: tuple[str, ...] = ()
+    version: str = "0.1.0"
+    level: int = 0
+
+
+class ElectionResult(msgspec.Struct, frozen=True):
+    """The result of an election, and how this community counted it.
+
+    Older sites have no `basis`, nor do elections with more than 100,000 different ballots.
+    """
+
+    key: str
+    status: Status
+    count: Count
+    result: Result
+    basis: Basis | UnsetType = UNSET
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """Why there is no other answer: a sentence for people."""
+
+    error: str
+
+
+ChangeKind: TypeAlias = Annotated[
+    str,
+    Meta(
+        description="Today: election_created, election_opened, election_closed, election_extended, "
+        "election_validated (final), election_invalidated (void), ballot_validated, "
+        "ballot_invalidated, voters_added, voters_removed, officers_changed, links_downloaded, "
+        "backup_made, mails_sent, candidate_withdrawn, name_corrected, slips_counted (paper), "
+        "tie_decided, opening_reported, community_skipped, action_requested, action_declined, "
+        "recovered. Later versions can have others."
+    ),
+]
+
+
+class HistoryChange(msgspec.Struct, frozen=True):
+    """A change of an election. Its `number` counts from 1. Store it by its `id`.
+
+    After the recovery of a lost election, a number can come again, but always with another id.
+
+    - election: the key, which is that of a question if there are several
+    - at: the time, in seconds since 1970
+    - text: a sentence for people
+    - by: the officers, first the one who asked for it
+    - members: how many members got a code or a mail, lost a code, or whose links were downloaded.
+      Of a reminder, at most so many
+    - closes: the new closing time, in seconds since 1970, or 0
+    - reason: what the officer wrote
+    - mail: the mail that members get: `invitation`, `reminder` or `result`
+    - own_text: whether an officer has changed the text of this mail
+    - new_codes: how many of the members got a new code, and so a new link, in place of the old one
+    - repeated: how many of the members had been added or removed before. Only elections of earlier
+      versions have such changes
+    - box: the number of the box with the ballots on paper
+    - marked: with `box`, how many members each officer has marked as voting on paper
+    """
+
+    election: str
+    number: int
+    id: str
+    at: int
+    kind: ChangeKind
+    text: str
+    by: tuple[str, ...]
+    members: int
+    closes: int
+    reason: str
+    mail: str = ""
+    own_text: bool = False
+    new_codes: int = 0
+    repeated: int = 0
+    box: str = ""
+    marked: dict[str, int] = {}
+
+
+class ElectionHistory(msgspec.Struct, frozen=True):
+    """All changes of an election, or of all questions of a paper, the oldest first."""
+
+    key: str
+    changes: tuple[HistoryChange, ...]
+
+
+class FigureNames(msgspec.Struct, frozen=True):
+    """The figures that plug-ins compute from an election."""
+
+    key: str
+    names: tuple[str, ...]
+
+
+class Figure(msgspec.Struct, frozen=True):
+    """A figure of a plug-in.
+
+    If the plug-in has stopped, there is no value, but the version of the election at which it did,
+    or 0, and the kind of its error. Its message could have the credential of a voter.
+    """
+
+    key: str
+    name: str
+    value: Any
+    stopped_at: int
+    error: str

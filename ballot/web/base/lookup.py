@@ -1,0 +1,55 @@
+"""The elections and answers that several routes of a site need."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from litestar.di import NamedDependency
+from litestar.exceptions import (
+    NotFoundException,
+    ServiceUnavailableException,
+)
+from litestar.params import FromPath, QueryParameter
+
+from ballot.i18n.language import say
+from ballot.web.base.api_types import ElectionDetails
+from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.responses import NOT_CONNECTED
+
+ELECTIONS_ON_PAGE = 100
+SCHEMA = "/api/openapi.json"
+
+
+After = Annotated[str, QueryParameter(description="List the elections after this key.")]
+
+
+async def find(
+    reader: NamedDependency[Reader], facility: FromPath[str], id: FromPath[str]
+) -> Known:
+    """Returns the election of a path. Raises NotFoundException, and ServiceUnavailableException."""
+    key = f"{facility}/{id}"
+    known = await reader.election(key)
+    if known is None and not reader.connected:
+        raise ServiceUnavailableException(NOT_CONNECTED)
+    if known is None and (found := reader.known(key)) is not None and found.unreadable:
+        text = "This site is older than the nodes, and cannot read {key}. Ask another site."
+        raise ServiceUnavailableException(say(text, key=key))
+    if known is None:
+        raise NotFoundException(say("There is no election {key}.", key=key))
+    return known
+
+
+async def questions_of(reader: Reader, facility: str, id: str) -> tuple[str, ...]:
+    """Returns the keys of a paper's questions, or that of a single election.
+
+    Raises NotFoundException, and ServiceUnavailableException.
+    """
+    if (paper := reader.paper(f"{facility}/{id}")) is not None:
+        return paper.questions
+    return ((await find(reader, facility, id)).key,)
+
+
+async def details_of(reader: Reader, known: Known) -> ElectionDetails:
+    """Returns what is public of an election."""
+    copy = await reader.copy_info(known)
+    return ElectionDetails(known.info(), known.sealed, copy, known.figures.candidates)

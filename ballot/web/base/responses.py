@@ -1,0 +1,41 @@
+"""Responses that several routes give: pages, messages, redirects and downloads."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from litestar import MediaType, Response
+from litestar.response import Redirect
+
+from ballot.report.html import Site, fill
+
+NO_CACHE = {"cache-control": "no-store"}
+"""For pages that no browser and no proxy may keep, such as those with a code."""
+
+
+def download(
+    content: str | bytes, name: str, media_type: str, headers: Mapping[str, str] | None = None
+) -> Response[Any]:
+    """Returns a file as an answer, which browsers save under this name, with `-` for each `/`."""
+    disposition = f'attachment; filename="{name.replace("/", "-")}"'
+    named = {**(headers or {}), "content-disposition": disposition}
+    return Response(content, media_type=media_type, headers=named)
+
+
+def html(text: str, status: int = 200, headers: Mapping[str, str] | None = None) -> Response[str]:
+    """Returns a page as an answer."""
+    return Response(text, media_type=MediaType.HTML, status_code=status, headers=headers)
+
+
+NOT_CONNECTED = "This site cannot reach its elections now. It tries again every second."
+
+
+def message_page(site: Site, title: str, text: str) -> str:
+    """Returns a page that only says something, such as an error."""
+    return fill("message.html", site=site, title=title, text=text)
+
+
+def go(path: str) -> Redirect:
+    """Sends the browser to a page after a change, so that a reload does not repeat it."""
+    return Redirect(path, status_code=303, headers=NO_CACHE)

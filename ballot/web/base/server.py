@@ -1,0 +1,192 @@
+"""Runs a site with uvicorn, on 127.0.0.1."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from fcntl import ioctl
+from termios import FIONREAD
+from types import FrameType
+from typing import cast
+
+import h11
+import uvicorn
+from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from ballot.web.base.streams import READERS_MAX, TRANSPORT
+from otp.web.hosting import Application, Message, Receive, Send, server_config, text_answer
+
+CONNECTIONS_MAX = READERS_MAX + 200
+"""More than the readers of streams, who can never take all places."""
+STALLED_SECONDS = 2.0
+"""After such a silence, a request that is half sent can lose its place."""
+REQUEST_SECONDS_MAX = 10.0
+"""A request that is not complete after this time is too slow, unless much of its body arrives."""
+PROGRESS_BYTES = 16_384
+"""A body that brings so much gets the time again. So single bytes keep no place."""
+BODY_SECONDS_MAX = 900.0
+"""Enough for an upload of 20 MB on a line with 0.2 Mbit/s."""
+ANSWER_MS_MAX = 30_000
+"""The kernel closes connections whose client has read nothing for so long."""
+HEADER_BYTES_MAX = 16_384
+CLOSE = (b"connection", b"close")
+STOP_SECONDS_MAX = 3
+
+
+class ImpatientProtocol(H11Protocol):
+    """Closes connections whose client is too slow. uvicorn would wait for ever.
+
+    If all places are taken, a new connection gets that of the one that has been silent longest.
+    """
+
+    _timer: asyncio.TimerHandle | None = None
+    silent_since = 0.0
+    """When it began to wait for a request, or got the last part of a body."""
+    _begun = 0.0
+    """When the timer of this request was started first."""
+    _arrived = 0
+    """Bytes of a body since the timer was started."""
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        """Starts the timer of the first request."""
+        super().connection_made(transport)
+        self.silent_since = self.loop.time()
+        is_free = len(self.connections) <= CONNECTIONS_MAX or self._replace_another()
+        self.app = _with_transport(self.app, transport) if is_free else NO_PLACE
+        connection = transport.get_extra_info("socket")
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ANSWER_MS_MAX)
+        # Head and body are two writes. Without this, the second one waits for the client's
+        # acknowledgement of the first, which comes 40 ms late.
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._begun = self.silent_since
+        self._timer = self.loop.call_later(REQUEST_SECONDS_MAX, transport.abort)
+
+    def data_received(self, data: bytes) -> None:
+        """Stops the timer when a request is complete, and starts it with the next one."""
+        super().data_received(data)
+        now = self.loop.time()
+        if self.conn.their_state is h11.SEND_BODY:
+            self.silent_since = now
+            self._arrived += len(data)
+        incomplete = self.conn.their_state in (h11.IDLE, h11.SEND_BODY)
+        if not incomplete:
+            self._stop_timer()
+        elif self._timer is None:
+            self._begun, self._arrived = now, 0
+            self._timer = self.loop.call_later(REQUEST_SECONDS_MAX, self.transport.abort)
+        elif self._arrived >= PROGRESS_BYTES:
+            self._stop_timer()
+            self._arrived = 0
+            end = min(now + REQUEST_SECONDS_MAX, self._begun + BODY_SECONDS_MAX)
+            self._timer = self.loop.call_at(end, self.transport.abort)
+
+    def on_response_complete(self) -> None:
+        """Notes since when the client may send its next request."""
+        self.silent_since = self.loop.time()
+        super().on_response_complete()
+
+    @property
+    def can_go(self) -> bool:
+        """Whether the connection can lose its place.
+
+        It never does while the site answers it, or while the body of a request arrives, such as a
+        ballot. A head that arrives in pieces is no progress: browsers send it at once.
+        """
+        if self.conn.their_state is h11.SEND_BODY:
+            return self.loop.time() - self.silent_since > STALLED_SECONDS
+        return self.conn.their_state is h11.IDLE and not self._has_unread_bytes()
+
+    def _has_unread_bytes(self) -> bool:
+        """Returns whether a request is there that the site has not read: many arrive at once."""
+        connection = self.transport.get_extra_info("socket")
+        return ioctl(connection.fileno(), FIONREAD, bytes(4)) != bytes(4)
+
+    def _replace_another(self) -> bool:
+        """Closes the connection that has been silent longest. Returns whether there was one."""
+        others = cast("set[ImpatientProtocol]", self.connections - {self})
+        for each in sorted(others, key=lambda other: other.silent_since):
+            if each.can_go:
+                self.connections.discard(each)  # at once: many can arrive before it is closed
+                each.transport.abort()
+                return True
+        return False
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Stops the timer."""
+        self._stop_timer()
+        super().connection_lost(exc)
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+
+def _with_transport(application: Application, transport: asyncio.Transport) -> Application:
+    """Gives an application the connection of each request, for `streams`."""
+
+    async def with_transport(scope: Message, receive: Receive, send: Send) -> None:
+        scope["extensions"] = {TRANSPORT: transport}
+        await application(scope, receive, send)
+
+    return with_transport
+
+
+NO_PLACE = text_answer(503, "All connections of this site are in use; try again.", CLOSE)
+
+
+class _Server(uvicorn.Server):
+    """Ends the streams of events before it waits for the connections to end."""
+
+    on_stop: Callable[[], None]
+
+    def handle_exit(self, sig: int, frame: FrameType | None) -> None:
+        """Handles SIGTERM and SIGINT."""
+        self.on_stop()
+        super().handle_exit(sig, frame)
+
+
+class _Guest(uvicorn.Server):
+    """A server in a program that handles signals itself."""
+
+    def capture_signals(self) -> AbstractContextManager[None]:  # type: ignore[override]
+        """Captures none."""
+        return nullcontext()
+
+
+def _config(application: Application, port: int) -> uvicorn.Config:
+    return server_config(
+        application,
+        connections_max=None,  # `ImpatientProtocol` counts them
+        stop_seconds=STOP_SECONDS_MAX,
+        host="127.0.0.1",
+        port=port,
+        http=ImpatientProtocol,
+        h11_max_incomplete_event_size=HEADER_BYTES_MAX,
+    )
+
+
+@asynccontextmanager
+async def serving(
+    application: Application, listener: socket.socket, *, on_stop: Callable[[], None]
+) -> AsyncIterator[None]:
+    """Serves on an open socket while the program does other things."""
+    server = _Guest(_config(application, listener.getsockname()[1]))
+    task = asyncio.create_task(server.serve([listener]))
+    try:
+        yield
+    finally:
+        on_stop()
+        server.should_exit = True
+        await task
+
+
+def serve(
+    application: Application, listener: socket.socket, *, on_stop: Callable[[], None]
+) -> None:
+    """Serves on an open socket until SIGTERM or Ctrl-C. `on_stop` ends the streams of events."""
+    server = _Server(_config(application, listener.getsockname()[1]))
+    server.on_stop = on_stop
+    server.run([listener])

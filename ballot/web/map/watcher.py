@@ -1,0 +1,280 @@
+"""Watches the nodes of a cluster and the copies of an election, for the live map."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import NamedTuple, TypeVar
+
+import msgspec
+from litestar.exceptions import ServiceUnavailableException
+from msgspec.structs import replace
+
+import otp
+from ballot.client import RETRYABLE, Elections
+from ballot.election.projections import Figures
+from ballot.replication.messages import Record
+from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.streams import Feed
+from ballot.web.map.map_state import (
+    MapLine,
+    MapNode,
+    MapState,
+    Score,
+    after,
+    score_after,
+    what_happened,
+    with_lines,
+)
+
+PAUSE_POLL_SECONDS = 0.02
+"""How often the copies are asked while none of them writes: the error of the time to take over."""
+ANSWER_SECONDS_MAX = 1.0
+"""A copy that needs longer does not answer."""
+ATTEMPTS_MAX = 3
+"""Nodes through which a copy is asked: the first one may itself be down."""
+DOWN_SECONDS_MIN = 0.5
+"""How long a killed node is shown as such: its neighbours need a moment to see it."""
+
+AWAY_SECONDS_MIN = 1.0
+"""How long a node must be silent: others need a moment to connect to one that has restarted."""
+
+WATCHED_MAX = 5
+"""Elections that a site watches at the same time. Maps of others show the state at load."""
+IDLE_SECONDS_MAX = 600.0
+"""A map that nobody has asked for is not watched any longer."""
+
+T = TypeVar("T")
+
+
+class Seen(msgspec.Struct, frozen=True):
+    """The answer of a copy."""
+
+    phase: str
+    epoch: int
+    figures: Figures | None
+
+
+class MapReader:
+    """Keeps the state of the map, and publishes each change as the event `map`.
+
+    `folders` have the sockets of the nodes on this machine. With `exact`, the numbers of ballots
+    are there while voting is open; `counts` returns how many ballots are acknowledged, and how many
+    wait, if the caller knows it better than the copies.
+    """
+
+    def __init__(
+        self,
+        folders: Sequence[str],
+        key: str,
+        title: str,
+        feed: Feed,
+        *,
+        exact: bool = False,
+        poll_seconds: float = 1.0,
+        counts: Callable[[], tuple[int, int]] | None = None,
+    ) -> None:
+        self.state: MapState | None = None
+        self.lines: tuple[MapLine, ...] = ()
+        self.score = Score()
+        self._elections = Elections(folders)
+        self.key, self._title, self._feed = key, title, feed
+        self._exact, self._poll_seconds, self._counts = exact, poll_seconds, counts
+        self._nodes: tuple[str, ...] = ()
+        self._record: Record | None = None
+        self._version = 0
+        self._running: frozenset[str] = frozenset()
+        self._killed: dict[str, float] = {}
+        self._answered: dict[str, float] = {}
+
+    async def run(self) -> None:
+        """Watches until it is cancelled."""
+        try:
+            while True:
+                await self.look()
+                paused = self.state is not None and not self.state.writer
+                await asyncio.sleep(PAUSE_POLL_SECONDS if paused else self._poll_seconds)
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        """Closes the connections."""
+        self._elections.close()
+
+    def publish(self) -> None:
+        """Sends the state to everybody who waits for changes."""
+        self._feed.publish("map", self.state)
+
+    def killed(self, nodes: Iterable[str]) -> None:
+        """Shows at once that these nodes were killed."""
+        names = {*nodes}
+        self._killed |= dict.fromkeys(names, time.monotonic())
+        if self.state is not None:
+            down = tuple(
+                MapNode(node.name, "killed") if node.name in names else node
+                for node in self.state.nodes
+            )
+            writer = "" if self.state.writer in names else self.state.writer
+            self._advance(replace(self.state, at=_now(), nodes=down, writer=writer))
+
+    async def look(self) -> MapState | None:
+        """Asks all copies once, and returns the new state; None if no node answers."""
+        began = time.monotonic()
+        try:
+            changes = await self._through_any(lambda: self._elections.changes(self._version))
+            self._version = changes.version
+            self._record = dict(changes.records).get(self.key, self._record)
+            if changes.members is not None:
+                self._nodes = tuple(sorted(changes.members.addresses))
+            self._running = await self._through_any(self._elections.running_nodes)
+        except RETRYABLE:
+            return self.state
+        if self._record is None:
+            return None
+        members = self._record.members
+        answers = await asyncio.gather(*map(self._ask, members))
+        copies = dict(zip(members, answers, strict=True))
+        for name, at in self._killed.items():
+            if at > began:
+                copies[name] = None  # it answered before
+        self._advance(self._state(copies))
+        return self.state
+
+    # ------------------------------------------------------------ questions
+
+    async def _through_any(self, ask: Callable[[], Awaitable[T]]) -> T:
+        """Repeats a question through other nodes, if the first ones are down. Raises RETRYABLE."""
+        for _ in range(ATTEMPTS_MAX - 1):
+            with suppress(otp.NotRunning, otp.Disconnected, otp.Overloaded):
+                return await ask()
+        return await ask()
+
+    async def _ask(self, node: str) -> Seen | None:
+        """Asks a copy. Returns None if it does not answer."""
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+                copy = await self._through_any(lambda: self._elections.copy(self.key, node))
+                figures = await self._through_any(lambda: self._elections.figures(self.key, node))
+        except (*RETRYABLE, TimeoutError):
+            return None
+        return Seen(copy.phase, copy.epoch, figures)
+
+    # ------------------------------------------------------------ the state
+
+    def _state(self, copies: dict[str, Seen | None]) -> MapState:
+        answers = {name: seen for name, seen in copies.items() if seen and seen.figures}
+        serving = [name for name, seen in answers.items() if seen.phase == "serve"]
+        writer = max(serving, key=lambda name: answers[name].epoch, default="")
+        figures = [seen.figures for seen in answers.values() if seen.figures]
+        latest = max(figures, key=lambda each: each.version, default=None)
+        status = latest.status if latest else self.state.status if self.state else "absent"
+        public = self._exact or status not in ("sealed", "open")
+        if not public:
+            ballots, waiting = None, 0
+        elif self._counts is not None:
+            ballots, waiting = self._counts()
+        else:
+            ballots, waiting = latest.casted_ballots if latest else 0, 0
+        return MapState(
+            at=_now(),
+            key=self.key,
+            title=self._title,
+            status=status,
+            nodes=tuple(self._node(name, copies, public=public) for name in self._nodes),
+            members=tuple(copies),
+            writer=writer,
+            ballots=ballots,
+            waiting=waiting,
+        )
+
+    def _node(self, name: str, copies: dict[str, Seen | None], *, public: bool) -> MapNode:
+        seen = copies.get(name)
+        up = name in self._running if name not in copies else seen is not None
+        if (killed_at := self._killed.get(name)) is not None:
+            back = up and (seen is None or seen.phase in ("voter", "serve"))
+            if not back or time.monotonic() - killed_at < DOWN_SECONDS_MIN:
+                return MapNode(name, "killed")
+            del self._killed[name]
+        now = time.monotonic()
+        if up:
+            self._answered[name] = now
+        up = now - self._answered.get(name, float("-inf")) < AWAY_SECONDS_MIN
+        figures = seen.figures if seen and public else None
+        return MapNode(name, "up" if up else "away", figures.casted_ballots if figures else None)
+
+    def _advance(self, seen: MapState) -> None:
+        """Replaces the state, and publishes it if anything but the time has changed."""
+        old = self.state
+        if old is None:
+            self.state = seen
+            return
+        self.state = after(old, seen)
+        self.score = score_after(self.score, old, self.state)
+        self.lines = with_lines(self.lines, what_happened(old, self.state))
+        if replace(self.state, at=old.at) != old:
+            self.publish()
+
+
+def _now() -> int:
+    return time.time_ns() // 1_000_000
+
+
+# ------------------------------------------------------------ the maps of a site
+
+
+class Watched(NamedTuple):
+    """A map that `task` keeps current, until nobody has asked for it for a while."""
+
+    map: MapReader
+    idle: asyncio.Timeout
+    task: asyncio.Task[None]
+
+
+class Maps:
+    """Finds the maps of elections, and watches each while people look at it."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._watched: dict[str, Watched] = {}
+
+    async def find(self, known: Known) -> MapReader:
+        """Returns the map of an election. Its state is None if no node answers."""
+        if watched := self._watched.get(known.key):
+            watched.idle.reschedule(asyncio.get_running_loop().time() + IDLE_SECONDS_MAX)
+            return watched.map
+        exact, title = self._reader.live, known.sealed.title
+        folders, feed = self._reader.folders, self._reader.feed
+        map = MapReader(folders, known.key, title, feed, exact=exact)
+        await map.look()
+        if known.key not in self._watched and len(self._watched) < WATCHED_MAX:
+            idle = asyncio.timeout(IDLE_SECONDS_MAX)
+            task = asyncio.create_task(self._watch(map, idle))
+            self._watched[known.key] = Watched(map, idle, task)
+        else:
+            map.close()
+        return map
+
+    async def close(self) -> None:
+        """Stops watching."""
+        tasks = [watched.task for watched in self._watched.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _watch(self, map: MapReader, idle: asyncio.Timeout) -> None:
+        try:
+            async with idle:
+                await map.run()
+        except TimeoutError:
+            map.publish()  # browsers that still show the map ask for it, and it is watched again
+        finally:
+            del self._watched[map.key]
+
+
+def state_of(map: MapReader) -> MapState:
+    """Returns the state of a map. Raises ServiceUnavailableException."""
+    if map.state is None:
+        raise ServiceUnavailableException("No node of the cluster answers now; try again.")
+    return map.state

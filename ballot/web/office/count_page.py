@@ -1,0 +1,128 @@
+"""The page that counts a file: for officers at `/office/count`, and on the own computer.
+
+The count runs in a process of its own, with limits of time and memory: see `counter`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, cast
+
+from litestar import Litestar, Request, Response, get, post
+from litestar.datastructures import State, UploadFile
+from litestar.di import NamedDependency, Provide
+
+from ballot.i18n.language import later, say
+from ballot.office.draft.form import METHODS
+from ballot.report.html import (
+    Site,
+    count_script,
+    fill,
+    office_script,
+    office_style,
+    safe,
+    style_sheet,
+    vote_style,
+)
+from ballot.web.base.guard import UPLOAD_BYTES_MAX, Guard
+from ballot.web.base.job_types import ChosenFile, Content
+from ballot.web.base.jobs import run
+from ballot.web.base.responses import NO_CACHE, html
+from ballot.web.office.context import Officer
+from otp.web.hosting import Application
+
+PATH = "/office/count"
+SEATS_CHARS_MAX = 4
+WAYS = {
+    "": later("Ranking, or as the file says"),
+    **METHODS,
+    "stv-minneapolis": later("Ranking, as in Minneapolis"),
+    "stv-portland": later("Ranking, as in Portland"),
+}
+"""The methods of the menu, in words."""
+
+_places = asyncio.Semaphore(1)
+"""One count after the other, since each can need much memory."""
+
+
+def _page(
+    community: str, officer: Officer | None, answer: str = "", method: str = "", seats: str = ""
+) -> Response[Any]:
+    page = fill(
+        "count.html",
+        site=Site(community) if officer else None,
+        officer=officer.name if officer else "",
+        methods={value: say(text) for value, text in WAYS.items()},
+        method=method,
+        seats=seats,
+        most=UPLOAD_BYTES_MAX,
+        answer=safe(answer),
+    )
+    return html(page, headers=NO_CACHE)
+
+
+@get(PATH, include_in_schema=False)
+async def count_page(
+    request: Request[Any, Any, Any], officer: NamedDependency[Officer | None]
+) -> Response[Any]:
+    """The page before somebody has chosen a file."""
+    return _page(request.app.state.community, officer)
+
+
+@post(PATH, include_in_schema=False, status_code=200, request_max_body_size=UPLOAD_BYTES_MAX)
+async def count_file(
+    request: Request[Any, Any, Any], officer: NamedDependency[Officer | None]
+) -> Response[Any]:
+    """Counts the file, or asks about it."""
+    sent = await request.form()
+    method, seats = str(sent.getall("method", [""])[-1]), str(sent.get("seats") or "").strip()
+    read = () if "anew" in sent else tuple(str(value) for value in sent.getall("read", []) if value)
+    file = sent.get("file")
+    is_number = seats.isascii() and seats.isdecimal() and len(seats) <= SEATS_CHARS_MAX
+    if not isinstance(file, UploadFile) or not file.filename:
+        answer = _problem(say("Choose a file."))
+    elif seats and not (is_number and int(seats)):
+        answer = _problem(say("“{text}” is no number of seats.", text=seats))
+    else:
+        answer = await _counted(
+            ChosenFile(
+                name=file.filename,
+                content=await file.read(),
+                method=method if method in WAYS else "",
+                seats=int(seats) if seats else None,
+                read=tuple(dict.fromkeys(read)),
+            )
+        )
+    return _page(request.app.state.community, officer, answer, method, seats)
+
+
+async def _counted(chosen: ChosenFile) -> str:
+    async with _places:
+        done = await run(chosen)
+    if isinstance(done, Content):
+        return done.content.decode()
+    text = "The file could not be counted here. `ballot count` has no limits of time and memory."
+    return _problem(say(text))
+
+
+def _problem(text: str) -> str:
+    return fill("chosen_file.html", problem=text, kept=(), read=())
+
+
+ROUTES = (count_page, count_file)
+
+
+def own_page() -> Application:
+    """Returns the page as a site of its own, for the person at this computer."""
+    site = Litestar(
+        ROUTES,
+        dependencies={"officer": Provide(lambda: None, sync_to_thread=False)},
+        state=State({"community": ""}),
+        openapi_config=None,
+        logging_config=None,
+    )
+    return Guard(
+        cast(Application, site),
+        styles=[style_sheet(), vote_style(), office_style()],
+        scripts=[office_script(), count_script()],
+    )

@@ -1,0 +1,190 @@
+"""The officers' page of the ballot paper, and its preview."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any
+from zoneinfo import available_timezones
+
+import msgspec
+from litestar import Request, Response, get, post, route
+from litestar.di import NamedDependency
+
+from ballot.election.messages import UNCHANGED, Paper
+from ballot.election.projections import Figures
+from ballot.i18n.language import language, languages, say, use
+from ballot.i18n.machine_zone import machine_zone
+from ballot.office.database import OfficeError, Vote
+from ballot.office.draft.election_file import QUESTIONS_MAX
+from ballot.office.draft.form import (
+    METHODS,
+    TOO_MANY_QUESTIONS,
+    BadPaper,
+    PaperForm,
+    QuestionForm,
+    check_size,
+    definitions,
+    motion_buttons,
+    read_form,
+    with_motions,
+)
+from ballot.replication.messages import Record
+from ballot.report.names import ANSWERS, NOBODY
+from ballot.requests import VoterStatus
+from ballot.web.base.cluster_view import Known
+from ballot.web.base.forms import field, form_data
+from ballot.web.base.guard import UPLOAD_BYTES_MAX
+from ballot.web.base.responses import go
+from ballot.web.office.context import Office, Officer, revision_of
+from ballot.web.office.home import steps
+from ballot.web.voting import voter_texts as texts
+from ballot.web.voting.ballot_page import Booth
+from ballot.web.voting.ballot_page import Vote as BallotPage
+
+PATH = "/office/{facility:str}/{id:str}"
+NOWHERE = Record(0, "", (), "pending", None, 0, "")
+"""The record of a question that no node has yet."""
+
+
+@cache
+def _zones() -> list[str]:
+    """The time zones that this site knows, such as Europe/Berlin."""
+    return sorted(available_timezones())
+
+
+def _page(
+    office: Office, officer: Officer, vote: Vote, paper: PaperForm, problem: str = ""
+) -> Response[Any]:
+    is_full = len(paper.questions) >= QUESTIONS_MAX
+    return office.vote_page(
+        "office_paper.html",
+        officer,
+        vote,
+        title=paper.title or vote.key,
+        steps=steps(0),
+        paper=paper,
+        methods={value: say(text) for value, text in METHODS.items()},
+        nobody=NOBODY,
+        answers=[(answer.lower(), say(answer)) for answer in ANSWERS],
+        motions=motion_buttons(paper),
+        no_more=say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX) if is_full else "",
+        zones=_zones(),
+        site_zone=machine_zone(),
+        languages=languages(),
+        site_language=office.language,
+        one_computer=say(texts.ONE_COMPUTER) if office.has_all_keys else "",
+        problem=problem,
+    )
+
+
+@get(f"{PATH}/paper", include_in_schema=False)
+async def paper_page(
+    office: NamedDependency[Office], officer: NamedDependency[Officer], vote: NamedDependency[Vote]
+) -> Response[Any]:
+    """The form of the ballot paper."""
+    return go(f"/office/{vote.key}") if vote.sealed else _page(office, officer, vote, vote.paper)
+
+
+@post(
+    f"{PATH}/paper",
+    include_in_schema=False,
+    status_code=200,
+    request_max_body_size=UPLOAD_BYTES_MAX,
+)
+async def paper_form(
+    request: Request[Any, Any, Any],
+    office: NamedDependency[Office],
+    officer: NamedDependency[Officer],
+    vote: NamedDependency[Vote],
+) -> Response[Any]:
+    """Saves the ballot paper, also an incomplete one, and adds, changes or removes questions."""
+    form = await form_data(request)
+    paper, action, changed = read_form(form), field(form, "action"), ""
+    is_full = len(paper.questions) >= QUESTIONS_MAX
+    if action == "add" and not is_full:
+        paper = msgspec.structs.replace(paper, questions=(*paper.questions, QuestionForm()))
+        changed = f"#question{len(paper.questions)}"
+    elif action.startswith("remove"):
+        left = [q for n, q in enumerate(paper.questions, start=1) if action != f"remove{n}"]
+        paper = msgspec.structs.replace(paper, questions=tuple(left))
+        changed = "#main"  # without a place, browsers keep the one of the page before
+    elif action.startswith("motion"):
+        if "title" not in form:  # the page of the vote has this button, but no other field
+            paper = vote.paper
+        for number in motion_buttons(paper):
+            if action == f"motion{number}":
+                paper, changed = with_motions(paper, number), f"#question{number}"
+    try:
+        check_size(paper)
+        vote = office.store.edit(
+            vote.key,
+            revision_of(field(form, "revision")),
+            paper=paper,
+            contact=paper.contact,
+            paper_by=officer.name,
+        )
+        if action == "add" and is_full:
+            raise BadPaper(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
+        if action not in ("save", "preview"):  # so the back button finds the page, not the form
+            return go(f"/office/{vote.key}/paper{changed}")
+        definitions(paper, vote.key)
+    except (BadPaper, OfficeError) as error:
+        return _page(office, officer, vote, paper, str(error))
+    if action == "preview":
+        return go(f"/office/{vote.key}/preview")
+    has_members = bool(office.store.members(vote.key))
+    return go(f"/office/{vote.key}" if has_members else f"/office/{vote.key}/members")
+
+
+class _Preview(BallotPage):
+    """The ballot page without its last step, and without writers."""
+
+    has_all_keys = False
+
+    async def _voters(self) -> list[VoterStatus]:
+        return [VoterStatus("open", b"", 0) for _ in self.questions]
+
+    def _page(self, step: str, *, preview: bool = True, **values: object) -> Response[str]:
+        return super()._page(step, preview=preview, **values)
+
+    def _secrecy(self) -> str:
+        found = super()._secrecy()
+        return texts.ONE_COMPUTER if found == texts.SECRET and self.has_all_keys else found
+
+
+@route(f"{PATH}/preview", http_method=["GET", "POST"], include_in_schema=False, status_code=200)
+async def preview_page(
+    request: Request[Any, Any, Any],
+    office: NamedDependency[Office],
+    officer: NamedDependency[Officer],
+    booth: NamedDependency[Booth],
+    vote: NamedDependency[Vote],
+) -> Response[Any]:
+    """The ballot as members will see it, and its second step, "Is this your ballot?"."""
+    form = await form_data(request) if request.method == "POST" else {}
+    try:
+        found = vote.sealed or definitions(vote.paper, vote.key)
+    except BadPaper as error:
+        return _page(office, officer, vote, vote.paper, str(error))
+    wanted = request.query_params.get("lang", "")
+    use(languages().get(wanted) or language(vote.paper.language))
+    paper = Paper(vote.key, tuple(found), 0, b"", vote.paper.title)
+    questions = [
+        Known(
+            key,
+            NOWHERE,
+            msgspec.structs.replace(definition, paper=paper, secrecy=vote.secrecy),
+            Figures(
+                "open",
+                closes=definition.closes or 0,
+                candidates=vote.candidates.get(key, UNCHANGED),
+            ),
+        )
+        for key, definition in found.items()
+    ]
+    preview = _Preview(vote.key, questions, booth, form)
+    preview.has_all_keys = office.has_all_keys
+    return await preview.answer("check" if field(form, "action") == "check" else "")
+
+
+ROUTES = (paper_page, paper_form, preview_page)

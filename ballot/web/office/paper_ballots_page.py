@@ -1,0 +1,296 @@
+"""The officers' page of ballots on paper: who gets one, and what was in the box."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+from litestar import Request, Response, get, post
+from litestar.datastructures import FormMultiDict, UploadFile
+from litestar.di import NamedDependency
+
+from ballot.client import Elections, new_id
+from ballot.election.candidates import present
+from ballot.election.messages import CountSlips
+from ballot.election.paper_ballots import Kind, are_missing, needed
+from ballot.election.validation import SECRET_BALLOTS_MIN
+from ballot.i18n.language import later, say, say_count
+from ballot.i18n.numbers import listing
+from ballot.office.actions import NOT_CLOSED, Desk, View, mark
+from ballot.office.clock import now_ms
+from ballot.office.database import Member, OfficeError, Vote
+from ballot.office.member_changes import Changes, Click
+from ballot.office.paper_ballots import (
+    OTHERS,
+    Ballots,
+    check_box,
+    from_totals,
+    number_of,
+    takes_totals,
+)
+from ballot.report.names import candidate_names, with_usual_answers
+from ballot.web.base.guard import UPLOAD_BYTES_MAX
+from ballot.web.base.job_types import Content, Failed, SlipTable
+from ballot.web.base.jobs import run
+from ballot.web.base.responses import go
+from ballot.web.office.context import Office, Officer
+from ballot.web.office.members_page import search_text
+
+PATH = "/office/{facility:str}/{id:str}/slips"
+ROWS_MAX = 30
+"""Members on the page. More need a search."""
+NEEDS: dict[Kind, str] = {
+    "slips": later("This vote is secret: it needs at least 5 ballots on paper, or none."),
+    "envelopes": later("This vote is secret: it needs at least 5 ballots from browsers, or none."),
+}
+
+
+class Row(msgspec.Struct, frozen=True):
+    """A member on the page. `value` goes back to the site if this one votes on paper."""
+
+    name: str
+    email: str
+    state: str
+    value: str
+    is_again: bool
+
+
+class Question(msgspec.Struct, frozen=True):
+    """A question whose ballots are entered. `totals` are the fields for numbers of ballots.
+
+    `needs_table`: they do not say what is on all ballots.
+    """
+
+    number: int
+    title: str
+    totals: tuple[tuple[str, str], ...]
+    needs_table: bool
+
+
+def _state(view: View, member: Member) -> str:
+    on_paper = view.on_paper(member.code)
+    if on_paper == {True}:
+        return say("Votes on paper")
+    if True in on_paper:
+        return say("Not marked for all questions: mark this member again, or give a new link")
+    if member.request in view.request_ids:
+        return say("Waits for an officer")
+    return say("Has voted in a browser") if view.has_ballot(member.code) else ""
+
+
+def _rows(view: View, members: Sequence[Member], find: str, again: str) -> list[Row]:
+    """Returns the members that a search finds. `again` is the id of a click without an answer."""
+    wanted, rows = find.casefold(), []
+    for member in members:
+        if member.code and wanted in search_text(member):
+            state = _state(view, member)
+            is_again = bool(again) and member.request == again
+            is_half = len(view.on_paper(member.code)) > 1
+            is_free = not state or is_half or is_again
+            id = again if is_again else new_id().hex()
+            value = f"{member.number} {mark(view, member)} {id}" if is_free else ""
+            by = member.email
+            if member.proxy:
+                by = say("{name} votes for this member", name=member.proxy.name)
+            rows.append(Row(member.name, by, state, value, is_again))
+    return rows
+
+
+def _questions(vote: Vote, view: View) -> list[Question]:
+    """Returns the questions whose ballots on paper are missing."""
+    found = []
+    for number, (key, sealed) in enumerate(vote.sealed.items(), start=1):
+        status = view.questions[key]
+        if status.status != "open" or not are_missing(status.slips):
+            continue
+        contest = with_usual_answers(present(sealed, status.candidates)).contest
+        has_totals = takes_totals(sealed.contest)
+        names = [(id, name.full) for id, name in candidate_names(contest).items() if has_totals]
+        others = [(id, say(text)) for id, text in OTHERS.items()]
+        found.append(Question(number, sealed.title, (*names, *others), not has_totals))
+    return found
+
+
+def advice(vote: Vote, view: View, members: Sequence[Member]) -> str:
+    """Says which kind of ballot a secret vote needs next, or nothing."""
+    if vote.secrecy == "named":
+        return ""
+    codes = [member.code for member in members if member.code]
+    on_paper = sum(map(view.is_on_paper, codes))
+    others = sum(view.has_ballot(code) for code in codes)
+    if (kind := needed(on_paper, others)) is None:
+        return ""
+    if kind == "slips":
+        then = say_count(
+            SECRET_BALLOTS_MIN - on_paper,
+            "The next {n} member should vote on paper.",
+            "The next {n} members should vote on paper.",
+        )
+    else:
+        then = say_count(
+            SECRET_BALLOTS_MIN - others,
+            "The next {n} member should vote in a browser.",
+            "The next {n} members should vote in a browser.",
+        )
+    return f"{say(NEEDS[kind])} {then}"
+
+
+async def _page(
+    office: Office,
+    officer: Officer,
+    vote: Vote,
+    *,
+    find: str = "",
+    problem: str = "",
+    handed: str = "",
+    again: str = "",
+    typed: Mapping[str, str] | None = None,
+) -> Response[Any]:
+    async with office.elections(officer.token) as elections:
+        view, members = await office.changes(elections, vote).look()
+    rows = _rows(view, members, find, again)
+    out = max((each.slips.out for each in view.questions.values()), default=0)
+    return office.vote_page(
+        "office_slips.html",
+        officer,
+        vote,
+        find=find,
+        rows=rows[:ROWS_MAX] if find or len(rows) <= ROWS_MAX else [],
+        total=len(rows),
+        is_open=all(each.status in NOT_CLOSED for each in view.questions.values()),
+        is_over=view.counts_slips(now_ms()),
+        out=out,
+        few=0 < out < SECRET_BALLOTS_MIN and vote.secrecy == "named",
+        advice=advice(vote, view, members),
+        questions=_questions(vote, view),
+        is_asked=view.waits(CountSlips),
+        two=view.needs_two,
+        id=new_id().hex(),
+        seen=view.seen,
+        given=" ".join(str(each.slips.given) for each in view.questions.values()),
+        typed=typed or {},
+        handed=handed,
+        problem=problem,
+    )
+
+
+@get(PATH, include_in_schema=False)
+async def slips_page(
+    office: NamedDependency[Office], officer: NamedDependency[Officer], vote: NamedDependency[Vote]
+) -> Response[Any]:
+    """Shows who votes on paper, and the place to enter the box."""
+    if not vote.sealed:
+        return go(f"/office/{vote.key}")
+    return await _page(office, officer, vote)
+
+
+@post(PATH, include_in_schema=False, status_code=200, request_max_body_size=UPLOAD_BYTES_MAX)
+async def slips_form(
+    request: Request[Any, Any, Any],
+    office: NamedDependency[Office],
+    officer: NamedDependency[Officer],
+    vote: NamedDependency[Vote],
+) -> Response[Any]:
+    """Marks a member who votes on paper, or enters what was in the box."""
+    sent = await request.form()
+    form = {name: text.strip() for name, text in sent.items() if isinstance(text, str)}
+    find, problem, handed, again = form.get("find", ""), "", "", ""
+    if not vote.sealed:
+        return go(f"/office/{vote.key}")
+    try:
+        async with office.elections(officer.token) as elections:
+            if "member" in form:
+                handed = await _mark(office.changes(elections, vote), form)
+                return await _page(office, officer, vote, handed=handed)
+            if form.get("action") == "count":
+                await _count(office, officer, elections, vote, form, sent)
+                return go(f"/office/{vote.key}")
+    except OfficeError as error:
+        problem, again = str(error), form.get("member", "").rpartition(" ")[2]
+    return await _page(office, officer, vote, find=find, problem=problem, again=again, typed=form)
+
+
+async def _mark(changes: Changes, form: Mapping[str, str]) -> str:
+    """Marks one member. Returns the name. Raises OfficeError."""
+    number, shown, id = (*form["member"].split(), "", "", "")[:3]
+    if not (number.isascii() and number.isdecimal() and len(number) < 10):
+        raise OfficeError(say("Choose a member."))
+    click = Click(id, form.get("seen", ""), marks={int(number): shown})
+    (member,) = await changes.give_slips(click)
+    return member.name
+
+
+async def _count(
+    office: Office,
+    officer: Officer,
+    elections: Elections,
+    vote: Vote,
+    form: Mapping[str, str],
+    sent: FormMultiDict,
+) -> None:
+    """Enters the ballots of all questions. Raises OfficeError."""
+    view, members = await office.changes(elections, vote).look()
+    if half := [m.name for m in members if m.code and len(view.on_paper(m.code)) > 1]:
+        text = (
+            "Only some questions know that these members vote on paper: {names}. Mark them again, "
+            "or give them a new link."
+        )
+        raise OfficeError(say(text, names=listing(half[:5])))
+    if not (questions := _questions(vote, view)):
+        raise OfficeError(say("No ballots on paper are missing."))
+    if not form.get("box"):
+        raise OfficeError(say("Write how many ballots were in the box."))
+    box, keys = number_of(form["box"], say("Ballots in the box")), [*vote.sealed]
+    given = [int(n) for n in form.get("given", "").split() if n.isdecimal() and len(n) < 10]
+    if len(given) != len(keys):
+        raise OfficeError(say("Something has changed since you opened this page. Look again."))
+    ballots: dict[str, Ballots] = {}
+    for question in questions:
+        key = keys[question.number - 1]
+        sealed, file = vote.sealed[key], sent.get(f"table{question.number}")
+        ids = [id for id, _ in question.totals]
+        totals = {id: form.get(f"total{question.number}.{id}", "") for id in ids}
+        ballots[key] = from_totals(sealed, totals)
+        if isinstance(file, UploadFile) and file.filename:
+            candidates = view.questions[key].candidates
+            table = SlipTable(file.filename, await file.read(), sealed, candidates)
+            ballots[key] += await _read(table)
+        elif question.needs_table and sum(number for number, _ in ballots[key]) < box:
+            text = "Choose a table with the ballots of “{title}”."
+            raise OfficeError(say(text, title=sealed.title))
+    check_box(vote.sealed, box, ballots)
+    if vote.secrecy == "secret":  # else some questions would close, and others not
+        for key in ballots:
+            others = view.from_browsers(key)
+            if kind := needed(box, others):
+                text = (
+                    "It has {n} now. Change the closing time, so that more members can vote, or "
+                    "declare the vote void."
+                )
+                more = say(text, n=box if kind == "slips" else others)
+                raise OfficeError(f"{say(NEEDS[kind])} {more}")
+    if not view.waits(CountSlips):  # a writer can record the box, and never answer
+        office.boxes.enter(vote.key, officer.name, ballots)
+    await Desk(elections, vote, office.can_read).act(
+        CountSlips,
+        form.get("id", ""),
+        form.get("seen", ""),
+        lambda key: {"ballots": ballots[key], "given": given[keys.index(key)]},
+        only=ballots,
+        box=box,
+        reason=form.get("reason", ""),
+    )
+    office.boxes.enter(vote.key, officer.name, ballots)
+
+
+async def _read(table: SlipTable) -> Ballots:
+    """Reads a table in a process of its own, since it can need much memory. Raises OfficeError."""
+    answer = await run(table)
+    if isinstance(answer, Content):
+        return msgspec.msgpack.decode(answer.content, type=Ballots)
+    text = answer.text if isinstance(answer, Failed) else say("The table cannot be read.")
+    raise OfficeError(text)
+
+
+ROUTES = (slips_page, slips_form)

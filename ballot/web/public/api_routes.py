@@ -1,0 +1,321 @@
+"""The API of a site: the same content as on its pages, for programs. After the close, it also has
+the ballots, the figures of plug-ins, and the signed counts of all communities.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from hashlib import sha256
+from typing import Any
+
+import msgspec
+from litestar import MediaType, Request, Response, get
+from litestar.di import NamedDependency
+from litestar.exceptions import (
+    NotFoundException,
+    PermissionDeniedException,
+    ServiceUnavailableException,
+)
+from litestar.openapi.datastructures import ResponseSpec
+from litestar.params import FromPath, FromQuery
+from msgspec.structs import replace
+
+from ballot.files.formats.writers import OtherFormat, ballots_blt
+from ballot.report.shares import ONLY_OFFICERS
+from ballot.web.base.api_types import (
+    Community,
+    ElectionDetails,
+    ElectionHistory,
+    ElectionList,
+    ElectionResult,
+    Figure,
+    FigureNames,
+    Problem,
+)
+from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.jobs import LogIsBroken
+from ballot.web.base.lookup import ELECTIONS_ON_PAGE, After, details_of, questions_of
+from ballot.web.base.responses import NOT_CONNECTED, download
+from ballot.web.base.signatures import Signer
+from ballot.web.base.streams import EventStream, client_address
+from ballot.web.map.map_state import MapState
+from ballot.web.map.watcher import Maps, state_of
+from ballot.web.public.election_pages import NO_HISTORY
+from ballot.web.public.histories import Histories
+from ballot.web.results.counts import Counts, all_figures_of, closed, result_of
+from ballot.web.results.exports import Exports, signed_counts
+from ballot.web.results.other_sites import OtherSites
+
+ELECTION = "/api/elections/{facility:str}/{id:str}"
+FIGURE_BYTES_MAX = 5_000_000
+"""Limit of one figure. Python programs beside a node can read larger ones."""
+_STOPPED = re.compile(r".*? stopped (?:at version (\d+)|[^:]*): (\w+)")
+
+PROBLEMS = {
+    403: "In votes by share, only officers get exact figures.",
+    404: "There is no election with this key.",
+    409: "The election has no public result now.",
+    500: "The site has a fault.",
+    503: "The site cannot answer now; try again.",
+}
+
+ABOUT_API = """All errors are JSON, such as `{"error": "There is no election lake/site."}`.
+
+A request that the site does not read gets plain text instead: for another host name (421), from a
+page of another site (403), or with too many bytes (413, 414)."""
+
+
+def problems(*statuses: int) -> dict[int, ResponseSpec]:
+    """Describes the errors of a part of the API, each of which can also be a 500.
+
+    The framework describes a 400, with more fields.
+    """
+    return {
+        status: ResponseSpec(Problem, generate_examples=False, description=PROBLEMS[status])
+        for status in sorted({500, *statuses})
+    }
+
+
+@get("/api/community", summary="The community of this site")
+async def api_community(signer: NamedDependency[Signer]) -> Community:
+    """Returns the public key with which it signs its counts."""
+    return signer.community
+
+
+@get("/api/elections", summary="All elections", responses=problems(503))
+async def api_elections(reader: NamedDependency[Reader], after: After = "") -> ElectionList:
+    """Returns at most 100 elections; `next` continues the list."""
+    if not (reader.connected or reader.elections()):
+        raise ServiceUnavailableException(NOT_CONNECTED)
+    infos = [known.info() for known in reader.elections() if known.key > after]
+    shown = tuple(infos[:ELECTIONS_ON_PAGE])
+    more = len(infos) > len(shown)
+    return ElectionList(reader.community, shown, shown[-1].key if more else None)
+
+
+@get(ELECTION, summary="One election", responses=problems(404, 503))
+async def api_election(
+    reader: NamedDependency[Reader], counts: NamedDependency[Counts], known: NamedDependency[Known]
+) -> ElectionDetails:
+    """Returns its status, its candidates and rules, and how current this site is."""
+    details, broken = await asyncio.gather(details_of(reader, known), counts.broken(known))
+    return replace(details, broken=broken)
+
+
+# ------------------------------------------------------------ results
+
+
+@get(f"{ELECTION}/results", summary="The result of an election", responses=problems(404, 409, 503))
+async def api_results(
+    counts: NamedDependency[Counts], known: NamedDependency[Known]
+) -> Response[ElectionResult]:
+    """Returns the count of this community. Before the close, the status is 409.
+
+    So it is if the log breaks a rule. The error then has `broken`, as the election has it.
+    """
+    try:
+        result = await result_of(counts, known)
+    except LogIsBroken as error:
+        problem: Any = {"error": error.detail, "broken": error.broken}
+        return Response(problem, status_code=error.status_code)
+    answer: Any = result.answer  # as JSON
+    tag = sha256(msgspec.json.encode((result.status, result.count, result.digest))).hexdigest()
+    return Response(answer, media_type=MediaType.JSON, headers={"etag": f'"{tag}"'})
+
+
+@get(
+    f"{ELECTION}/results.csv",
+    summary="The result as a table",
+    media_type="text/csv",
+    responses=problems(403, 404, 409, 503),
+)
+async def api_results_csv(
+    counts: NamedDependency[Counts], known: NamedDependency[Known]
+) -> Response[str]:
+    """Returns a line for each candidate, and a column for each round."""
+    result = await all_figures_of(counts, known)
+    return download(result.table, f"{known.key}.csv", "text/csv")
+
+
+@get(
+    f"{ELECTION}/export.zip",
+    summary="The ballots and the signed counts of an election",
+    media_type="application/zip",
+    responses=problems(403, 404, 409, 503),
+)
+async def api_export(
+    counts: NamedDependency[Counts],
+    others: NamedDependency[OtherSites],
+    exports: NamedDependency[Exports],
+    known: NamedDependency[Known],
+) -> Response[bytes]:
+    """Returns a file for `ballot verify`, which counts again and checks the signatures."""
+    result = await all_figures_of(counts, known)
+    signed = signed_counts(known.key, result, await others.ask(known.key, again=True))
+    content = await exports.file(known, result, "export.zip", signed)
+    return download(content, f"{known.key}.zip", "application/zip")
+
+
+# ------------------------------------------------------------ ballots and figures
+
+
+@get(
+    f"{ELECTION}/ballots.csv",
+    summary="All ballots as a table",
+    media_type="text/csv",
+    responses=problems(403, 404, 409, 503),
+)
+async def api_ballots_csv(
+    counts: NamedDependency[Counts],
+    exports: NamedDependency[Exports],
+    known: NamedDependency[Known],
+) -> Response[str]:
+    """Returns how many votes each choice has, without codes, order or time."""
+    content = await exports.file(known, await all_figures_of(counts, known), "ballots.csv")
+    return download(content, f"{known.key}-ballots.csv", "text/csv")
+
+
+@get(
+    f"{ELECTION}/ballots.blt",
+    summary="All ranked ballots as BLT",
+    media_type="text/plain",
+    responses=problems(403, 404, 409, 503),
+)
+async def api_ballots_blt(
+    counts: NamedDependency[Counts],
+    exports: NamedDependency[Exports],
+    known: NamedDependency[Known],
+) -> Response[str]:
+    """Returns the common format of programs that count ranked ballots."""
+    definition = closed(known).sealed
+    names = {each.id: each.name for each in definition.contest.candidates}
+    try:
+        ballots_blt(definition, (), names)  # says so before the site counts
+    except OtherFormat as error:
+        raise NotFoundException(f"{error}.") from None
+    content = await exports.file(known, await all_figures_of(counts, known), "ballots.blt")
+    return download(content, f"{known.key}-ballots.blt", "text/plain")
+
+
+@get(
+    f"{ELECTION}/figures", summary="The figures that plug-ins compute", responses=problems(404, 503)
+)
+async def api_figures(
+    reader: NamedDependency[Reader], known: NamedDependency[Known]
+) -> FigureNames:
+    """Returns their names."""
+    return FigureNames(known.key, tuple(await _names(reader, known)))
+
+
+async def _names(reader: Reader, known: Known) -> list[str]:
+    answer = await reader.project(known, "")
+    if answer is None:
+        raise ServiceUnavailableException("No copy of this election answers now; try again.")
+    return [str(name) for name in answer.value or ()]
+
+
+@get(
+    f"{ELECTION}/figures/{{name:str}}",
+    summary="One figure of a plug-in",
+    responses=problems(403, 404, 409, 503),
+)
+async def api_figure(
+    reader: NamedDependency[Reader], known: NamedDependency[Known], name: FromPath[str]
+) -> Figure:
+    """Returns its value. If the plug-in has stopped, only the version and the kind of error."""
+    if known.sealed.by_share:
+        raise PermissionDeniedException(ONLY_OFFICERS)
+    if name not in await _names(reader, closed(known)):
+        raise NotFoundException(f"There is no figure {name[:80]!r}.")
+    answer = await reader.project(known, name, bytes_max=FIGURE_BYTES_MAX)
+    if answer is None:
+        raise ServiceUnavailableException(
+            f"No copy answers, or the value has more than {FIGURE_BYTES_MAX:,} bytes."
+        )
+    stopped = _STOPPED.match(answer.stopped)
+    if answer.stopped:
+        version = int(stopped[1] or 0) if stopped else 0
+        return Figure(known.key, name, None, version, stopped[2] if stopped else "Exception")
+    return Figure(known.key, name, msgspec.to_builtins(answer.value), 0, "")
+
+
+# ------------------------------------------------------------ what happens
+
+
+@get(f"{ELECTION}/map", summary="The copies of an election", responses=problems(404, 503))
+async def api_map(maps: NamedDependency[Maps], known: NamedDependency[Known]) -> MapState:
+    """Returns all nodes, and which of them have copies. Numbers are null while voting is open."""
+    return state_of(await maps.find(known))
+
+
+@get(
+    f"{ELECTION}/history", summary="What has happened to an election", responses=problems(404, 503)
+)
+async def api_history(
+    reader: NamedDependency[Reader],
+    histories: NamedDependency[Histories],
+    facility: FromPath[str],
+    id: FromPath[str],
+) -> ElectionHistory:
+    """Returns all changes, without ballots. For a paper, those of all its questions."""
+    key = f"{facility}/{id}"
+    questions = await questions_of(reader, facility, id)
+    changes = await histories.once(key, questions)
+    # Each election has at least its sealing.
+    sealed = {each for each in questions if (known := reader.known(each)) and known.definition}
+    if sealed - {each.election for each in changes}:
+        raise ServiceUnavailableException(NO_HISTORY)
+    return ElectionHistory(key, changes)
+
+
+@get(
+    f"{ELECTION}/events",
+    summary="What happens to an election, as server-sent events",
+    media_type="text/event-stream",
+    responses=problems(404, 503),
+)
+async def api_follow(
+    request: Request[Any, Any, Any],
+    reader: NamedDependency[Reader],
+    histories: NamedDependency[Histories],
+    facility: FromPath[str],
+    id: FromPath[str],
+    after: FromQuery[str] = "",
+) -> EventStream:
+    """Sends the event `change` for each change of the history, from the first one on.
+
+    A client that reconnects sends the last id as the header `Last-Event-ID`, or as `after`, to any
+    of the communities' sites. After `restart`, all changes come again, with the same ids.
+    """
+    last_id = request.headers.get("last-event-id", after)
+    questions = await questions_of(reader, facility, id)
+    address = client_address(request.scope)
+    return histories.follow(f"{facility}/{id}", questions, last_id, address)
+
+
+@get(
+    "/api/events",
+    summary="Changes, as server-sent events",
+    media_type="text/event-stream",
+    responses=problems(503),
+)
+async def api_events(
+    request: Request[Any, Any, Any], reader: NamedDependency[Reader], after: FromQuery[str] = ""
+) -> EventStream:
+    """Sends the event `election` for each change, with the same content as in the list.
+
+    The event `map` has the copies of an election, while somebody looks at its map.
+
+    After `restart`, read the list again: some events are missing. A client that reconnects sends
+    the last id as the header `Last-Event-ID`, or as `after`.
+    """
+    last_id = request.headers.get("last-event-id", after)
+    return reader.feed.subscribe(last_id, client_address(request.scope))
+
+
+ROUTES = (
+    *(api_elections, api_election, api_results, api_results_csv, api_map),
+    *(api_history, api_follow, api_events, api_ballots_csv, api_ballots_blt),
+    *(api_figures, api_figure, api_community, api_export),
+)

@@ -1,0 +1,155 @@
+"""The pages of a site besides those of results: the list, an election before its close, errors."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import get_args
+
+import msgspec
+
+from ballot.election.candidates import present, sentences
+from ballot.election.history import TURNOUT_STEP
+from ballot.i18n.language import address, say, say_count
+from ballot.i18n.numbers import clock
+from ballot.report.history import Line
+from ballot.report.html import Site, fill
+from ballot.report.names import candidate_names, with_usual_answers
+from ballot.report.sentences import answer, rule_sentences
+from ballot.report.stages import Group, Stage
+from ballot.web.base.api_types import CopyInfo, ElectionDetails, ElectionInfo, Turnout
+
+NO_HISTORY = "This site cannot read the history of this vote now."
+
+PREVIEW_RESULTS_MAX = 3
+"""How many results the preview of a list names."""
+
+
+class Listed(msgspec.Struct, frozen=True):
+    """An election in a list. `of` tells it from others with the same title: vote, community, day.
+
+    `won` says who has won, if it is counted: "Ann Lee wins".
+    """
+
+    info: ElectionInfo
+    stage: Stage
+    of: tuple[str, ...] = ()
+    won: str = ""
+
+    @property
+    def url(self) -> str:
+        """The address of its page."""
+        return address(url(self.info.key))
+
+    @property
+    def turnout(self) -> str:
+        """The number of ballots in words."""
+        return turnout_text(self.info.turnout)
+
+
+def elections_page(
+    site: Site,
+    elections: Sequence[Listed],
+    *,
+    next: str | None,
+    problem: str,
+    title: str = "",
+) -> str:
+    """Returns a list of elections: open ones, results, and those that are not open yet.
+
+    `problem` says why the list may be out of date.
+    """
+    groups: dict[str, list[Listed]] = {}
+    for name in get_args(Group):
+        if rows := [each for each in elections if each.stage.group == name]:
+            groups[name] = rows
+    results = [answer(row.info.title, row.won) for row in groups.get("Results", ()) if row.won]
+    numbers = ", ".join(f"{say(name)}: {len(rows)}" for name, rows in groups.items())
+    return fill(
+        "elections.html",
+        site=site,
+        title=title or say("Elections"),
+        description=". ".join(results[:PREVIEW_RESULTS_MAX])
+        or numbers
+        or say("There are no elections yet."),
+        groups=groups,
+        next=address(f"/?after={next}") if next else "",
+        problem=problem,
+    )
+
+
+def election_page(
+    site: Site,
+    details: ElectionDetails,
+    stage: Stage,
+    *,
+    time: str = "",
+    problem: str = "",
+    history: Sequence[Line] = (),
+) -> str:
+    """Returns the page of an election without a result. `problem` says why it has none.
+
+    `time` says when voting opens or closes.
+    """
+    election = details.election
+    definition = with_usual_answers(present(details.definition, details.changes))
+    return fill(
+        "election.html",
+        site=site,
+        title=election.title,
+        stage=stage,
+        text=say(problem or stage.public),
+        time=time,
+        turnout=turnout_text(election.turnout),
+        turnout_note=_turnout_note(election),
+        candidates_title=say("Possible answers")
+        if definition.contest.method == "motion"
+        else say_count(len(definition.contest.candidates), "{n} candidate", "{n} candidates"),
+        candidates=candidate_names(definition.contest).values(),
+        rules=(*rule_sentences(definition), *sentences(details.definition, details.changes, say)),
+        copy=copy_sentence(site.community, details.copy),
+        history=history,
+    )
+
+
+def url(key: str) -> str:
+    """Returns the path of an election's page. Keys need no escapes."""
+    return f"/elections/{key}"
+
+
+def turnout_text(turnout: Turnout | None) -> str:
+    """Returns "42 ballots", or "40 to 44 ballots" while voting is open. Nothing if unknown."""
+    if turnout is None:
+        return ""
+    if turnout.exact:
+        return say_count(turnout.ballots, "{n} ballot", "{n} ballots")
+    if not turnout.ballots:
+        return say("fewer than {number} ballots", number=TURNOUT_STEP)
+    last = turnout.ballots + TURNOUT_STEP - 1
+    return say("{first} to {last} ballots", first=turnout.ballots, last=last)
+
+
+def _turnout_note(election: ElectionInfo) -> str:
+    turnout = election.turnout
+    if turnout is None or turnout.exact:
+        return ""
+    return say("at {time}. An exact number would show who votes when.", time=clock(turnout.at))
+
+
+def copy_sentence(community: str, copy: CopyInfo | None) -> str:
+    """Says which copy the site reads, and how current it is."""
+    if copy is None:
+        return say(
+            "No copy of this election answers now. This page shows what the site has read last."
+        )
+    text = "This page is made from the copy of another community, on {node}."
+    if copy.node.partition("-")[0] == community:
+        text = "This page is made from the copy of {community}, on {node}."
+    where = say(text, community=community, node=copy.node)
+    if copy.position is None or copy.behind is None:
+        state = say("It is up to date.") if copy.up_to_date else say("It is catching up.")
+    elif copy.behind:
+        text = "It has {entries} entries of the log, and lacks {behind}."
+        state = say(text, entries=copy.position, behind=copy.behind)
+    else:
+        state = say("It has all entries of the log: {n}.", n=copy.position)
+    return f"{where} {state}"

@@ -1,0 +1,239 @@
+"""The pages that everybody can read: elections, their results, and the map of their copies."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from typing import Any, get_args
+from urllib.parse import urlsplit
+
+import msgspec
+from litestar import Request, Response, get
+from litestar.di import NamedDependency
+from litestar.exceptions import HTTPException
+from litestar.params import FromPath
+
+from ballot.election.validation import KIND_OF_METHOD
+from ballot.i18n.language import address, current, say
+from ballot.report.bars import Bars
+from ballot.report.history import Line, history_lines
+from ballot.report.html import Site, fill, language_links
+from ballot.report.result_page import history_part, sites_part
+from ballot.report.stages import STAGES, Group
+from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.guard import LOOPBACK
+from ballot.web.base.jobs import broken_text
+from ballot.web.base.lookup import ELECTIONS_ON_PAGE, SCHEMA, After, details_of, find, questions_of
+from ballot.web.base.responses import NOT_CONNECTED, html
+from ballot.web.map.drawing import render_map
+from ballot.web.map.watcher import Maps, state_of
+from ballot.web.public.election_pages import (
+    NO_HISTORY,
+    Listed,
+    copy_sentence,
+    election_page,
+    elections_page,
+)
+from ballot.web.results.counts import Counts, StillCounting, closed, result_of
+from ballot.web.results.other_sites import OtherSites
+
+
+@get("/", include_in_schema=False)
+async def home(
+    reader: NamedDependency[Reader],
+    counts: NamedDependency[Counts],
+    others: NamedDependency[OtherSites],
+    after: After = "",
+) -> Response[str]:
+    """The list of elections. It continues after an election of the last page."""
+    site = Site(reader.community, reader.feed.last_id)
+    order = sorted(reader.elections(), key=_place)
+    start = next((i + 1 for i, known in enumerate(order) if known.key == after), 0)
+    shown = order[start : start + ELECTIONS_ON_PAGE]
+    page = elections_page(
+        site,
+        _listed(counts, shown, {reader.community, *others.addresses}),
+        next=shown[-1].key if len(order) > start + len(shown) else None,
+        problem="" if reader.connected else say(NOT_CONNECTED),
+    )
+    return html(page)
+
+
+def _place(known: Known) -> tuple[int, float, str]:
+    """Sorts a list: open elections that close soon, the latest results, what opens next."""
+    closes, group = known.figures.closes, get_args(Group).index(known.stage().group)
+    time = -closes if known.closed else closes or float("inf")
+    return group, time, known.key
+
+
+def _listed(
+    counts: Counts, shown: Sequence[Known], communities: Collection[str] = ()
+) -> list[Listed]:
+    """Returns elections as a list shows them. Those without a result are counted soon.
+
+    A list of all elections says which of the `communities` holds a vote, and when.
+    """
+    counts.count_ahead(known for known in shown if known.has_result)
+    found = []
+    for known in shown:
+        won = counts.headline(known) if known.has_result else ""
+        stage = known.stage(is_counted=bool(won))
+        of = _of(known, communities) if communities else ()
+        found.append(Listed(known.info(), stage, of, won))
+    return found
+
+
+def _of(known: Known, communities: Collection[str]) -> tuple[str, ...]:
+    """Returns what tells an election from others with the same title."""
+    sealed, figures = known.sealed, known.figures
+    title = sealed.paper.title if sealed.paper else ""
+    community = known.key.partition("/")[0].upper()
+    at = figures.closed_at or figures.closes
+    day = current().day(at, sealed.time_zone or "") if at else ""
+    return tuple(
+        filter(
+            None,
+            (
+                title if title != sealed.title else "",
+                community if community in communities else "",
+                day,
+            ),
+        )
+    )
+
+
+@get("/elections/{facility:str}/{id:str}", include_in_schema=False)
+async def election(
+    reader: NamedDependency[Reader],
+    counts: NamedDependency[Counts],
+    others: NamedDependency[OtherSites],
+    facility: FromPath[str],
+    id: FromPath[str],
+) -> Response[str]:
+    """The page of an election: its result, or its status before the close."""
+    last_event = reader.feed.last_id
+    paper = reader.paper(f"{facility}/{id}")
+    if paper is not None and len(paper.questions) > 1:
+        questions = [known for known in reader.elections() if known.key in paper.questions]
+        page = elections_page(
+            Site(reader.community, last_event),
+            _listed(counts, questions),
+            next=None,
+            problem="",
+            title=paper.title or paper.key,
+        )
+        return html(page)
+    known = await find(reader, facility, id)
+    site = Site(reader.community, last_event, known.key)
+    details, changes = await asyncio.gather(details_of(reader, known), reader.history(known.key))
+    lines = tuple(history_lines(changes, known.sealed.time_zone or ""))
+    lines = lines or (Line("", say(NO_HISTORY)),)  # each election has at least its sealing
+    try:
+        result, answers = await asyncio.gather(counts.result(closed(known)), others.ask(known.key))
+    except HTTPException as error:
+        problem = error.detail if known.closed else ""
+        if not known.has_result and (broken := await counts.broken(known)) is not None:
+            problem = f"{problem} {broken_text(broken)}".strip()
+        stage = known.stage(is_counted=not isinstance(error, StillCounting))
+        page = election_page(
+            site, details, stage, time=_time_of(known), problem=problem, history=lines
+        )
+        return html(page, 503 if error.status_code == 503 else 200)
+    marks = await others.marks(known.present, result, answers)
+    # Only this is new: the result itself can have thousands of figures.
+    head, before, between, after, end = (await counts.pages(known, result)).parts
+    before = f"{head}{language_links(current().code)}{before}"
+    sites = sites_part(marks, copy_sentence(site.community, details.copy), site.key)
+    page = f"{before}{sites}{between}{history_part(lines)}{after}{last_event}{end}"
+    return html(page)
+
+
+def _time_of(known: Known) -> str:
+    """Says when voting opens or closes, before it has closed."""
+    sealed, stage = known.sealed, known.stage()
+    if stage.is_open:
+        return stage.sentence(known.figures.closes, sealed.time_zone or "")
+    opens = sealed.opens if stage.group == "Not yet open" else 0
+    return STAGES["absent"].sentence(opens, sealed.time_zone or "") if opens else ""
+
+
+@get("/elections/{facility:str}/{id:str}/map", include_in_schema=False)
+async def election_map(
+    reader: NamedDependency[Reader], maps: NamedDependency[Maps], known: NamedDependency[Known]
+) -> Response[str]:
+    """The map: the copies of an election, and what happens to them."""
+    site = Site(reader.community, reader.feed.last_id, known.key)
+    map = await maps.find(known)
+    return html(render_map(state_of(map), map.lines, site=site))
+
+
+class Framed(msgspec.Struct, frozen=True):
+    """An election on the small page. `text` says who won, or why there is no result."""
+
+    title: str
+    status: str
+    text: str
+    bars: Bars | None = None
+
+
+@get("/elections/{facility:str}/{id:str}/frame", include_in_schema=False)
+async def frame(
+    reader: NamedDependency[Reader],
+    counts: NamedDependency[Counts],
+    facility: FromPath[str],
+    id: FromPath[str],
+) -> Response[str]:
+    """A small page for other web sites, in an `<iframe>`, without scripts.
+
+    It has the state of an election, who has won, and the votes of the last round.
+    """
+    questions = await questions_of(reader, facility, id)
+    shown = await asyncio.gather(*(_framed(reader, counts, key) for key in questions))
+    url = address(f"/elections/{facility}/{id}")
+    return html(fill("frame.html", questions=shown, url=url, community=reader.community))
+
+
+async def _framed(reader: Reader, counts: Counts, key: str) -> Framed:
+    known = await find(reader, *key.split("/"))
+    title, stage = known.sealed.title, known.stage()
+    try:
+        pages = await counts.pages(known, await result_of(counts, known))
+    except HTTPException as error:
+        stage = known.stage(is_counted=not isinstance(error, StillCounting))
+        return Framed(title, say(stage.status), "" if stage.is_open else say(error.detail))
+    return Framed(title, say(stage.status), pages.headline, pages.bars)
+
+
+@get("/api", include_in_schema=False)
+async def about_api(
+    request: Request[Any, Any, Any],
+    reader: NamedDependency[Reader],
+    others: NamedDependency[OtherSites],
+) -> Response[str]:
+    """Explains the API to people, with commands for this site and one of its elections."""
+    elections = sorted(reader.elections(), key=lambda known: (not known.closed, _place(known)))
+    example = next((k for k in elections if k.figures.status != "voided"), None)
+    page = fill(
+        "api.html",
+        site=Site(reader.community),
+        schema=SCHEMA,
+        address=_address(request.headers["host"], others.addresses.get(reader.community, "")),
+        key=example.key if example else "",
+        title=example.sealed.title if example else "",
+        ranked=example is not None and KIND_OF_METHOD[example.sealed.contest.method] == "r",
+    )
+    return html(page)
+
+
+def _address(host: str, known: str) -> str:
+    """Returns the address of this site for the host name of a request, which the guard has checked.
+
+    A public name belongs to a proxy with TLS, unless the `known` address of the site differs.
+    """
+    if urlsplit(known).netloc == host:
+        return known.rstrip("/")
+    local = host.rpartition(":")[0] in LOOPBACK or host in LOOPBACK
+    return f"{'http' if local else 'https'}://{host}"
+
+
+ROUTES = (home, election, election_map, frame, about_api)

@@ -1,0 +1,1 @@
+"""Counts of a site, their exports, and the comparison with other sites."""

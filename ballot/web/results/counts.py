@@ -1,0 +1,351 @@
+"""The results that a site has counted. Other processes count, and make the pages."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from math import inf
+
+import msgspec
+from litestar.exceptions import HTTPException, PermissionDeniedException
+from msgspec import UNSET, UnsetType
+
+from ballot.election.counting.result import Result
+from ballot.election.state import Status
+from ballot.i18n.language import current, language, say, use
+from ballot.office.communities import other_key
+from ballot.report.names import with_usual_answers
+from ballot.report.reason import headline_with_reason
+from ballot.report.sentences import headline, result_status
+from ballot.report.shares import ONLY_OFFICERS
+from ballot.report.stages import AFTER_CLOSE, STAGES
+from ballot.web.audit.findings import Audits
+from ballot.web.base.api_types import Basis, Broken, Count, ElectionResult
+from ballot.web.base.cluster_view import Known, Reader, is_own
+from ballot.web.base.job_types import Counted, Pages, PageTask, Task
+from ballot.web.base.jobs import CountError, SharedWork, run, run_nearest
+from ballot.web.base.signatures import SignedCount, Signer
+from ballot.web.secret.key_file import KeyFileError
+from ballot.web.secret.opener import Opener
+
+SMALL_BYTES_MAX = 10_000
+"""Of a result that this process may read: it needs less than a millisecond."""
+KEPT_MAX = 100
+"""Results in memory: the last ones that somebody asked for."""
+KEPT_BYTES_MAX = 64 << 20
+"""Of all results. The last one is always kept, also if it is larger."""
+AT_ONCE_MAX = 2
+"""Elections that are counted at the same time, so that one large election does not stop others."""
+ANSWER_SECONDS_MAX = 20.0
+"""How long a request waits for a count. The count continues, and the next request gets it."""
+AHEAD_MAX = 20
+"""Elections that are counted for one view of a list. Later views continue with others."""
+AGAIN_SECONDS = 10.0
+"""A result is not counted again before this time, also if the log has grown."""
+
+
+class StillCounting(CountError):
+    """The count takes longer than a request waits."""
+
+    def __init__(self) -> None:
+        super().__init__(say("The ballots are being counted; try again in a minute."))
+
+
+class Published(msgspec.Struct, frozen=True):
+    """A result as readers get it, with the signature of this community.
+
+    `answer` is that of the API, and `digest` the hash of the result in it. `status` is that of the
+    election when it was counted.
+    """
+
+    count: Count
+    status: Status
+    answer: bytes
+    digest: str
+    pages: Pages
+    basis: Basis | UnsetType = UNSET
+    table: bytes = b""
+    figures: bytes = b""
+    """The whole result, if only officers may see it."""
+    eligible: int | None = None
+
+    @property
+    def result(self) -> Result:
+        """The whole result, for officers. Reading a large one takes seconds."""
+        if self.figures:
+            return msgspec.json.decode(self.figures, type=Result)
+        return msgspec.json.decode(self.answer, type=ElectionResult).result
+
+
+class _Kept(msgspec.Struct, frozen=True):
+    """A result. `ballots` and `status` are what the site had read when it began to count."""
+
+    result: Published
+    at: float
+    ballots: tuple[int, ...]
+    status: Status
+    signs_at: float = inf
+    """When a result that came too early can be signed."""
+
+    def size(self) -> int:
+        return len(self.result.answer) + len(self.result.table) + self.result.pages.size()
+
+
+class _Won(msgspec.Struct, frozen=True):
+    """The winners with these ballots. None if they could not be counted.
+
+    `headline` is for this `status` of the election, in the language of the site. A small `result`
+    is here as JSON, for others.
+    """
+
+    ballots: tuple[int, ...]
+    winners: tuple[str, ...] | None
+    status: Status = "absent"
+    headline: str = ""
+    is_tied: bool = False
+    result: bytes = b""
+    eligible: int | None = None
+
+
+class Counts:
+    """Counts elections when somebody asks for their results.
+
+    It remembers the winners of all of them: lists show many elections, and must not wait.
+    """
+
+    def __init__(
+        self, reader: Reader, signer: Signer, code: str = "", opener: Opener | None = None
+    ) -> None:
+        """`code` is that of the language of the site. `opener` knows when envelopes were opened."""
+        self._opener = opener
+        self._reader, self._signer, self._language = reader, signer, language(code)
+        self._pages = SharedWork[Pages](
+            at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=Pages.size
+        )
+        self._counts = SharedWork[_Kept](
+            at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=_Kept.size
+        )
+        self._audits = Audits(reader)
+        self._won: dict[str, _Won] = {}
+        self._ahead: asyncio.Task[None] | None = None
+
+    async def result(self, known: Known) -> Published:
+        """Returns the result of a closed election. Raises CountError."""
+        kept = self._counts.result(_round(known))
+        if kept is not None and known.broken is None and await self._is_current(known, kept):
+            return kept.result
+        running = self._start(known)
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+                return (await asyncio.shield(running)).result
+        except TimeoutError:
+            if kept is not None:
+                return kept.result  # such as that before an officer declared it final
+            raise StillCounting from None
+
+    async def pages(self, known: Known, published: Published) -> Pages:
+        """Returns the pages of a result in the language of the reader.
+
+        If that takes too long, they are in the language of the site, and the next reader gets them.
+        """
+        asked = current().asked
+        if published.pages.language == asked:
+            return published.pages
+        made_of = published.digest, published.status, known.figures.closed_at, published.eligible
+        wanted = asked, _round(known), made_of
+        if (kept := self._pages.result(wanted)) is not None:
+            return kept
+        try:
+            making = self._pages.start(wanted, lambda: _translated(known, published))
+            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+                return await asyncio.shield(making)
+        except (CountError, TimeoutError):
+            return published.pages
+
+    def winners(self, known: Known) -> tuple[str, ...] | None:
+        """Returns who has won, or None if the present ballots are not counted yet."""
+        won = self._won.get(known.key)
+        is_current = won is not None and won.ballots == _ballots(known) and known.broken is None
+        return won.winners if won and is_current else None
+
+    def headline(self, known: Known) -> str:
+        """Returns who has won, and why, or an empty text if the ballots are not counted yet.
+
+        In other languages than that of the site, only small results have their reason.
+        """
+        if (winners := self.winners(known)) is None:
+            return ""
+        won, status = self._won[known.key], known.figures.status
+        if won.status == status and current().code == self._language.code:
+            return won.headline
+        shown, words = with_usual_answers(known.present), result_status(status)
+        if not won.result:
+            return headline(shown, winners, words, is_tied=won.is_tied)
+        result = msgspec.json.decode(won.result, type=Result)
+        return headline_with_reason(shown, result, words, won.eligible)
+
+    def is_counted(self, known: Known) -> bool:
+        """Returns whether there is a result with the present ballots. If not, it is counted now."""
+        if not known.has_result:
+            return False
+        self.count_ahead([known])
+        return self.winners(known) is not None
+
+    async def broken(self, known: Known, *, will_count: bool = True) -> Broken | None:
+        """Returns the rule that the log of an election breaks, None if the site knows of none.
+
+        A count audits the log anyway. So a process that `will_count` begins with that.
+        """
+        if known.has_result and will_count:
+            self.count_ahead([known])
+            return known.broken
+        return await self._audits.broken(known)
+
+    def count_ahead(self, elections: Iterable[Known]) -> None:
+        """Counts closed elections without winners in the background, one after the other.
+
+        It does nothing while it still counts for an earlier call.
+        """
+        missing = [known for known in elections if self.winners(known) is None]
+        if missing and (self._ahead is None or self._ahead.done()):
+            missing.sort(key=lambda known: known.key in self._won)  # those that failed come last
+            self._ahead = asyncio.create_task(self._count_all(missing[:AHEAD_MAX]))
+
+    async def _count_all(self, elections: Sequence[Known]) -> None:
+        for known in elections:
+            ballots = _ballots(known)
+            try:
+                await asyncio.shield(self._start(known))
+            except CountError:
+                self._won[known.key] = _Won(ballots, None)
+
+    def _start(self, known: Known) -> asyncio.Task[_Kept]:
+        """Returns the count that runs for this election, or starts one. Raises CountError."""
+        return self._counts.start(_round(known), lambda: self._count(known))
+
+    async def _is_current(self, known: Known, kept: _Kept) -> bool:
+        if kept.status != known.figures.status:
+            return False  # the page speaks of a final result, and so does the signature
+        if kept.ballots != _ballots(known) or time.monotonic() >= kept.signs_at:
+            return False
+        if time.monotonic() - kept.at < AGAIN_SECONDS:
+            return True
+        if self._is_own(known.node) and not self._is_own(kept.result.count.node):
+            return False  # now it can be signed
+        copy = await self._reader.copy(known.key, known.node)
+        return copy is None or copy.head == kept.result.count.log
+
+    def _is_own(self, node: str) -> bool:
+        return is_own(node, self._reader.community)
+
+    def _has_new_key(self, known: Known) -> bool:
+        """Returns whether a secret vote has another key for this community, which was set up anew.
+
+        `ballot verify` would take its signature for a forged one.
+        """
+        own = self._signer.community
+        return bool(other_key(known.sealed, {own.name: own.public_key or ""}))
+
+    def _seconds_to_wait(self, known: Known, counted: Counted) -> float:
+        """Returns how long the day has still to last after which a community was left out."""
+        if self._opener is not None:
+            with suppress(KeyFileError):  # without the file, it has not seen the day begin
+                return self._opener.seconds_to_wait(known.key, counted.opening)
+        return 0.0
+
+    async def _count(self, known: Known) -> _Kept:
+        """Counts in a task of its own, and signs a count of the own copy. Raises CountError."""
+        ballots = _ballots(known)
+        task = Task(self._reader.community, known.key, known.figures.status)
+        use(self._language)  # whoever has asked for this count
+        counted = await run_nearest(self._reader, known, task)
+        assert isinstance(counted, Counted)
+        status = counted.status
+        self._won[known.key] = _Won(
+            ballots,
+            counted.winners,
+            status,
+            counted.pages.headline,
+            counted.is_tied,
+            counted.result if len(counted.result) <= SMALL_BYTES_MAX else b"",
+            counted.eligible,
+        )
+        signed = SignedCount(known.key, status, counted.count, counted.basis)
+        wait = self._seconds_to_wait(known, counted)
+        if self._is_own(counted.count.node) and not (wait or self._has_new_key(known)):
+            signed = self._signer.sign(signed)
+        # This is an `api.ElectionResult`. The site never decodes a result, which can be large.
+        head = msgspec.json.encode(signed)[:-1]
+        answer = b'%b,"result":%b}' % (head, counted.result)
+        result = Published(
+            signed.count,
+            status,
+            answer,
+            counted.digest,
+            counted.pages,
+            signed.basis,
+            counted.table,
+            counted.figures,
+            counted.eligible,
+        )
+        return _Kept(
+            result, time.monotonic(), ballots, task.status, time.monotonic() + (wait or inf)
+        )
+
+
+async def _translated(known: Known, published: Published) -> Pages:
+    """Makes the pages of a result in the language of the reader. Raises CountError."""
+    task = PageTask(known.present, published.answer, known.figures.closed_at, published.eligible)
+    made = await run(task)
+    if not isinstance(made, Pages):
+        raise CountError(say("This page could not be made; try again in a minute."))
+    return made
+
+
+def _round(known: Known) -> tuple[str, int]:
+    """Returns what tells a vote from the void one that it repeats."""
+    return known.key, known.figures.round
+
+
+def _ballots(known: Known) -> tuple[int, ...]:
+    """Returns numbers that differ if an election can have other winners than before."""
+    figures = known.figures
+    return (
+        figures.round,
+        figures.casted_ballots,
+        figures.validated_ballots,
+        figures.invalidated_ballots,
+        figures.tie_decisions,
+    )
+
+
+class NoResult(HTTPException):
+    """The election has no public result now."""
+
+    status_code = 409
+
+
+def closed(known: Known) -> Known:
+    """Returns an election that has a public result. Raises NoResult for others."""
+    if known.figures.status == "voided":
+        raise NoResult(STAGES["void"].public)
+    if not known.closed:
+        raise NoResult(
+            STAGES["opening"].public if known.figures.status == "opening" else AFTER_CLOSE
+        )
+    return known
+
+
+async def all_figures_of(counts: Counts, known: Known) -> Published:
+    """Returns a result with all its figures. Raises what `result_of` raises, and
+    PermissionDeniedException for a vote by share."""
+    if known.sealed.by_share:
+        raise PermissionDeniedException(ONLY_OFFICERS)
+    return await result_of(counts, known)
+
+
+async def result_of(counts: Counts, known: Known) -> Published:
+    """Returns the result of an election. Raises NoResult and CountError."""
+    return await counts.result(closed(known))

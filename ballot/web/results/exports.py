@@ -1,0 +1,74 @@
+"""Files with the ballots of an election, which another process makes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.job_types import BallotFile, Content, FileTask
+from ballot.web.base.jobs import SharedWork, run_nearest
+from ballot.web.base.signatures import SignedCount, signatures_fit
+from ballot.web.results.counts import Published
+
+KEPT_MAX = 10
+KEPT_BYTES_MAX = 32 << 20
+"""Of all files. The last one is always kept, also if it is larger."""
+AT_ONCE_MAX = 1
+"""Files that are made at the same time. Meanwhile, the site counts other elections."""
+
+
+class Exports:
+    """Makes a file when somebody asks for it, once for all who wait, and again after a change."""
+
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
+        self._files = SharedWork[bytes](
+            at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=len
+        )
+
+    async def file(
+        self,
+        known: Known,
+        result: Published,
+        file: BallotFile,
+        counts: Mapping[str, SignedCount | str] = {},
+    ) -> bytes:
+        """Returns a file with the ballots of this result. Raises CountError.
+
+        An export contains the `counts` of all communities: see `signed_counts`.
+        """
+        wanted = known.key, file, result.count.log, tuple(counts.items())
+        if (content := self._files.result(wanted)) is not None:
+            return content
+        task = FileTask(
+            community=self._reader.community,
+            key=known.key,
+            status=result.status,
+            file=file,
+            hash=result.count.hash,
+            counts=dict(counts),
+        )
+        return await asyncio.shield(self._files.start(wanted, lambda: self._make(known, task)))
+
+    async def _make(self, known: Known, task: FileTask) -> bytes:
+        made = await run_nearest(self._reader, known, task)
+        assert isinstance(made, Content)
+        return made.content
+
+
+def signed_counts(
+    key: str, own: Published, others: Mapping[str, SignedCount | str]
+) -> dict[str, SignedCount | str]:
+    """Returns the counts of all communities, or why they are missing."""
+    counts: dict[str, SignedCount | str] = {}
+    found = {own.count.community: SignedCount(key, own.status, own.count, own.basis), **others}
+    for name, answer in sorted(found.items()):
+        if isinstance(answer, str):
+            counts[name] = answer
+        elif not answer.count.signature:
+            counts[name] = "has not signed its count"
+        else:
+            signed = SignedCount(key, answer.status, answer.count, answer.basis)
+            counts[name] = signed if signatures_fit(signed) else "sent a wrong signature"
+    return counts

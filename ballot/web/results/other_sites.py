@@ -1,0 +1,229 @@
+"""Asks the sites of the other communities for their counts, and compares them with the own one.
+
+Another site may be broken, or lie. So its answer has limits, another process reads its result, and
+pages show no text from it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping
+from hashlib import sha256
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from ballot.cluster.site_answer import ANSWER_SECONDS_MAX, fetch
+from ballot.election.messages import Definition
+from ballot.i18n.language import current, say, say_count
+from ballot.i18n.local_time import time_of_day
+from ballot.i18n.numbers import listing
+from ballot.report.result_page import SiteCount
+from ballot.web.base.api_types import Count
+from ballot.web.base.job_types import Comparison, Content
+from ballot.web.base.jobs import CountError, LogIsBroken, SharedWork, run
+from ballot.web.base.signatures import SignedCount, signatures_fit
+from ballot.web.results.counts import Published
+
+KEPT_MAX = 300
+KEPT_BYTES_MAX = 1 << 20
+KEPT_SECONDS = 10.0
+"""How long an answer is used again, also a missing one."""
+COMPARE_SECONDS_MAX = 30.0
+"""How long another process may look for the difference."""
+PAGE_SECONDS_MAX = 3.0
+"""How long a page waits for it. A later one shows it."""
+HASH_CHARS = 8
+NO_ANSWER = "did not answer"
+NOT_YET = "is still counting"
+COUNTING_SECONDS = 120.0
+"""So long after the own count, a site that does not answer is probably still counting."""
+NOT_A_RESULT = "sent an answer that is not a result"
+OTHER_KEY = "sent the count of another election or community"
+TOO_LARGE = "another result, which is too large to compare"
+OTHER_RESULT = "another result"
+OTHER_HASH = "another hash of the same result"
+OTHER_LOG = "the same result, but from another log"
+BROKEN = "found that its log breaks a rule"
+WRONG_SIGNATURE = "its signature is wrong"
+
+
+class OtherCount(SignedCount, frozen=True):
+    """The count of another community. `digest` is that of its result as JSON, if it was read."""
+
+    digest: str | None = None
+
+
+class _Kept(msgspec.Struct, frozen=True):
+    answer: OtherCount | str
+    at: float
+
+
+class OtherSites:
+    """The sites of all communities by name, with their addresses."""
+
+    def __init__(self, community: str, sites: Mapping[str, str]) -> None:
+        self._community = community
+        self.addresses = dict(sites)
+        self._kept: dict[tuple[str, str], _Kept] = {}
+        self._asking: dict[tuple[str, str], asyncio.Task[OtherCount | str]] = {}
+        self._differences = SharedWork[str](
+            at_once=1, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=len
+        )
+
+    async def ask(self, key: str, *, again: bool = False) -> dict[str, OtherCount | str]:
+        """Returns the count of each other community, or why there is none.
+
+        It never waits twice for a site that does not answer, unless it asks `again`: the next
+        request gets what has arrived meanwhile.
+        """
+        others = [name for name in sorted(self.addresses) if name != self._community]
+        answers = await asyncio.gather(*(self._ask(name, key, again) for name in others))
+        return dict(zip(others, answers, strict=True))
+
+    async def _ask(self, name: str, key: str, again: bool) -> OtherCount | str:
+        kept = self._kept.get((name, key))
+        if kept is not None and time.monotonic() - kept.at <= KEPT_SECONDS:
+            return kept.answer
+        asking = self._asking.get((name, key))
+        if asking is None:
+            asking = self._asking[name, key] = asyncio.create_task(self._read(name, key))
+            asking.add_done_callback(lambda _: self._asking.pop((name, key)))
+        if kept is not None and kept.answer == NO_ANSWER and not again:
+            return NO_ANSWER
+        return await asyncio.shield(asking)
+
+    async def _read(self, name: str, key: str) -> OtherCount | str:
+        answer = await _count(self._url(name, key))
+        if isinstance(answer, OtherCount) and (answer.key, answer.count.community) != (key, name):
+            answer = OTHER_KEY
+        self._kept.pop((name, key), None)
+        self._kept[name, key] = _Kept(answer, time.monotonic())
+        if len(self._kept) > KEPT_MAX:
+            del self._kept[next(iter(self._kept))]
+        return answer
+
+    def _url(self, name: str, key: str) -> str:
+        return f"{self.addresses[name].rstrip('/')}/api/elections/{key}/results"
+
+    async def marks(
+        self, definition: Definition, own: Published, answers: Mapping[str, OtherCount | str]
+    ) -> tuple[SiteCount, ...]:
+        """Returns a mark for each community, in the order of their names."""
+        marks = await asyncio.gather(
+            *(self._mark(definition, own, name, answer) for name, answer in answers.items())
+        )
+        counts = {own.count.community: own.count}
+        counts |= {name: each.count for name, each in answers.items() if not isinstance(each, str)}
+        unsigned = {name for name, each in counts.items() if each.signature is UNSET}
+        if len(unsigned) == len(counts):  # nobody signs here
+            unsigned = set()
+        found = [
+            replace(_with_own_key(mark, counts), unsigned=mark.name in unsigned)
+            for mark in (_mark(own.count, definition), *marks)
+        ]
+        return tuple(sorted(found, key=lambda mark: mark.name))
+
+    async def _mark(
+        self, definition: Definition, own: Published, name: str, answer: OtherCount | str
+    ) -> SiteCount:
+        if answer == BROKEN:
+            return SiteCount(name, differs=say(BROKEN))
+        if isinstance(answer, str):
+            is_new = time.time() - own.count.at < COUNTING_SECONDS
+            why = NOT_YET if is_new and answer == NO_ANSWER else answer
+            return SiteCount(name, missing=say(why))
+        differs = await self._difference(definition, own, name, answer)
+        if differs == NOT_A_RESULT:
+            return SiteCount(name, missing=say(differs))
+        if answer.count.signature is not UNSET and not signatures_fit(answer):
+            differs = differs or say(WRONG_SIGNATURE)
+        return _mark(answer.count, definition, name, differs)
+
+    async def _difference(
+        self, definition: Definition, own: Published, name: str, other: OtherCount
+    ) -> str:
+        """Says in a few words what the other count has, if it is not the same."""
+        if own.count.hash == other.count.hash and _is_other_log(own, other):
+            return say(OTHER_LOG)
+        if own.count.hash == other.count.hash and other.digest in (None, own.digest):
+            return ""
+        if own.count.position != other.count.position:
+            return say_count(
+                other.count.position,
+                "it counted {n} entry of the log",
+                "it counted {n} entries of the log",
+            )
+        if other.digest is None:
+            return say(TOO_LARGE)
+        wanted = own.digest, name, other.count.hash, other.digest, current().code
+        if (found := self._differences.result(wanted)) is not None:
+            return found
+        try:
+            async with asyncio.timeout(PAGE_SECONDS_MAX):
+                return await asyncio.shield(
+                    self._differences.start(
+                        wanted, lambda: self._compare(definition, own, name, other)
+                    )
+                )
+        except (OSError, TimeoutError, ValueError, CountError):
+            return say(OTHER_RESULT)
+
+    async def _compare(
+        self, definition: Definition, own: Published, name: str, other: OtherCount
+    ) -> str:
+        """Reads the result of another site, and compares it in another process."""
+        async with asyncio.timeout(COMPARE_SECONDS_MAX):
+            _, body, _ = await fetch(self._url(name, other.key))
+            found = await run(Comparison(definition, own.answer, body))
+        if not isinstance(found, Content):
+            return NOT_A_RESULT
+        same_hash = own.count.hash == other.count.hash
+        return found.content.decode() or ("" if same_hash else say(OTHER_HASH))
+
+
+def _is_other_log(own: Published, other: OtherCount) -> bool:
+    """Returns whether two counts have other ballots, voters or changes. `lot` covers the log.
+
+    Older sites do not say it.
+    """
+    if own.basis is UNSET or other.basis is UNSET:
+        return False
+    return replace(own.basis, signature=UNSET) != replace(other.basis, signature=UNSET)
+
+
+def _with_own_key(mark: SiteCount, counts: Mapping[str, Count]) -> SiteCount:
+    """Says if another community signs with the same key: then one could have counted for both."""
+    own = counts.get(mark.name)
+    if own is None or mark.differs or not own.public_key:
+        return mark
+    same = [name for name, each in sorted(counts.items()) if each.public_key == own.public_key]
+    if len(same) < 2:
+        return mark
+    return replace(mark, differs=say("{names} sign with the same key", names=listing(same)))
+
+
+def _mark(counted: Count, definition: Definition, name: str = "", differs: str = "") -> SiteCount:
+    at = time_of_day(counted.at * 1000, definition.time_zone or "")
+    return SiteCount(name or counted.community, at, counted.hash[:HASH_CHARS], differs)
+
+
+async def _count(url: str) -> OtherCount | str:
+    """Reads the count of another site. Returns a text if it has none."""
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS_MAX):
+            status, body, is_whole = await fetch(url)
+    except (OSError, TimeoutError, ValueError):
+        return NO_ANSWER
+    if status != 200:
+        return BROKEN if status == LogIsBroken.status_code and b'"broken"' in body else NOT_YET
+    # The result comes last. Here nobody decodes it, since it can be large, or made to do harm.
+    head, _, result = body.partition(b'"result":')
+    try:
+        count = msgspec.json.decode(head.rstrip(b", \r\n") + b"}", type=SignedCount)
+    except (msgspec.DecodeError, RecursionError, ValueError):
+        return NOT_A_RESULT
+    digest = sha256(result.strip()[:-1]).hexdigest() if is_whole else None
+    return OtherCount(count.key, count.status, count.count, count.basis, digest)

@@ -1,0 +1,452 @@
+"""The work of a site for secret ballots: it makes keys, and opens envelopes after the close.
+
+It looks at what the log says, and does what comes next. So a site that is killed goes on where it
+was, and nothing depends on a message that can be lost. See `ballot.election.opening` for the rules.
+
+Projections only say when there is something to do. What the site sends follows from the audit of
+its own copy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import sys
+import time
+import traceback
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.asymmetric.ec import (
+    SECP256R1,
+    EllipticCurvePrivateKey,
+    EllipticCurvePublicKey,
+)
+
+from ballot.client import RETRYABLE, CommandTimeout, Elections
+from ballot.cluster.versions import REPORT_OF_BALLOTS, ask_site, level_of
+from ballot.election.envelopes import SUITE, parts_of
+from ballot.election.messages import (
+    COMMAND_ID_BYTES,
+    AskForKey,
+    ConfirmKey,
+    Definition,
+    KeyAsked,
+    KeyConfirmed,
+    KeyMade,
+    MakeKey,
+    OfCommunity,
+    OpeningReported,
+    RecordOpening,
+    Refused,
+    Report,
+    ReportOpening,
+    Step,
+    definition_hash,
+)
+from ballot.election.opening import (
+    agreed,
+    present_step,
+    signed_text,
+)
+from ballot.election.state import Opening, StepState
+from ballot.i18n.language import later, say
+from ballot.office.communities import other_key
+from ballot.web.base.cluster_view import Known, Reader, is_own, opening_of
+from ballot.web.base.job_types import Audited, Opened, OpenTask
+from ballot.web.base.jobs import CountError, LogIsBroken, audited, broken_text, run_nearest
+from ballot.web.base.signatures import Signer
+from ballot.web.secret.key_file import (
+    DEFINITION,
+    KeyFile,
+    KeyFileError,
+    definition_differs,
+    encoded,
+    has_all_keys,
+    load_key,
+    new_key,
+    note_steps,
+    public_part,
+    seconds_to_wait,
+)
+
+LOOK_SECONDS = 0.5
+"""The pause between two looks at all secret elections."""
+KEYS_SECONDS = 10.0
+"""How often a site asks the others for their public keys, while an election needs them."""
+SEND_SECONDS_MAX = 10.0
+PARTNER_SECONDS = 5.0
+"""After this time, the second community of a pair records the list, if the first one has not."""
+AGAIN_SECONDS = 5.0
+"""The pause before a site reads a whole log again for the same purpose."""
+AT_ONCE_MAX = 2
+"""Logs that are read at the same time, each in a process: a vote can have 50 questions."""
+KEPT_SECONDS = 90 * 86_400
+"""Keys are deleted so long after the close, also if nobody has declared the result final, or
+after a failed audit."""
+ALL_NEW = "all sites audit"
+"""In the key file: no site was older when the keys of this vote were made."""
+CANNOT_CHECK = later("This site cannot check the keys of secret votes now.")
+
+
+class MessageError(Exception):
+    """The site cannot go on with what others have sent; the message says why."""
+
+
+class Opener:
+    """Does the work of one community, and knows which elections take no ballots here."""
+
+    def __init__(
+        self, reader: Reader, signer: Signer, file: KeyFile, sites: Mapping[str, str]
+    ) -> None:
+        """`sites` are the addresses of the sites of all communities, by name."""
+        self._reader, self._signer, self._file = reader, signer, file
+        self._name = reader.community
+        self._sites = {name: url for name, url in sites.items() if name != self._name}
+        self._keys = {self._name: signer.community.public_key or ""}
+        """The public keys that the sites have shown last, without those that did not answer."""
+        self._keys_at = float("-inf")
+        self._older = set[str]()
+        """The sites that could not read a report that names its ballots, at their last answer."""
+        self._lists: dict[tuple[str, Step, int], Opened] = {}
+        """What was in the envelopes, by election, step, and the time at which the step began. After
+        a recovery, the log can have other envelopes, and the step begins again."""
+        self._tried_at: dict[tuple[str, Step, int], float] = {}
+        self._agreed_at: dict[tuple[str, Step, int], float] = {}
+        self._audits: dict[str, tuple[Opening | None, float, Audited | None]] = {}
+        """The last audit of each election: for which projection, when, and what it has returned."""
+        self._checked: dict[str, Definition] = {}
+        """The definitions that fit to the key file, so that no ballot page waits for the file."""
+        self._places = asyncio.Semaphore(AT_ONCE_MAX)
+        self._said: dict[str, str] = {}
+
+    async def run(self) -> None:
+        """Works until it is cancelled."""
+        while True:
+            secret = [each for each in self._reader.elections() if each.sealed.holders]
+            known = [each for each in secret if not each.closed]
+            try:
+                if known and self._reader.folders:
+                    if any(map(self._is_unchecked, known)):
+                        await self._ask_for_keys()
+                    sites = self._sites.values()
+                    async with Elections(self._reader.folders, sites=sites) as elections:
+                        await asyncio.gather(*(self._look(elections, each) for each in known))
+                await asyncio.gather(*map(self._forget, self._file.elections()))
+            except KeyFileError as error:
+                self._say("", str(error))
+            await asyncio.sleep(LOOK_SECONDS)
+
+    @property
+    def has_all_keys(self) -> bool:
+        """Whether other communities keep their keys in the same folder, as in `ballot cluster`."""
+        return has_all_keys(self._file.file.parent)
+
+    def refusal(self, known: Known) -> str:
+        """Returns why a question takes no ballots here, or nothing. It reads no log.
+
+        The caller must check the signatures under the keys with `keys_of`. One of them is that of
+        this community, which has audited the log and checked the holders before it signed.
+        """
+        if known.broken is not None:
+            return broken_text(known.broken)
+        problem = self._doubt(known)
+        is_checked = self._checked.get(known.key) is known.sealed or self._has_all_public_keys
+        return problem or ("" if is_checked else say(CANNOT_CHECK))
+
+    def seconds_to_wait(self, key: str, opening: Opening | None) -> float:
+        """Returns how long it is too early to go on without a community. Raises KeyFileError."""
+        return 0.0 if opening is None else seconds_to_wait(self._file, key, opening)
+
+    def _doubt(self, known: Known) -> str:
+        """Returns why the site takes no part in a vote. Once it has, it needs no other site."""
+        if self._checked.get(known.key) is known.sealed:
+            return ""
+        if definition_differs(self._file, known.key, known.sealed):
+            return say("This site has made its key for another vote with the same address.")
+        if self._file.get(known.key, DEFINITION) is None:
+            if self._file.get(known.key, "key") is None:
+                return self.problem(known.sealed)
+            own = {self._name: self._keys[self._name]}  # an earlier version has checked the others
+            if problem := self._problem(known.sealed, own):
+                return problem
+        self._checked[known.key] = known.sealed
+        return ""
+
+    def problem(self, definition: Definition) -> str:
+        """Returns why the holders of a vote are not the communities that this site knows.
+
+        Else, who seals a vote could name holders whose keys are all its own.
+        """
+        return self._problem(definition, self._keys)
+
+    def _problem(self, definition: Definition, keys: Mapping[str, str]) -> str:
+        if {holder.name for holder in definition.holders or ()} != {self._name, *self._sites}:
+            return say("This vote names other communities than those that this site knows.")
+        return other_key(definition, keys)
+
+    # ------------------------------------------------------------ the keys of the communities
+
+    def _is_unchecked(self, known: Known) -> bool:
+        """Returns whether the site needs the keys of the others for an election."""
+        if known.figures.status == "open":  # only if it has lost its file
+            return bool(self._doubt(known)) or self._checked.get(known.key) is not known.sealed
+        return known.figures.status == "sealed" and self._file.get(known.key, DEFINITION) is None
+
+    @property
+    def _has_all_public_keys(self) -> bool:
+        return {*self._sites} <= {*self._keys}
+
+    async def _ask_for_keys(self) -> None:
+        if time.monotonic() - self._keys_at < KEYS_SECONDS and self._has_all_public_keys:
+            return
+        self._keys_at = time.monotonic()
+        await asyncio.gather(*(self._ask_for_key(*each) for each in self._sites.items()))
+
+    async def _ask_for_key(self, name: str, url: str) -> None:
+        _, site = await ask_site(url)
+        if site is None or site.name != name:
+            self._keys.pop(name, None)
+            return
+        self._keys[name] = site.public_key or ""
+        self._older.discard(name)
+        if site.level < level_of(REPORT_OF_BALLOTS):
+            self._older.add(name)
+
+    # ------------------------------------------------------------ one election
+
+    async def _look(self, elections: Elections, known: Known) -> None:
+        """Does what comes next for an election. The next look repeats what has failed."""
+        key, status = known.key, known.figures.status
+        if status not in ("sealed", "opening"):
+            return
+        try:
+            if problem := self._doubt(known):
+                raise MessageError(problem)
+            if (shown := await opening_of(self._reader, known, only_own=True)) is None:
+                return
+            name: Step = "outer" if self._name in shown.pair("outer") else "inner"
+            if status == "opening":
+                await self._open(elections, known, shown, name)
+            elif self._is_next(known, shown, name):
+                await self._exchange_key(elections, known, shown, name)
+        except LogIsBroken:
+            pass  # `run_nearest` has said it
+        except (*RETRYABLE, CommandTimeout, MessageError) as error:
+            self._say(key, str(error) or type(error).__name__)
+        except CountError as error:
+            self._say(key, error.detail)
+        except KeyFileError as error:
+            self._say("", str(error))
+        except Exception:  # a fault of one election must not stop the others
+            self._say(key, traceback.format_exc())
+
+    async def _audited(self, known: Known, shown: Opening | None) -> Audited | None:
+        """Returns the state after an audit, which stands for a moment while the same is `shown`.
+
+        Raises CountError, and returns None if it has done that a moment ago.
+        """
+        before, at, state = self._audits.get(known.key, (None, float("-inf"), None))
+        if before != shown or time.monotonic() - at >= AGAIN_SECONDS:
+            state = None
+            try:
+                async with self._places:
+                    state = await audited(self._reader, known)
+            finally:
+                self._audits[known.key] = shown, time.monotonic(), state
+        return state
+
+    def _is_next(self, known: Known, opening: Opening, name: Step) -> bool:
+        """Returns whether the exchange of keys waits for this community, and it can take part."""
+        if self._is_unchecked(known) and not self._has_all_public_keys:
+            return False
+        step = opening.step(name)
+        if step.confirmed:
+            return False
+        if self._name == opening.pair(name)[0]:
+            return bool(step.letter) and not step.public
+        return bool(step.public) or step.letter != public_part(self._letter(known))
+
+    def _letter(self, known: Known) -> EllipticCurvePrivateKey:
+        return load_key(self._file.first(known.key, "letter", new_key))
+
+    async def _exchange_key(
+        self, elections: Elections, known: Known, shown: Opening, name: Step
+    ) -> None:
+        """Asks for the key of the own envelopes, makes it, or confirms it."""
+        state = await self._audited(known, shown)
+        if state is None or state.opening is None or state.status != "sealed":
+            return
+        if state.definition != known.sealed:
+            raise MessageError("the log has another definition than the site has read")
+        if problem := self._doubt(known):  # both can have changed during the audit
+            raise MessageError(problem)
+        key, step, (first, second) = known.key, state.opening.step(name), state.opening.pair(name)
+        if self._name not in (first, second) or not self._is_next(known, state.opening, name):
+            return
+        if not self._older and self._is_unchecked(known):
+            self._file.first(key, ALL_NEW, bytes)
+        self._file.first(key, DEFINITION, partial(definition_hash, state.definition))
+        send = partial(self._send, elections, known)
+        if self._name == first:
+            private = load_key(self._file.first(key, "key", new_key))
+            answer = partial(_sealed, private, key, name, step)
+            try:
+                sealed = self._file.first(key, f"answer {step.letter.hex()}", answer)
+            except ValueError:
+                raise MessageError(f"{second} has sent a key that cannot be used") from None
+            await send(MakeKey, KeyMade.kind, name, public=public_part(private), private=sealed)
+        elif step.letter != public_part(letter := self._letter(known)):
+            await send(AskForKey, KeyAsked.kind, name, letter=public_part(letter))
+        else:
+            try:
+                content = SUITE.decrypt(step.private, letter, info=_about_letter(key, name, step))
+                private = load_key(self._file.first(key, "key", lambda: content))
+            except (InvalidTag, ValueError):
+                raise MessageError(f"{first} has sent a key that cannot be used") from None
+            if public_part(private) != step.public:
+                raise MessageError(f"{first} has sent another key than it says")
+            await send(ConfirmKey, KeyConfirmed.kind, name, public=step.public)
+
+    async def _open(self, elections: Elections, known: Known, shown: Opening, name: Step) -> None:
+        """Opens the own envelopes, reports what is inside, and records the list."""
+        key, step = known.key, shown.step(name)
+        note_steps(self._file, key, shown)
+        if present_step(shown) != name or self._name in shown.skipped:
+            return
+        if self.seconds_to_wait(key, shown) > 0:
+            raise MessageError(
+                "officers go on without a community; this site does so when it has waited a day"
+                " by its own clock"
+            )
+        this = key, name, step.since
+        if this not in self._lists:  # also after a restart
+            if self._file.get(key, "key") is None:
+                raise CountError("this site has no key for the envelopes")
+            if time.monotonic() - self._tried_at.get(this, float("-inf")) < AGAIN_SECONDS:
+                return
+            task = OpenTask(
+                self._name, key, known.figures.status, step=name, file=str(self._file.file)
+            )
+            async with self._places:
+                self._tried_at[this] = time.monotonic()
+                found = await run_nearest(self._reader, known, task, only_own=True)
+            assert isinstance(found, Opened)
+            self._lists[this] = found
+        found = self._lists[this]
+        if self._name not in step.reports:
+            await self._report(elections, known, name, found.report)
+        elif agreed(shown, name) == found.report.findings:
+            first = next(each for each in shown.pair(name) if each not in shown.skipped)
+            since = self._agreed_at.setdefault(this, time.monotonic())
+            if self._name == first or time.monotonic() - since >= PARTNER_SECONDS:
+                await self._record(elections, known, shown, name, found)
+
+    async def _report(self, elections: Elections, known: Known, name: Step, report: Report) -> None:
+        """Sends a report. It names its ballots, unless a node or site is too old for that."""
+        if known.broken is not None:
+            await audited(self._reader, known)  # raises: the list is older than this finding
+        send = partial(self._send, elections, known, ReportOpening, OpeningReported.kind, name)
+        if report.ballots and self._file.get(known.key, ALL_NEW) is None:
+            # An older site would find no valid report, and end the vote. A silent one may be older.
+            await self._ask_for_keys()
+            if self._older or not self._has_all_public_keys:
+                report = report.findings
+        refused = await send(report=report)
+        is_old = refused is not None and refused.reason == "older_version"
+        # A writer could only say so, to get a report that fits other logs, too.
+        if is_old and await elections.check_versions(REPORT_OF_BALLOTS, timeout=SEND_SECONDS_MAX):
+            await send(report=report.findings)
+
+    async def _record(
+        self, elections: Elections, known: Known, shown: Opening, name: Step, found: Opened
+    ) -> None:
+        """Sends the list. The writer could have made up that the partner agrees, or is left out."""
+        state = await self._audited(known, shown)
+        if state is None or (opening := state.opening) is None:
+            return
+        note_steps(self._file, known.key, opening)
+        is_early = self.seconds_to_wait(known.key, opening) > 0
+        if is_early or agreed(opening, name) != found.report.findings:
+            return
+        for number, contents in enumerate(parts_of(found.contents)):
+            if number >= opening.step(name).parts:
+                id = _id("record", name, number)
+                record = RecordOpening(
+                    command_id=id, key=known.key, actor=self._name, step=name, contents=contents
+                )
+                await self._command(elections, record)
+
+    async def _send(
+        self,
+        elections: Elections,
+        known: Known,
+        command: Callable[..., OfCommunity],
+        kind: str,
+        step: Step,
+        **fields: object,
+    ) -> Refused | None:
+        """Signs a message, and sends it. Equal messages have equal ids, also after a restart."""
+        text = signed_text(known.key, kind, step, *fields.values())
+        signature, id = self._signer.sign_text(text), _id(text)
+        common = {"command_id": id, "key": known.key, "actor": self._name}
+        made = command(**common, step=step, **fields, signature=signature)
+        return await self._command(elections, made)
+
+    async def _command(self, elections: Elections, command: OfCommunity) -> Refused | None:
+        answer = await elections.command(command, timeout=SEND_SECONDS_MAX)
+        if not isinstance(answer, Refused):
+            return None
+        self._say(command.key, answer.text)  # perhaps the site has read an old state
+        return answer
+
+    # ------------------------------------------------------------ the end
+
+    async def _forget(self, key: str) -> None:
+        """Deletes the keys of an election that does not need them any more."""
+        known = self._reader.known(key)
+        if known is None or known.definition is None:
+            return
+        has_ended = known.figures.closed_at or known.broken is not None
+        # By the own clock: the writer could record any time, and deleted keys never come back.
+        is_old = has_ended and self._file.first_time(key, "ended") < time.time() - KEPT_SECONDS
+        if is_old or await self._is_over(known):
+            self._file.forget(key)
+            self._audits.pop(key, None)
+            self._checked.pop(key, None)
+        if known.closed or is_old:
+            for this in [each for each in self._lists if each[0] == key]:
+                del self._lists[this]
+
+    async def _is_over(self, known: Known) -> bool:
+        """Returns whether the own copy says that a vote is void, or final after a passed audit."""
+        status = known.figures.status
+        if status == "certified":
+            with suppress(CountError):
+                state = await self._audited(known, None)
+                if state is not None and state.status == status:
+                    return not self.seconds_to_wait(known.key, state.opening)  # it needs the times
+        return status == "voided" and is_own(known.node, self._name)
+
+    def _say(self, key: str, text: str) -> None:
+        """Prints a problem once."""
+        if self._said.get(key) != text:
+            self._said[key] = text
+            print(f"envelopes: {key or self._name}: {text}", file=sys.stderr, flush=True)
+
+
+def _id(*fields: object) -> bytes:
+    return hashlib.sha256(msgspec.msgpack.encode(fields)).digest()[:COMMAND_ID_BYTES]
+
+
+def _about_letter(key: str, name: Step, step: StepState) -> bytes:
+    return signed_text(key, "letter", name, step.letter)
+
+
+def _sealed(private: EllipticCurvePrivateKey, key: str, name: Step, step: StepState) -> bytes:
+    """Returns a private key, encrypted for the community that has asked for it."""
+    letter = EllipticCurvePublicKey.from_encoded_point(SECP256R1(), step.letter)
+    return SUITE.encrypt(encoded(private), letter, info=_about_letter(key, name, step))

@@ -1,0 +1,229 @@
+"""A ballot as a form: what a page shows, and what a browser sends.
+
+The field `q1` has the chosen candidates of the first question. For ranks and scores, `q1.heron` has
+the number of a candidate.
+"""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Collection, Mapping
+from typing import Literal
+
+import msgspec
+from msgspec import UnsetType
+
+from ballot.election.messages import (
+    SCORE_MAX,
+    UNKNOWN_CANDIDATE,
+    Candidate,
+    Choice,
+    Contest,
+    Definition,
+)
+from ballot.election.scores import choice_to_scores
+from ballot.election.validation import (
+    KIND_OF_METHOD,
+    choice_fault,
+    motion_answers,
+    numbers_to_choice,
+)
+from ballot.i18n.language import current, later, say
+from ballot.office.draft.form import texts_about
+from ballot.report.conditions import conditions
+from ballot.report.names import Name, candidate_names, visible
+from ballot.web.base.forms import Form
+from ballot.web.voting import voter_texts as texts
+
+Kind = Literal["ranked", "scores", "one", "some"]
+NAMES_SHOWN = 5
+"""Of a ballot in one line."""
+TOO_MANY = later("too many marks")
+
+
+class FormError(Exception):
+    """The ballot could not count. The message tells the voter what to change."""
+
+
+class Row(msgspec.Struct, frozen=True):
+    """A candidate on the page. `value` is its rank or score, or "1" if it is chosen."""
+
+    id: str
+    name: Name
+    about: str
+    link: str
+    value: str
+
+
+class Question(msgspec.Struct, frozen=True):
+    """A question on the page. `most` is the limit of ranks or choices, or the best score.
+
+    `can_abstain` says that people can abstain: then nobody needs "I do not choose". `rules` are the
+    `conditions` of the contest.
+    """
+
+    number: int
+    title: str
+    about: str
+    kind: Kind
+    most: int
+    hint: str
+    rows: tuple[Row, ...]
+    can_abstain: bool
+    rules: tuple[str, ...]
+
+
+def kind_of(contest: Contest) -> Kind:
+    """Returns how people fill in a question."""
+    letter = KIND_OF_METHOD[contest.method]
+    if letter == "r":
+        return "ranked"
+    if letter == "s":
+        return "scores"
+    return "one" if contest.method == "motion" or most_marks(contest) == 1 else "some"
+
+
+def question(number: int, definition: Definition, form: Form, seed: str) -> Question:
+    """Returns a question with the marks of a form.
+
+    Each voter sees the candidates in another order, which `seed` decides; not in a motion.
+    """
+    contest, kind = definition.contest, kind_of(definition.contest)
+    names = candidate_names(contest)
+    chosen = form.get(f"q{number}", ())
+    rows = [
+        Row(
+            each.id,
+            names[each.id],
+            "" if is_link(each.about) else each.about or "",
+            str(each.about) if is_link(each.about) else "",
+            ("1" if each.id in chosen else "")
+            if kind in ("one", "some")
+            else "".join(form.get(f"q{number}.{each.id}", ())[:1])[:9],
+        )
+        for each in contest.candidates
+    ]
+    if contest.method != "motion":
+        nobody = {each.id for each in contest.candidates if each.none_of_the_above}
+        last = [row for row in rows if row.id in nobody]
+        rows = [row for row in rows if row.id not in nobody]
+        random.Random(f"{seed} {number}").shuffle(rows)
+        rows += last
+    most = most_marks(contest)
+    return Question(
+        number,
+        definition.title,
+        texts_about(definition)[1],
+        kind,
+        most,
+        texts.hint(kind, most, len(rows)),
+        tuple(rows),
+        contest.method == "motion" and "abstain" in motion_answers(contest),
+        conditions(definition),
+    )
+
+
+def is_link(about: str | UnsetType) -> bool:
+    """Returns whether the text about a candidate is only the address of a page."""
+    return bool(about) and re.fullmatch(r"https?://[^\s\"'<>]+", str(about)) is not None
+
+
+def most_marks(contest: Contest) -> int:
+    """Returns the limit of ranks or choices, or the best score."""
+    letter = KIND_OF_METHOD[contest.method]
+    if letter == "s":
+        return contest.rules.max_score or SCORE_MAX
+    if letter == "r":
+        return min(contest.max_ranks or len(contest.candidates), len(contest.candidates))
+    return 1 if contest.method == "motion" else contest.choices_limit
+
+
+def read_choice(number: int, definition: Definition, form: Form) -> Choice:
+    """Returns the choice in a form. Raises FormError for one that could not count."""
+    contest, kind = definition.contest, kind_of(definition.contest)
+    ids, title = [each.id for each in contest.candidates], visible(definition.title)
+    if kind in ("one", "some"):
+        chosen = {id for id in form.get(f"q{number}", ()) if id}
+        if len(chosen) > most_marks(contest):
+            raise FormError(texts.too_many(title, most_marks(contest)))
+        if not chosen <= {*ids}:
+            raise FormError(say(texts.NO_SUCH_VOTE))  # no page of this site sends this
+        numbers = {id: 1 for id in ids if id in chosen}
+    else:
+        numbers = {
+            id: _number(value, title, most_marks(contest))
+            for id in ids
+            if (value := "".join(form.get(f"q{number}.{id}", ())[:1]).strip())
+        }
+        if kind == "ranked" and not contest.rules.ties_allowed:
+            _check_ranks(numbers, definition)
+    choice = numbers_to_choice(contest, numbers)
+    if choice_fault(contest, choice):
+        raise FormError(texts.not_possible(title))
+    return choice
+
+
+def has_mark(number: int, ids: Collection[str], form: Form) -> bool:
+    """Returns whether a form has a mark for one of these candidates."""
+    ranked = ("".join(form.get(f"q{number}.{id}", ())).strip(" 0") for id in ids)
+    return any(ranked) or not {*ids}.isdisjoint(form.get(f"q{number}", ()))
+
+
+def _number(value: str, title: str, most: int) -> int:
+    if not (value.isascii() and value.isdecimal()) or len(value) > 4 or int(value) > most:
+        raise FormError(texts.not_a_rank(title, value[:20], most))
+    return int(value)
+
+
+def _check_ranks(numbers: Mapping[str, int], definition: Definition) -> None:
+    """Raises FormError if several candidates have the same rank."""
+    for rank in sorted({*numbers.values()} - {0}):
+        ids = [id for id, number in numbers.items() if number == rank]
+        if len(ids) > 1:
+            names = candidate_names(definition.contest)
+            title, who = visible(definition.title), [names[id].short for id in ids]
+            raise FormError(texts.same_rank(title, rank, who))
+
+
+def fields(number: int, contest: Contest, choice: Choice) -> list[tuple[str, str]]:
+    """Returns the fields of a form that has this choice."""
+    if choice.kind == "x":
+        return []
+    if choice.kind == "s":
+        scores = choice_to_scores(choice, contest)
+        return [(f"q{number}.{id}", str(score)) for id, score in scores.items()]
+    if choice.kind == "r":
+        ranks = enumerate(choice.marks, start=1)
+        return [(f"q{number}.{id}", str(rank)) for rank, ids in ranks for id in ids]
+    return [(f"q{number}", id) for id in choice.marks[0]]
+
+
+def summary(contest: Contest, choice: Choice) -> list[tuple[str, str]]:
+    """Returns (mark, name) of each chosen candidate, the best one first. A mark may be empty."""
+    names = candidate_names(contest)
+    if choice.kind == "x":
+        return []
+    if choice.kind == "s":
+        scores = choice_to_scores(choice, contest)
+        return [(str(scores[id]), names[id].full) for ids in choice.marks for id in ids]
+    if choice.kind == "r":
+        ranks = enumerate(choice.marks, start=1)
+        return [(str(rank), names[id].full) for rank, ids in ranks for id in ids]
+    return [("", names[id].full) for id in choice.marks[0]]
+
+
+def in_words(contest: Contest, choice: Choice) -> str:
+    """Returns a ballot in one line, such as "1. Ann, 2. Bo"."""
+    overvote = Candidate(UNKNOWN_CANDIDATE, say(TOO_MANY))
+    contest = msgspec.structs.replace(contest, candidates=(*contest.candidates, overvote))
+    words = [
+        f"{name} {mark}" if choice.kind == "s" else f"{mark}. {name}" if mark else name
+        for mark, name in dict.fromkeys(summary(contest, choice))
+    ]
+    if not words:
+        return say("no vote")
+    if len(words) <= NAMES_SHOWN + 1:
+        return current().comma.join(words)
+    more = say("and {n} more", n=len(words) - NAMES_SHOWN)
+    return current().comma.join([*words[:NAMES_SHOWN], more])

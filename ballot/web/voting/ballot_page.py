@@ -1,0 +1,533 @@
+"""The ballot page: members open their personal link, choose, check, and cast their ballot.
+
+The link ends with `#CODE`, which browsers never send. The script of the page puts the code into the
+form; without it, people type the code. Opening a link changes nothing.
+
+The page "Is this your ballot?" has the command id of each ballot, and the id of the one that it
+replaces. The site never renews them, so a repetition of the request has no second effect. Only the
+writer knows which ballot counts, so the site asks it, and not its own copy.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+
+import msgspec
+from litestar import Response
+from litestar.exceptions import ServiceUnavailableException
+
+from ballot.client import RETRYABLE, CommandTimeout, Elections, new_id
+from ballot.election.candidates import sentences, with_names
+from ballot.election.codes import normal_code
+from ballot.election.messages import (
+    COMMAND_ID_BYTES,
+    Ballot,
+    CastBallot,
+    CastEnvelope,
+    Choice,
+    Contest,
+    Definition,
+    Recorded,
+    Refused,
+    Step,
+)
+from ballot.election.opening import STEPS, keys_of, waits_for_key
+from ballot.election.paper_ballots import ON_PAPER
+from ballot.election.projections import Figures
+from ballot.election.state import Status
+from ballot.i18n.language import Spoken, address, current, say
+from ballot.office.draft.form import texts_about
+from ballot.report.html import Site, fill
+from ballot.report.names import with_usual_answers
+from ballot.report.shares import votes
+from ballot.report.stages import STAGES, Stage
+from ballot.requests import Outcome, VoterStatus
+from ballot.web.base.cluster_view import LONG_AGO, Known, Reader, is_own, opening_of
+from ballot.web.base.forms import Form
+from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, html
+from ballot.web.secret.opener import Opener
+from ballot.web.voting import voter_texts as texts
+from ballot.web.voting.ballot_form import (
+    FormError,
+    fields,
+    has_mark,
+    kind_of,
+    question,
+    read_choice,
+    summary,
+)
+from ballot.web.voting.ballot_form import Question as FormQuestion
+
+WRITER_SECONDS_MAX = 8.0
+"""How long a request waits for the writers. Then the voter learns that the outcome is not known."""
+WRITER_SECONDS_FIRST = 1.0
+"""The same for a page that waits for the opening: the site knows nearly as much."""
+FRESH_SECONDS = 0.3
+"""Members who wait for the opening share the answer of the writer for this time."""
+VOTER = "voter"
+"""The actor of commands from this page. The log has the hash of the code instead."""
+
+
+class Booth:
+    """The connection to the writers, and the addresses of the other communities.
+
+    `opener` does the work of this community for secret votes, if it can.
+    """
+
+    def __init__(
+        self, reader: Reader, sites: Mapping[str, str], opener: Opener | None = None
+    ) -> None:
+        self._reader, self.opener = reader, opener
+        self._keys = dict[str, tuple[Definition, dict[Step, bytes]]]()
+        self.community, self._sites = reader.community, sites
+        self._folders: tuple[str, ...] = ()
+        self._elections = Elections([])
+        self._asked: dict[str, tuple[float, Figures]] = {}
+
+    def elections(self) -> Elections:
+        """Returns a client of all nodes on this machine. Raises ServiceUnavailableException."""
+        if not self._reader.folders:
+            raise ServiceUnavailableException(NOT_CONNECTED)
+        if self._folders != self._reader.folders:
+            self._elections.close()
+            self._folders = self._reader.folders
+            self._elections = Elections(self._folders)
+        return self._elections
+
+    async def figures(self, known: Known) -> Figures:
+        """Returns what the writer says of an election, for some moments, or what the site knows."""
+        at, figures = self._asked.get(known.key, (LONG_AGO, known.figures))
+        if time.monotonic() - at > FRESH_SECONDS:
+            with suppress(CommandTimeout, ServiceUnavailableException):
+                answer = await self.elections().outcome(known.key, timeout=WRITER_SECONDS_FIRST)
+                if isinstance(answer, Outcome):
+                    figures = answer.status
+            self._asked[known.key] = (time.monotonic(), figures)
+        return figures
+
+    async def envelope_keys(self, known: Known) -> tuple[dict[Step, bytes], str]:
+        """Returns the public keys of the envelopes, or the community whose part is missing."""
+        definition = known.sealed
+        signed_by, keys = self._keys.get(known.key, (None, {}))
+        if signed_by is not definition:  # another community may have said who the holders are
+            if (opening := await opening_of(self._reader, known)) is None:
+                raise ServiceUnavailableException(NOT_CONNECTED)
+            keys = keys_of(known.key, definition, opening)
+            if len(keys) < len(STEPS):
+                return {}, waits_for_key(opening)
+            self._keys[known.key] = definition, keys  # they never change after that
+        return keys, ""
+
+    async def present(self, known: Known, voter: bytes) -> bytes:
+        """Returns the ballot of a voter that the copy of this community has, or nothing.
+
+        Raises ServiceUnavailableException if it does not answer.
+        """
+        for node in self._reader.nearest(known.record):
+            if not is_own(node, self.community):
+                break
+            with suppress(*RETRYABLE):
+                found = await self.elections().present(known.key, node, voter)
+                if found is not None:
+                    return found
+        raise ServiceUnavailableException(NOT_CONNECTED)
+
+    def pages(self, key: str) -> dict[str, str]:
+        """Returns the address of this vote at each other community."""
+        others = {name: url for name, url in self._sites.items() if name != self.community}
+        end = f"/vote/{key}{current().query}"
+        return {name: f"{url.rstrip('/')}{end}" for name, url in others.items()}
+
+    def close(self) -> None:
+        """Closes the connections."""
+        self._elections.close()
+
+
+class Fate(msgspec.Struct, frozen=True):
+    """The fate of the ballot for one question. `sure` is false without an answer."""
+
+    title: str
+    text: str
+    counts: bool = False
+    sure: bool = True
+
+
+class Question(msgspec.Struct):
+    """A question of the paper, with its number in forms. `at` is the time of `stage.sentence`."""
+
+    number: int
+    known: Known
+    stage: Stage
+    at: int = 0
+
+    @property
+    def sealed(self) -> Definition:
+        """The definition on which members vote."""
+        return self.known.sealed
+
+    @property
+    def present(self) -> Definition:
+        """The same with the candidates as they are now."""
+        return with_usual_answers(self.known.present)
+
+    @property
+    def named(self) -> Definition:
+        """The same with those who have withdrawn: an earlier ballot can have their marks."""
+        return with_usual_answers(with_names(self.sealed, self.known.figures.candidates))
+
+    def follow(self, status: Status, closes: int, *, is_counted: bool = True) -> None:
+        """Sets the stage, for what the site or the writer knows."""
+        figures = msgspec.structs.replace(self.known.figures, status=status, closes=closes)
+        known = msgspec.structs.replace(self.known, figures=figures)
+        self.stage = known.stage(is_counted=is_counted)
+        if self.stage.group == "Not yet open":
+            self.at = self.sealed.opens or 0
+        elif self.stage.is_open:
+            self.at = closes
+        else:  # an officer can close before the time
+            self.at = figures.closed_at or (closes if status == "open" else 0)
+
+    def sentence(self) -> str:
+        """Returns what members read first."""
+        return self.stage.sentence(self.at, self.sealed.time_zone or "")
+
+
+class Shown(msgspec.Struct, frozen=True):
+    """A question on the page "Is this your ballot?".
+
+    With secret ballots, only the browser knows the marks. It takes one of `notes`, by their number.
+    """
+
+    number: int
+    title: str
+    marks: tuple[tuple[str, str], ...] = ()
+    note: str = ""
+    notes: str = ""
+
+
+class Number(msgspec.Struct, frozen=True):
+    """The number of a secret ballot for one question. Without a `text`, the browser computes it."""
+
+    question: int
+    title: str
+    text: str = ""
+
+
+def note_of(contest: Contest, marks: int, blank: str) -> str:
+    """Returns what a voter should know about a ballot with so many marks."""
+    left = len(contest.candidates) - marks if kind_of(contest) == "ranked" else 0
+    return say(blank) if not marks else texts.not_ranked(left) if left else ""
+
+
+class Vote:
+    """The questions of one paper, and what a request says about them.
+
+    `is_counted` returns whether the site has the result of an election.
+    """
+
+    can_send_link = False
+    """Whether this site knows the members, and sends them their link again."""
+    secret = ""
+    """What the browser needs for envelopes, as JSON."""
+
+    def __init__(
+        self,
+        key: str,
+        questions: Sequence[Known],
+        booth: Booth,
+        form: Form,
+        is_counted: Callable[[Known], bool] = lambda known: True,
+    ) -> None:
+        self.key, self._booth, self._form = key, booth, form
+        self.questions = [
+            Question(number, known, STAGES["absent"])
+            for number, known in enumerate(questions, start=1)
+        ]
+        for each in self.questions:
+            figures = each.known.figures
+            each.follow(figures.status, figures.closes, is_counted=is_counted(each.known))
+        self._code = "".join(form.get("code", ())[:1])[:100]
+        self._share = ""
+        """Says how many votes this member has, as soon as the code is known."""
+        self._numbers: Sequence[Number] = ()
+        """Those of the secret ballots of this member, on the pages that show them."""
+        self._seed = "".join(form.get("seed", ())[:1])[:16] or secrets.token_hex(4)
+
+    # ------------------------------------------------------------ the three steps
+
+    def choose(self, *, error: str = "", present: str = "") -> Response[str]:
+        """The first step: the open questions, with the marks of the form.
+
+        If there are none, the page only says how the vote stands.
+        """
+        asked = [self._form_of(each) for each in self.questions if each.stage.is_open]
+        about = texts_about(self.questions[0].sealed)[0] if asked else ""
+        return self._page("choose", questions=asked, about=about, error=error, present=present)
+
+    def _form_of(self, asked: Question) -> FormQuestion:
+        """Returns a question as a form, which says who has withdrawn."""
+        found = question(asked.number, asked.present, self._form, self._seed)
+        changes = sentences(asked.sealed, asked.known.figures.candidates, say)
+        return msgspec.structs.replace(found, rules=(*changes, *found.rules))
+
+    async def look_again(self) -> None:
+        """Asks the writers whether voting has opened meanwhile: the site hears of it later."""
+        for each in self.questions:
+            if each.stage.group == "Not yet open":
+                figures = await self._booth.figures(each.known)
+                each.follow(figures.status, figures.closes)
+
+    async def answer(self, step: str) -> Response[str]:
+        """Returns the page after the button `check`, `cast` or `status`, or else the first one."""
+        try:
+            match step:
+                case "check":
+                    return await self._check()
+                case "cast":
+                    return await self._cast()
+                case "status":
+                    return await self._status()
+        except FormError as error:
+            return self.choose(error=str(error))
+        return self.choose()
+
+    async def _status(self) -> Response[str]:
+        """Says whether a ballot is in the box, or was in it when voting closed."""
+        return self._present_page([bool(voter.present) for voter in await self._voters()])
+
+    def _present_page(self, present: Sequence[bool]) -> Response[str]:
+        """Returns the first step, which says whether there is a ballot for each question."""
+        is_open = any(each.stage.is_open for each in self.questions)
+        found = [
+            (each.stage, is_there)
+            for each, is_there in zip(self.questions, present, strict=True)
+            if each.stage.present and each.stage.is_open == is_open
+        ]
+        if not found:  # each question is void, or not open yet
+            return self.choose()
+        stage, there = found[0][0], [is_there for _, is_there in found]
+        partly = texts.PARTLY_THERE if is_open else texts.PARTLY_WAS_THERE
+        text = stage.present if all(there) else partly if any(there) else stage.missing
+        return self.choose(present=say(text))
+
+    async def _check(self) -> Response[str]:
+        """The second step: "Is this your ballot?"."""
+        voters = await self._voters()
+        asked = self._asked()
+        if not asked:
+            return await self._status()
+        for each in asked:
+            if has_mark(each.number, each.known.figures.candidates.withdrawn, self._form):
+                raise FormError(say(texts.WITHDRAWN))
+        choices = self._choices(asked)
+        present = [voters[each.number - 1].present for each in asked]
+        ids = [(new_id().hex(), ballot.hex()) for ballot in present]
+        return self._confirm(asked, choices, ids, replaces=any(present))
+
+    async def _cast(self) -> Response[str]:
+        """The third step. A repetition of the request has no second effect."""
+        asked = [each for each in self.questions if f"id{each.number}" in self._form]
+        choices, ids, code = self._choices(asked), self._ids(asked), self._valid_code()
+        sent = zip(asked, choices, ids, strict=True)
+        outcomes = await asyncio.gather(*(self._send(code, *each) for each in sent))
+        if not all(outcome.sure for outcome in outcomes):
+            again = [(id.hex(), old.hex()) for id, old in ids]
+            return self._confirm(asked, choices, again, again=True)
+        counts = all(outcome.counts for outcome in outcomes)
+        return self._page("done", outcomes=outcomes, counts=counts)
+
+    def _confirm(
+        self,
+        asked: Sequence[Question],
+        choices: Sequence[Choice],
+        ids: Sequence[tuple[str, str]],
+        *,
+        replaces: bool = False,
+        again: bool = False,
+    ) -> Response[str]:
+        shown, hidden = list[Shown](), [("code", self._code), ("seed", self._seed)]
+        blank = texts.BLANK if len(asked) == 1 else texts.BLANK_HERE
+        for each, choice, (id, old) in zip(asked, choices, ids, strict=True):
+            number, contest = each.number, each.named.contest
+            marks = summary(contest, choice)
+            note = note_of(each.present.contest, len(marks), blank)
+            shown.append(Shown(number, each.sealed.title, tuple(marks), note))
+            hidden += [(f"id{number}", id), (f"replaces{number}", old)]
+            hidden += fields(number, contest, choice)
+        return self._page("confirm", shown=shown, hidden=hidden, replaces=replaces, again=again)
+
+    # ------------------------------------------------------------ the form
+
+    def _asked(self) -> list[Question]:
+        """Returns the open questions of the page that has sent the form.
+
+        Another one can have opened since then: its choice would be missing.
+        """
+        numbers = self._form.get("asked")
+        return [
+            each
+            for each in self.questions
+            if each.stage.is_open and (numbers is None or str(each.number) in numbers)
+        ]
+
+    def _choices(self, asked: Sequence[Question]) -> list[Choice]:
+        """Returns the choice for each question. Raises FormError."""
+        return [read_choice(each.number, each.named, self._form) for each in asked]
+
+    def _ids(self, asked: Sequence[Question]) -> list[tuple[bytes, bytes]]:
+        """Returns the id of each ballot, and of the one that it replaces. Raises FormError."""
+        ids = []
+        for each in asked:
+            fields = (f"{name}{each.number}" for name in ("id", "replaces"))
+            try:
+                id, old = (bytes.fromhex(self._form.get(name, ("",))[0]) for name in fields)
+            except ValueError:
+                id, old = b"", b""
+            if len(id) != COMMAND_ID_BYTES or len(old) not in (0, COMMAND_ID_BYTES):
+                raise FormError(say(texts.SEND_AGAIN))
+            ids.append((id, old))
+        if not ids:
+            raise FormError(say(texts.SEND_AGAIN))
+        return ids
+
+    def _valid_code(self) -> str:
+        """Returns the code without spaces and the like. Raises FormError."""
+        if (code := normal_code(self._code)) is None:
+            raise FormError(say(texts.NO_CODE))
+        return code
+
+    # ------------------------------------------------------------ the writers
+
+    async def _voters(self) -> list[VoterStatus]:
+        """Returns what the writers know of the voter, and follows the stages that they say.
+
+        Raises FormError if the code has no ballot here.
+        """
+        code = self._valid_code()
+        answers = await asyncio.gather(*(self._voter(each, code) for each in self.questions))
+        if not all(answers):
+            raise FormError(say(texts.WRONG_CODE))
+        voters = [answer for answer in answers if answer is not None]
+        if any(voter.present == ON_PAPER for voter in voters):
+            raise FormError(say(texts.ON_PAPER))
+        if share := max(voter.share for voter in voters):
+            self._share = texts.your_share(votes(share))
+        return voters
+
+    async def _voter(self, question: Question, code: str) -> VoterStatus | None:
+        """Asks one writer. Returns None for a wrong code."""
+        try:
+            answer = await self._booth.elections().voter(
+                question.known.key, code, timeout=WRITER_SECONDS_MAX
+            )
+        except CommandTimeout:
+            raise ServiceUnavailableException(NOT_CONNECTED) from None
+        if not isinstance(answer, VoterStatus):
+            return None
+        if answer.status != question.known.figures.status or question.stage.is_open:
+            question.follow(answer.status, answer.closes, is_counted=False)
+        return answer
+
+    async def _send(
+        self, code: str, question: Question, choice: Choice, ids: tuple[bytes, bytes]
+    ) -> Fate:
+        id, old = ids
+        command = CastBallot(
+            command_id=id,
+            key=question.known.key,
+            actor=VOTER,
+            ballot=Ballot(code, choice),
+            replaces=old or msgspec.UNSET,
+        )
+        return await self._fate(code, question, command)
+
+    async def _fate(
+        self, code: str, question: Question, command: CastBallot | CastEnvelope
+    ) -> Fate:
+        """Sends a ballot, and returns what has become of it."""
+        title, id = question.sealed.title, command.command_id
+        try:
+            elections = self._booth.elections()
+            answer = await elections.command(command, timeout=WRITER_SECONDS_MAX)
+        except CommandTimeout:
+            return Fate(title, say(texts.NOT_SURE), sure=False)
+        if isinstance(answer, Recorded):
+            if answer.present == id:
+                return Fate(title, say(texts.IN_THE_BOX), counts=True)
+            text = texts.OTHER_COUNTS if answer.present else texts.REMOVED
+            return Fate(title, say(text))
+        return Fate(title, await self._refused(question, code, answer))
+
+    async def _refused(self, question: Question, code: str, refused: Refused) -> str:
+        if refused.reason == "not_open":
+            with suppress(ServiceUnavailableException):  # only the reason is shorter then
+                if await self._voter(question, code):
+                    return question.sentence() or say(texts.REFUSED["not_open"])
+        return say(texts.REFUSED.get(refused.reason, texts.NOT_TAKEN))
+
+    # ------------------------------------------------------------ pages
+
+    def _page(self, step: str, *, preview: bool = False, **values: object) -> Response[str]:
+        first = self.questions[0].sealed
+        title = (first.paper.title if first.paper else "") or first.title
+        page = fill(
+            "vote.html",
+            site=Site(self._booth.community),
+            t=Spoken(texts),
+            step=step,
+            title=title or self.key,
+            code=self._code,
+            seed=self._seed,
+            news=self._news(),
+            is_open=any(each.stage.is_open for each in self.questions),
+            links=self._links(),
+            waits=self._waits(),
+            can_ask=any(each.stage.present for each in self.questions),
+            can_get_link=any("link" in each.stage.mails for each in self.questions),
+            others=self._booth.pages(self.key),
+            preview=preview,
+            can_send_link=self.can_send_link,
+            secret=self.secret,
+            secrecy=say(self._secrecy()),
+            share=self._share,
+            numbers=self._numbers,
+            has_several=len(self.questions) > 1,
+            **values,
+        )
+        return html(page, headers=NO_CACHE)
+
+    def _secrecy(self) -> str:
+        """Returns who can read the ballots, for the question that hides them least."""
+        if any(each.sealed.by_share for each in self.questions):
+            return texts.BY_SHARE
+        if any(each.sealed.secrecy == "named" for each in self.questions):
+            return texts.NOT_SECRET
+        opener = self._booth.opener
+        return texts.ONE_COMPUTER if opener is not None and opener.has_all_keys else texts.SECRET
+
+    def _news(self) -> list[str]:
+        """Returns in which stage the vote is, for each question if they differ."""
+        sentences = {each.sentence(): each for each in self.questions}
+        if len(sentences) < 2:
+            return [*filter(None, sentences)]
+        return [f"{each.sealed.title}: {s}" for each in self.questions if (s := each.sentence())]
+
+    def _waits(self) -> int | None:
+        """Returns the seconds until the page can say something else, 0 if nobody knows them.
+
+        None if it says the same for long.
+        """
+        stages = [each.stage for each in self.questions]
+        if not any(stage.passes for stage in stages) or any(stage.is_open for stage in stages):
+            return None
+        opens = [each.at for each in self.questions if each.stage.group == "Not yet open"]
+        return max(0, round(min(opens, default=0) / 1000 - time.time()))
+
+    def _links(self) -> dict[str, str]:
+        """Returns the pages that tell more about this stage than the ballot page, by their text."""
+        found = [each.stage.link for each in self.questions if each.stage.link]
+        return {say(text): address(f"/elections/{self.key}") for text in found[:1]}

@@ -1,0 +1,1 @@
+"""What benchmarks start or compare with: floors, peers, workers and load."""

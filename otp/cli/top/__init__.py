@@ -1,0 +1,1 @@
+"""`otp top`: all processes of a node, live."""

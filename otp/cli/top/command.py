@@ -1,0 +1,67 @@
+"""`otp top`. `top_view` documents its keys, `top_screen` draws it in a terminal."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import time
+
+import msgspec
+
+from otp.cli.command import Command, node_arguments, print_answer, print_lines, run_dir, tree_lines
+from otp.core import marker
+from otp.core.errors import OtpError
+
+
+def _top(arguments: argparse.Namespace) -> None:
+    folder = run_dir(arguments)
+    if arguments.web:
+        found = marker.read(folder)
+        if found is None or not found.dashboard:
+            raise OtpError('this node has no dashboard: add `web: "127.0.0.1:9000"` to `node:`')
+        print_lines(found.dashboard)
+        return
+    from otp.cli.top import layout, usage
+
+    if sys.stdin.isatty() and sys.stdout.isatty() and not (arguments.json or arguments.once):
+        from otp.cli.top.screen import Top
+
+        Top(folder, tree_lines()).run()
+        return
+    snapshot = usage.snapshot(folder)
+    rows = [
+        msgspec.to_builtins(row)
+        | msgspec.to_builtins(snapshot.usage.get(row.pid) or {"cpu": None, "memory": None})
+        for row in snapshot.rows
+    ]
+    state = layout.State(tuple(tree_lines()), snapshot)
+    screen = layout.render(state, 160, len(snapshot.rows) + 4, time.time())
+    lines = ["".join(text for text, _ in line).rstrip() for line in screen[:-2]]
+    print_answer(arguments, {"at": snapshot.at, "processes": rows}, *lines)
+
+
+def _arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--once", action="store_true", help="print the table once and exit")
+    text = "print the address of the same table as a web page (`web:` of the node)"
+    parser.add_argument("--web", action="store_true", help=text)
+
+
+TOP = Command(
+    arguments=(_arguments, node_arguments),
+    run=_top,
+    json="print one object on one line: `processes` as in `otp ps`, with cpu and memory",
+    examples="""\
+examples:
+  otp top
+  otp top --once                  print once, also without a terminal
+  otp top --web                   print the address of the dashboard, for a browser
+  otp top --json | jq '.processes[] | select(.memory > 100000000) | .path'
+
+keys:
+  arrows select a process         r  restart it          s  stop it (asks first)
+  l  show or hide its log         S  start it again      k  kill -9 (asks first)
+  /  filter by path               escape  show all       q  quit
+
+CPU is in percent of one core. Memory that processes share is divided among them. Both include
+the descendants of a process.""",
+)

@@ -1,0 +1,1 @@
+"""What otp asks of Linux: system calls, executables, safe paths, readiness."""

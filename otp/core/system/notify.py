@@ -1,0 +1,123 @@
+"""The readiness protocol of systemd, sd_notify: receives and sends "READY=1"."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import socket
+import struct
+from collections.abc import Callable
+
+from otp.core.reactor import Reactor
+from otp.core.system.safe_paths import remove_file
+
+VARIABLE = "NOTIFY_SOCKET"
+"""The environment variable with the address of the socket."""
+READY = b"READY=1"
+TEXT_BYTES_MAX = 4096
+"""The longest message that is read completely."""
+_CREDENTIALS = struct.Struct("3i")  # pid, uid, gid
+_CREDENTIALS_SPACE = socket.CMSG_SPACE(_CREDENTIALS.size)
+
+
+def _bindable(address: str) -> str:
+    return "\0" + address[1:] if address.startswith("@") else address
+
+
+PUBLIC_FOLDER = "/run/otp-notify"
+"""The sockets of root's nodes for programs of other users, who cannot access a run directory."""
+
+
+def public_address() -> str:
+    """Returns a new address to which all users can send.
+
+    It is a file if possible, as with systemd: some programs know no abstract addresses, which begin
+    with @, and none can reach them from another network namespace.
+    """
+    name = f"otp-{os.urandom(8).hex()}"
+    try:
+        os.makedirs(PUBLIC_FOLDER, exist_ok=True)
+        os.chmod(PUBLIC_FOLDER, 0o711)
+        _remove_sockets_of_killed_nodes()
+    except OSError:  # not root, or /run is read-only
+        return f"@{name}"
+    return os.path.join(PUBLIC_FOLDER, name)
+
+
+@functools.cache
+def _remove_sockets_of_killed_nodes() -> None:
+    """Removes the files that no process listens on any more, once for each node."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+        for entry in os.scandir(PUBLIC_FOLDER):
+            try:
+                sock.connect(entry.path)
+            except ConnectionRefusedError:
+                with contextlib.suppress(FileNotFoundError):
+                    os.unlink(entry.path)
+            except FileNotFoundError:
+                continue
+
+
+class NotifySocket:
+    """Calls `ready` when a program reports that it is ready. Raises OSError.
+
+    `ready` gets the pid and the user id of the sender from the kernel. If the socket is `public`,
+    all users can send to it. This is always so if `path` begins with @, an abstract address.
+    """
+
+    def __init__(
+        self,
+        reactor: Reactor,
+        path: str,
+        ready: Callable[[int, int], None],
+        *,
+        public: bool = False,
+    ) -> None:
+        self.path = path
+        self._reactor, self._ready = reactor, ready
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        try:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+            self._socket.bind(_bindable(path))
+            if public and not path.startswith("@"):
+                os.chmod(path, 0o666)
+        except OSError:
+            self._socket.close()
+            raise
+        reactor.read(self._socket, self._read)
+
+    def _read(self) -> None:
+        try:
+            text, ancillary, _, _ = self._socket.recvmsg(TEXT_BYTES_MAX, _CREDENTIALS_SPACE)
+        except BlockingIOError:
+            return
+        if READY in text.split(b"\n"):
+            for level, kind, data in ancillary:
+                if (level, kind) == (socket.SOL_SOCKET, socket.SCM_CREDENTIALS):
+                    self._ready(*_CREDENTIALS.unpack(data)[:2])
+
+    def close(self) -> None:
+        """Closes the socket and removes its file."""
+        self._reactor.forget(self._socket)
+        self._socket.close()
+        if not self.path.startswith("@"):
+            with contextlib.suppress(FileNotFoundError):
+                remove_file(self.path)
+
+
+def notify_ready(address: str) -> None:
+    """Reports to `address`, the value of VARIABLE, that this process is ready."""
+    _notify(address, READY)
+
+
+def notify_status(address: str, text: str) -> None:
+    """Reports a line for `systemctl status`."""
+    _notify(address, f"STATUS={' '.join(text.split())}".encode())
+
+
+def _notify(address: str, message: bytes) -> None:
+    if not address:
+        return
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock, contextlib.suppress(OSError):
+        sock.sendto(message, _bindable(address))

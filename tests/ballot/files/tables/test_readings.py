@@ -1,0 +1,293 @@
+"""Tables with several meanings: the winner, or one question about the table."""
+
+from __future__ import annotations
+
+import pytest
+
+from ballot.election.counting.tally import count
+from ballot.files.dataset import counted
+from ballot.files.load import load_election
+from ballot.files.reading import FileError
+from ballot.files.tables.questions import Question, told
+from ballot.files.tables.table import first_ballots
+from tests.ballot.files.tables.random_tables import random_table
+
+SHARES = "Owner,Blue,Green,Shares/A,1,2,20/B,2,1,3/C,2,1,5"
+TIMES = "Times,Post,Herald/5,2,0/4,5,1/5,0,3/5,1,2"
+LISTS = "Your vote/Ann;Ben;Carla/Ben;Ann/Ann;Carla/Ben/Ann"
+MARKS = "Ann,Ben,Member since/x,,4/x,,3/,x,5"
+
+
+@pytest.fixture
+def load(tmp_path):
+    """Reads a table, in which / is the end of a line."""
+
+    def written(text, method="irv", *read, seats=None):
+        file = tmp_path / "votes.csv"
+        file.write_text(text.replace("/", "\n") + "\n")
+        return load_election(file, method=method, seats=seats, told=told(read))
+
+    return written
+
+
+def winners(data):
+    return count(data.definition, data.choices()).winners
+
+
+def asked(load, *given):
+    with pytest.raises(Question) as caught:
+        load(*given)
+    return caught.value.doubt
+
+
+@pytest.mark.parametrize(
+    ("text", "method", "winner", "read"),
+    [
+        ("Ward,Ames,Bird/1,2,3/1,3,2/2,1,3/3,1,2/2,3,1", "irv", "Ward", "5 ballots; 1 is"),
+        (
+            "Ann,Ben/1,2/1,2/1,2/2,1/2,1/Checked by,Ada Abel,on 3 May",
+            "irv",
+            "Ann",
+            "no ballots: line 7",
+        ),
+        (
+            "1st choice;2nd choice;Comments/Ann;Ben;/Ann;Ben;sorry, late/Ben;Ann;",
+            "irv",
+            "Ann",
+            "ignored: 'Comments'",
+        ),
+        (
+            "Candidate,Party,Votes/Ann,Red,20/Ben,Blue,31/Cy,Red,14",
+            "plurality",
+            "Ben",
+            "'Party'",
+        ),
+        ("Candidate,Number of votes/Ann,31/Ben,14/Total,45", "plurality", "Ann", "line 4"),
+        ("Ann,Ben,Carla,Total/x,,,1/x,,,1/x,,,1/,x,x,2/,x,x,2", "approval", "Ann", "'Total'"),
+        ("Top choice,Second choice/Ann,Ben/Ann,Carla/Ben,Ann", "irv", "Ann", "3 ballots"),
+        ("Candidate,Votes/Ann,14/Ben,31", "irv", "Ben", "45 ballots"),
+        ('Candidate,Votes/Ann,"1,031"/Ben,914', "plurality", "Ann", "1,945 ballots"),
+        ("Candidate,V1,V2,V3/Ann,2,2,1/Ben,1,1,2/Cleo,3,3,3", "irv", "Ben", "3 ballots"),
+        ("Ann,Ben,Driver/Yes,No,No/No,Yes,No/Yes,No,Yes", "approval", "Ann", "'Ben', 'Driver'"),
+        ("When?;A;B/Mon, 5 May;x;/Tue, 6 May;;x/Wed, 7 May;x;", "approval", "A", "3 ballots"),
+        ('Ann\tBen\tNote/1\t2\tsay "hi, all/1\t2\t', "irv", "Ann", "2 ballots"),
+        ("Choice,/Ann,/Ben,read twice/Ben,", "plurality", "Ben", "3 ballots"),
+        ("Candidate,Votes/Ann,3/Ben,2/Abstain,9", "plurality", "Ann", "no choice: 'Abstain'"),
+    ],
+)
+def test_the_likely_meaning_is_counted(load, text, method, winner, read):
+    data = load(text, method)
+    assert winners(data) == (winner,)
+    assert read in data.read
+
+
+@pytest.mark.parametrize(
+    ("text", "method", "question", "answers"),
+    [
+        (SHARES, "irv", "Does 'Shares' say", {"ignore=Shares": "Green", "count=Shares": "Blue"}),
+        (TIMES, "star", "Is 'Times' a cand", {"candidate=Times": "Times", "ignore=Times": "Post"}),
+        (LISTS, "irv", "Is line 2 a ballot", {"heading=1": "Ann"}),
+        (
+            "Ann,Ben/Ann,Ben/Ben,Ann/Ben,Ann/Ann,Ben",
+            "irv",
+            "Is line 1 a ballot",
+            {"heading=0": "Ann"},
+        ),
+        (
+            "Candidate,Online,Post/Ann,3,9/Ben,7,4",
+            "plurality",
+            "Which column has the votes?",
+            {"count=Online": "Ben", "count=Post": "Ann"},
+        ),
+        (
+            "Candidate,Hands/Ann,3/Ben,2/Alle,5",
+            "plurality",
+            "Does line 4 have votes, or the sum?",
+            {"ballots=4": "Alle", "no-ballots=4": "Ann"},
+        ),
+        (
+            "Count,Weight,Ann,Ben/90,20,1,2/30,40,2,1",
+            "irv",
+            "Which column says how many ballots",
+            {"count=Count": "Ann", "count=Weight": "Ben"},
+        ),
+    ],
+)
+def test_a_doubt_about_the_winner_is_a_question_about_the_table(
+    load, text, method, question, answers
+):
+    doubt = asked(load, text, method)
+    assert doubt.question.startswith(question)
+    assert {answer.read for answer in doubt.answers} >= {*answers}
+    for answer, winner in answers.items():
+        assert winners(load(text, method, answer)) == (winner,)
+
+
+@pytest.mark.parametrize(
+    ("text", "read", "winner"),
+    [
+        ("Ann,Ben,Carla/1,2,3/1,2,3/1,3,2/2,1,3/3,2,1", "withdrawn=ann", "Ben"),
+        ("Title/Ann,Ben/Ann/Ben/Ben", "heading=2", "Ben"),
+        ("Ann,Ben/1,2/2,1/2,1/1,2/1,2", "no-ballots=6", ""),
+        ("A;1,2;B/1;3;2/1;3;2", "separator=;", "A"),
+        ('Who?,Note/"Bo, Ann",/"Bo, Ann",/"Ann, Bo",', "split=no", "Bo, Ann"),
+        ("Ann,Ben,Carla/1,2,3/1,3,2/1,2,3", "ignore=Ann", "Ben"),
+        ("Ann,Ben,/1,2,1/1,2,1/2,1,3", "ignore=3", "Ann"),
+    ],
+)
+def test_each_part_of_a_meaning_can_be_told(load, text, read, winner):
+    data = load(text, "irv", read)
+    result = count(data.definition, data.choices())
+    assert result.winners == (winner,) or (not winner and result.ties)
+
+
+def test_who_has_withdrawn_leaves_all_seats_to_others(load):
+    text = "Ann,Ben,Carla,Dan" + "/1,2,3,4" * 4 + "/2,4,1,3" * 2 + "/2,4,3,1" * 3
+    data = load(text, "stv-scottish-wigm", "withdrawn=Ann", seats=2)
+    assert {*winners(data)} == {"Ben", "Dan"}
+    assert "Ann has withdrawn." in data.notes
+    with pytest.raises(FileError, match="no candidate has the name 'Anne', did you mean 'Ann'"):
+        load(text, "irv", "withdrawn=Anne")
+
+
+@pytest.mark.parametrize("method", ["irv", "approval", "plurality", "star", "schulze"])
+def test_each_answer_leads_to_a_result_or_the_next_question(tmp_path, method):
+    file, answered = tmp_path / "votes.csv", 0
+    texts = [random_table(seed).text for seed in range(0, 400, 10)]
+    for text in [*texts, *(one.replace("/", "\n") for one in (SHARES, TIMES, LISTS, MARKS))]:
+        file.write_text(text)
+        try:
+            load_election(file, method=method)
+        except Question as question:
+            left = [(question.doubt, method, ())]
+        except FileError:
+            continue  # no ballots for this method
+        else:
+            continue
+        while left:
+            doubt, method_then, read = left.pop()
+            assert len(read) < 5, text
+            for answer in doubt.answers:
+                now, words = answer.method or method_then, (*read, *filter(None, [answer.read]))
+                try:
+                    load_election(file, method=now, told=told(words))
+                except Question as question:
+                    left.append((question.doubt, now, words))
+                answered += 1
+    assert answered
+
+
+def test_the_first_ballots_are_known_with_their_lines(load):
+    data = load(SHARES, "irv", "count=Shares")
+    (line, choice), *_ = first_ballots(data, told(["count=Shares"]), 2)
+    assert (line, choice.marks) == (2, (("Blue",), ("Green",)))
+    assert data.reading.label(3) == "Shares"
+
+
+# --- fractions of votes --------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Choice,Weight/Ann,85.25/Ben,40.5/Ben,10",
+        "Weight;Choice/85,25;Ann/40,5;Ben/10;Ben/3;Ben/3;Ben",  # only a few have decimals
+        "Owner,Votes,Choice/X,85.25,Ann/Y,40.5,Ben/Z,1.001,Ben",
+    ],
+)
+def test_votes_with_fractions_count(load, text):
+    data = load(text, "plurality")
+    result = counted(data)
+    assert result.winners == ("Ann",) and result.members.tally == {}
+    assert data.definition.by_share and result.tally["Ann"] == 85_250
+
+
+def test_numbers_of_votes_with_three_decimals_or_mixed_signs(load):
+    data = load("Owner;Votes;Choice/X;1.250;Ann/Y;12.125;Ben/Z;1000.125;Ben", "plurality")
+    assert counted(data).tally["Ann"] == 1_250
+    with pytest.raises(FileError, match=r"'Votes' is '85\.5'; other numbers have “,” before"):
+        load("Owner;Votes;Choice/X;85,25;Ann/Y;85.5;Ben/Z;3;Ben", "plurality")
+
+
+def test_a_column_that_can_be_shares_is_asked_about(load):
+    with pytest.raises(Question, match="Does 'Shares' say"):
+        load("Choice,Shares/Ann,85.25/Ben,40/Ben,10", "plurality")
+    data = load("Choice,Shares/Ann,85.25/Ben,40/Ben,10", "plurality", "count=Shares")
+    assert "'Shares' says how many votes each has" in data.read
+
+
+# --- bad input ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("text", "method", "says"),
+    [
+        ("Name", "irv", "no ballots found"),
+        ("Name,Email", "approval", "no ballots found"),
+        ("Votes,Ann,Ben/1.5,1,2/2.5,2,1", "stv-scottish-wigm", "STV takes whole votes only"),
+        ("name=1&other=2", "irv", "unknown format"),
+        ("name=1&other=2/name=2&other=1", "irv", "unknown format"),
+        ('Who?;Why?/Ann;"big, fat/Ben;', "plurality", ":2: a cell begins with a quotation mark"),
+        (
+            "Name,Answer/A,For/B,Against/C,For",
+            "motion",
+            "Abstain, not 'For', 'Against'",
+        ),
+    ],
+)
+def test_bad_input_is_one_clear_error(load, text, method, says):
+    with pytest.raises(FileError) as caught:
+        load(text, method)
+    assert says in str(caught.value) and not isinstance(caught.value, Question)
+
+
+@pytest.mark.parametrize("method", ["approval", "plurality", "star"])
+def test_without_votes_nobody_wins(load, method):
+    data = load("Votes,Ann,Times", method)
+    assert winners(data) == ()
+    assert [c.name for c in data.definition.contest.candidates] == ["Ann", "Times"]
+
+
+def test_the_files_of_a_site_lead_to_no_question(load):
+    assert winners(load("Votes,Times,Post/9,x,/4,,x/2,x,x", "approval")) == ("Times",)
+    assert winners(load("Votes,Times,Post,Total/9,5,2,1/4,3,4,0", "star")) == ("Times",)
+
+
+@pytest.mark.parametrize(
+    ("text", "winner", "read"),
+    [
+        ("Nr.;Lena;Max;Cy/1;1;2;3/2;1;2;3/3;1;2;3/4;3;1;2/5;3;1;2/Summe;9;8;13/Bern, 12.12.;;;",
+         "Lena", "lines 7, 8"),
+        ("Name,Votes/Ann,21/Ben,19/Blank,1/Members present,45", "Ann", "line 5"),
+        ("Anzahl,Beat,Anna/12,2,1/15,1,2/27,,", "Beat", "line 4"),
+        ("Nr,Ann,Ben/1,1,2/2,1,2/3,2,1//Total,4,5", "Ann", "3 ballots; ignored: 'Nr'; no ballots"),
+        ("Vote [Ann],Vote [Ben],Vote [Cy]/1er choix,2ème choix,3ème choix"
+         "/3ème choix,1er choix,2ème choix/3ème choix,1er choix,2ème choix", "Ben", "the best"),
+    ],
+)  # fmt: skip
+def test_clubs_write_more_than_ballots(load, text, winner, read):
+    data = load(text)
+    assert winners(data) == (winner,)
+    assert read in data.read
+
+
+@pytest.mark.parametrize(
+    ("text", "question", "answers"),
+    [
+        ("Ann,Ben (withdrawn),Cy/2,1,3/3,1,2/1,2,3/3,1,2/3,2,1",
+         "Has 'Ben (withdrawn)' withdrawn?", {"yes": "Cy", "no": "Ben (withdrawn)"}),
+        ("Name,Ann,Ben,Cy/Mia,1,0,1/Tom,0,1,1/Jo,1,0,0/Sam,0,0,1",
+         "The table has marks", {"who has most marks wins": "Cy"}),
+        ("Name,Ann,Ben,Cy/Mia,Yes,No,Yes/Tom,Yes,No,Yes/Jo,No,Yes,Yes/Sam,No,Yes,No answer",
+         "The table has marks", {"who has most marks wins": "Cy"}),
+        ("Wohnung;Eigentümer;Dach;Lift;Anteile/1;Ames;1;2;320/2;Bird;2;1;85/3;Cole;2;1;85",
+         "Does 'Anteile' say", {"no": "Lift", "yes": "Dach"}),
+    ],
+)  # fmt: skip
+def test_clubs_are_asked_what_their_tables_mean(load, text, question, answers):
+    doubt = asked(load, text)
+    assert doubt.question.startswith(question)
+    for answer in doubt.answers:
+        if answer.text in answers:
+            given = (answer.method or "irv", *([answer.read] if answer.read else []))
+            assert winners(load(text, *given)) == (answers[answer.text],)

@@ -1,0 +1,36 @@
+"""Numbers and rounds in words: no rounding changes what they say."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+import pytest
+
+from ballot.election.counting.result import Votes
+from ballot.election.counting.tally import count
+from ballot.i18n.numbers import count as counted
+from ballot.report.sentences import round_sentences
+from tests.ballot.samples import definition, ranked
+
+
+@pytest.mark.parametrize(
+    ("votes", "text"),
+    [
+        (1, "1 vote"),
+        (Decimal("1.0000"), "1 vote"),
+        (Decimal("0.9997"), "0.9997 votes"),
+        (Decimal("0.0001"), "0.0001 votes"),
+        (Decimal("1412.4557"), "1,412.5 votes"),
+        (Decimal("2951.0300"), "2,951.03 votes"),
+    ],
+)
+def test_less_than_a_vote_is_no_vote(votes: Votes, text: str) -> None:
+    assert counted(votes, "vote") == text
+
+
+def test_each_round_says_what_happens() -> None:
+    """Scotland fills the last seats in a round of its own."""
+    what = definition("stv-scottish-wigm", "a b c", seats=2)
+    result = count(what, {ranked("b"): 5, ranked("c"): 4, ranked("a"): 3}, lot="x")
+    assert "As many candidates are left as there are seats" in round_sentences(what, result)[1]
+    assert round_sentences(what, count(what, {}, lot="x")) == ("Nobody has a vote.",)

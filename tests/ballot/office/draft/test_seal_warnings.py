@@ -1,0 +1,68 @@
+"""What officers read before they seal a vote that cannot work, or not as they expect."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from ballot.election.counting.tally import count
+from ballot.election.messages import Choice, Rules
+from ballot.election.validation import KIND_OF_METHOD
+from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
+from tests.ballot.samples import AT, definition
+
+
+@pytest.mark.parametrize(
+    ("method", "fields", "says"),
+    [
+        ("motion", {"rules": Rules(quorum=20, threshold="100%")}, ""),
+        (
+            "motion",
+            {"rules": Rules(quorum=21)},
+            "The quorum needs 21 ballots. Only 20 members can vote, so nobody can reach",
+        ),
+        ("motion", {"rules": Rules(quorum="101%")}, "The quorum needs 21 ballots. Only"),
+        ("motion", {"rules": Rules(threshold="3/2")}, "A majority of 3/2 is more than all votes"),
+        ("schulze", {"rules": Rules(quorum=5)}, "The quorum of 5 has no effect"),
+        ("plurality", {"seats": 2}, ""),
+        ("plurality", {"seats": 3}, "There is a seat for each candidate. So each wins"),
+        ("stv-scottish-wigm", {"seats": 4}, "There is a seat for each candidate. So each wins"),
+    ],
+)
+def test_a_question_that_cannot_work(method: str, fields: dict[str, Any], says: str) -> None:
+    found = doubts([definition(method, **fields)], 20, AT)
+    assert [text[: len(says)] for text in found] == ([says] if says else [])
+
+
+@pytest.mark.parametrize("method", ["plurality", "approval", "schulze", "stv-scottish-wigm"])
+def test_with_a_seat_for_each_it_says_who_wins_without_a_vote(method: str) -> None:
+    given = definition(method, seats=3)
+    (text,) = doubts([given], 20, AT)
+    result = count(given, {Choice(KIND_OF_METHOD[method], (("a",),)): 1})
+    assert ("without a vote" in text) == (len(result.winners) == 3)
+
+
+def test_a_time_that_is_over_and_two_equal_questions() -> None:
+    one = replace(definition("motion"), closes=AT, time_zone="UTC")
+    assert doubts([one], 20, AT - 1) == []
+    assert doubts([one, one], 20, AT) == [
+        "2 questions have the same title, “A question”.",
+        "This closing time is over: Tuesday, 14 November 2023, 22:13 (UTC). Write a later one.",
+    ]
+
+
+def test_another_vote_with_the_same_title() -> None:
+    assert same_title("New  Statutes ", "new statutes") and not same_title("A", "B")
+    assert namesake_sentence([]) == ""
+    day = "on Tuesday, 14 November 2023"
+    draft, old = Namesake(), Namesake(True, True, AT - 10**9)
+    last, present = Namesake(True, True, AT), Namesake(True, False, AT)
+    for others, says in [
+        ([draft], "It is not sealed yet."),
+        ([draft, old, last], f"It closed {day}."),
+        ([present, old], f"It closes {day}."),
+        ([Namesake(True)], "It has no closing time."),
+    ]:
+        assert says in namesake_sentence(others)

@@ -1,0 +1,115 @@
+"""What members read, and what officers may write."""
+
+from __future__ import annotations
+
+import pytest
+
+from ballot.office.mail.mail_texts import (
+    TEMPLATES,
+    Template,
+    filled,
+    new_mails,
+    sample_mail,
+    template_fault,
+)
+from tests.ballot.office.mails import KEY, SITES, START, member, sample_vote
+
+
+def one(kind="invitation", who=None, vote=None, sites=SITES, template=None):
+    """Returns a mail as its member reads it."""
+    who, vote = who or member(1, "Ann Lee"), vote or sample_vote()
+    (mail,) = new_mails(kind, vote, [who], START, template)
+    return filled(mail, vote, [who], sites)
+
+
+@pytest.mark.parametrize("template", [None, Template("Vote!", "Here: {link}")])
+@pytest.mark.parametrize("kind", ["invitation", "reminder", "new link", "link"])
+def test_each_mail_with_a_link_has_all_that_a_member_needs(kind, template):
+    """Also if the text of an officer has only the link."""
+    code, text = member(1).code, one(kind, template=template).text
+    for needed in (
+        f"https://ca.example.org/vote/{KEY}#{code}\n",
+        f"https://mi.example.org/vote/{KEY}#{code}\n",
+        f": {code}\n",
+        "Voting closes: Tuesday, 26 January 2027, 21:46 (UTC).\n",
+        "board@lake.example",
+    ):
+        assert text.count(needed) == 1
+
+
+def test_a_line_without_content_is_left_out():
+    text = one(sites=SITES[:1]).text
+    assert "another community" not in text and "{" not in text
+
+
+@pytest.mark.parametrize("kind", ["receipt", "replaced"])
+def test_a_mail_about_a_ballot_that_leaves_after_the_close_offers_no_other_one(kind):
+    assert "vote again" in one(kind).text
+    late = one(kind, vote=sample_vote(closed_at=START)).text
+    assert "vote again" not in late and late.endswith("Tell us: board@lake.example\n")
+
+
+def test_an_extended_vote_has_its_new_time():
+    assert "28 January" in one(vote=sample_vote(closes=START + 11 * 10**8)).text
+
+
+@pytest.mark.parametrize("name", ["{link}", "{second link} {x}", "Ann\r\nBcc: x@y.example", "\x00"])
+def test_a_name_does_no_harm(name):
+    mail = one(who=member(1, name), template=Template("For {name}", "Dear {name}\n{link}"))
+    assert "\n" not in mail.subject and "\r" not in mail.subject + mail.text
+    assert mail.text.count("#") == 2
+    assert mail.text.startswith("Dear ") and len(mail.text.splitlines()) == 6
+
+
+def test_only_those_get_a_mail_who_can_use_it():
+    members = [
+        member(1),
+        member(2, voted_at=START),
+        member(3, wrong=True),
+        member(4, code=""),
+        member(5, email=""),
+    ]
+
+    def numbers(kind):
+        return [mail.member for mail in new_mails(kind, sample_vote(), members, START)]
+
+    assert (numbers("invitation"), numbers("reminder")) == ([1, 2], [1])
+    assert numbers("receipt") == [1, 2, 3]  # else an officer could vote for 3, and nobody notices
+
+
+def test_a_sample_shows_the_text_with_a_code_of_nobody():
+    mail = sample_mail("invitation", sample_vote(), "ann@lake.example", START)
+    assert (mail.kind, mail.address) == ("sample", "ann@lake.example")
+    written = filled(mail, sample_vote(), [], SITES)
+    assert "#0000-0000-0000-0000\n" in written.text and written.subject.startswith("Sample: ")
+
+
+@pytest.mark.parametrize("kind", TEMPLATES)
+def test_our_texts_are_valid(kind):
+    assert template_fault(kind, TEMPLATES[kind]) is None
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["https://x.example/?{code}\n{link}", "Ballot 000{code} {link}", "{link}{code}", "<{link}>"],
+)
+def test_a_link_stays_alone(text):
+    """Else, whoever opens it could give it to another server."""
+    fault = template_fault("invitation", Template("Vote", text))
+    assert fault is not None and fault.startswith("Put a space before and after {")
+
+
+@pytest.mark.parametrize(
+    ("subject", "text", "fault"),
+    [
+        ("Vote", "{lnik}", "{lnik} is not known. Use one of these: {name}, "),
+        ("Vote", "Dear {name}", "The text needs {link}"),
+        ("Your code: {code}", "{link}", "Subjects are easy to see: put {code} into the text."),
+        ("", "{link}", "A mail needs a subject"),
+        ("Vote\0", "{link}", "Take out the invisible character [U+0000]."),
+        ("x" * 201, "{link}", "The subject has more than 200 characters."),
+        ("Vote", "{link} " * 5_000, "The text has more than 20,000 characters."),
+    ],
+)
+def test_a_wrong_text_is_explained_in_one_sentence(subject, text, fault):
+    assert (template_fault("invitation", Template(subject, text)) or "").startswith(fault)

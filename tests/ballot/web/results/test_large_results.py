@@ -1,0 +1,191 @@
+"""Results with very many figures: the site passes them on, and still answers all others at once."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import json
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable
+from tempfile import TemporaryDirectory
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+pytest.importorskip("litestar")
+
+from ballot.web.base import jobs
+from ballot.web.base.api_types import Count
+from ballot.web.base.job_types import SIZE_BYTES, Answer, AnyTask, Content, FileTask, Task
+from ballot.web.base.signatures import hash_of
+from ballot.web.job_process import counted
+from tests.ballot.report import results
+from tests.ballot.samples import definition
+from tests.ballot.web.sites import SECONDS_MAX, StillReader, get, known, running
+
+DEFINITION, RESULT = results.runoff()
+BOARD, OTHER, OPEN = "lake/board", "lake/other", "lake/vote"
+JSON_BYTES, TABLE_BYTES, PAGE_CHARS = 16_000_000, 2_000_000, 300_000
+"""As of a result with 1,000 candidates."""
+STEP_SECONDS_MAX = 0.1
+"""How long the site may compute before it looks for other requests."""
+
+
+class Process:
+    """Answers instead of the process that counts, with a large result."""
+
+    def __init__(self) -> None:
+        self.tasks: list[AnyTask] = []
+        self.files_may_end = threading.Event()
+
+    async def run(self, task: AnyTask) -> Answer:
+        self.tasks.append(task)
+        if isinstance(task, FileTask):
+            await asyncio.to_thread(self.files_may_end.wait, SECONDS_MAX)
+            return Content(task.file.encode())
+        assert isinstance(task, Task)
+        return await asyncio.to_thread(self._counted, task)
+
+    def _counted(self, task: Task) -> Answer:
+        count = Count("MI", task.node, 1, "", hash_of(RESULT), 0)
+        made = counted(task.key, task.status, count, DEFINITION, RESULT)
+        first, *others = made.pages.parts
+        pages = replace(made.pages, parts=(first + "x" * PAGE_CHARS, *others))
+        answer, table = b'{"notes":"%b"}' % (b"x" * JSON_BYTES), b"x" * TABLE_BYTES
+        return replace(made, result=answer, table=table, pages=pages)
+
+
+@pytest.fixture
+def process(monkeypatch: pytest.MonkeyPatch) -> Process:
+    process = Process()
+    monkeypatch.setattr(jobs, "run", process.run)
+    return process
+
+
+@pytest.fixture
+def steps(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """How long each step of the site computes. A busy machine does not change it."""
+    found: list[float] = []
+    run = asyncio.Handle._run
+
+    def measured(handle: asyncio.Handle) -> None:
+        began = time.thread_time()
+        run(handle)
+        found.append(time.thread_time() - began)
+
+    monkeypatch.setattr(asyncio.Handle, "_run", measured)
+    gc.freeze()  # a site has no objects of earlier tests, which a step could have to look through
+    return found
+
+
+@pytest.fixture
+def reader() -> StillReader:
+    vote = definition("motion", roll="codes")
+    return StillReader(
+        [known(BOARD, DEFINITION), known(OTHER, DEFINITION), known(OPEN, vote, "open")]
+    )
+
+
+def read_again_and_again(port: int, path: str, stop: threading.Event, found: list[int]) -> None:
+    """Reads answers without keeping them. `found` gets their sizes."""
+    while not stop.is_set():
+        with socket.create_connection(("127.0.0.1", port), SECONDS_MAX) as connection:
+            connection.sendall(f"GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n".encode())
+            size = 0
+            while part := connection.recv(1 << 20):
+                size += len(part)
+            found.append(size)
+
+
+def test_ballot_pages_do_not_wait_while_others_read_a_result_with_1000_candidates(
+    process: Process, reader: StillReader, steps: list[float]
+) -> None:
+    paths = (f"/elections/{BOARD}", f"/api/elections/{BOARD}/results", f"/elections/{BOARD}/frame")
+    sizes: dict[str, list[int]] = {path: [] for path in paths}
+    stop = threading.Event()
+    with running(reader) as port:
+        for path in (f"/vote/{OPEN}", f"/elections/{OTHER}", f"/elections/{OTHER}/frame"):
+            assert get(port, path)[0] == 200  # the first pages read all templates
+        steps.clear()
+        threads = [
+            threading.Thread(target=read_again_and_again, args=(port, path, stop, found))
+            for path, found in sizes.items()
+        ]
+        for thread in threads:
+            thread.start()
+        try:
+            while not all(len(found) > 1 for found in sizes.values()):
+                assert get(port, f"/vote/{OPEN}")[0] == 200
+                reader.feed.publish("election", reader.elections()[0].info())
+        finally:
+            stop.set()
+            for thread in threads:
+                thread.join()
+    assert max(steps) < STEP_SECONDS_MAX
+    assert sizes[paths[0]][0] > PAGE_CHARS and sizes[paths[1]][0] > JSON_BYTES
+    assert len(process.tasks) == 2  # also after new events
+
+
+def test_a_page_has_the_last_event_although_it_is_not_made_again(
+    process: Process, reader: StillReader
+) -> None:
+    with running(reader) as port:
+        for _ in range(2):
+            reader.feed.publish("election", 1)
+            assert f'data-after="{reader.feed.last_id}"' in get(port, f"/elections/{BOARD}")[1]
+        reader.known(BOARD).figures = replace(reader.known(BOARD).figures, status="certified")
+        assert "Final result" in get(port, f"/elections/{BOARD}")[1]
+    assert len(process.tasks) == 2
+
+
+def test_equal_files_are_made_once_and_results_do_not_wait_for_them(
+    process: Process, reader: StillReader
+) -> None:
+    answers: list[tuple[int, str]] = []
+    with running(reader) as port:
+
+        def fetch(path: str) -> Callable[[], None]:
+            return lambda: answers.append(get(port, f"/api/elections/{BOARD}/{path}"))
+
+        paths = ["ballots.csv"] * 3 + ["ballots.blt"]
+        threads = [threading.Thread(target=fetch(path)) for path in paths]
+        for thread in threads:
+            thread.start()
+        assert get(port, f"/api/elections/{OTHER}/results.csv")[0] == 200
+        process.files_may_end.set()
+        for thread in threads:
+            thread.join()
+        assert get(port, f"/api/elections/{BOARD}/ballots.csv") == (200, "ballots.csv")
+    assert sorted(answers) == [(200, "ballots.blt"), *[(200, "ballots.csv")] * 3]
+    files = [task.file for task in process.tasks if isinstance(task, FileTask)]
+    assert sorted(files) == ["ballots.blt", "ballots.csv"]
+
+
+def test_a_large_answer_has_an_etag(process: Process, reader: StillReader) -> None:
+    path = f"/api/elections/{BOARD}/results"
+    with running(reader) as port:
+        with socket.create_connection(("127.0.0.1", port), SECONDS_MAX) as connection:
+            connection.sendall(f"GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n".encode())
+            head, _, body = connection.makefile("rb").read().partition(b"\r\n\r\n")
+        assert json.loads(body)["count"]["community"] == "MI"
+        tag = next(line for line in head.split(b"\r\n") if line.startswith(b"etag: "))
+        assert get(port, path, if_none_match=tag[6:].decode()) == (304, "")
+
+
+def test_the_process_that_counts_ends_with_its_site() -> None:
+    command = (sys.executable, "-m", "ballot.web.job_process")
+    with (
+        TemporaryDirectory(prefix="ballot-") as folder,  # its path is short enough for a socket
+        socket.socket(socket.AF_UNIX) as node,
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as counter,
+    ):
+        node.bind(f"{folder}/mailroom.sock")
+        node.listen()  # it never answers: else the process would say why it cannot count
+        task = msgspec.msgpack.encode(Task("MI", BOARD, "closed", "MI-A-1", (folder,)))
+        output, _ = counter.communicate(len(task).to_bytes(SIZE_BYTES, "big") + task, SECONDS_MAX)
+    assert (counter.returncode, output) == (1, b"")

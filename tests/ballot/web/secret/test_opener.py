@@ -1,0 +1,443 @@
+"""The sites of four communities make keys and open envelopes, whatever happens to them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import closing
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from ballot.client import CommandTimeout
+from ballot.cluster.versions import LEVEL, SiteInfo
+from ballot.election.codes import code_hash
+from ballot.election.messages import (
+    AskForKey,
+    EnvelopeCasted,
+    EnvelopesOpened,
+    KeyAsked,
+    KeyMade,
+    MakeKey,
+    OpenElection,
+    Recorded,
+    Refused,
+    Report,
+    ValidateElection,
+)
+from ballot.election.opening import keys_of, waits_for_key
+from ballot.election.projections import Figures
+from ballot.election.rules import ballots_counted, evolve
+from ballot.election.state import Election
+from ballot.replication.messages import START, Record, batch, entry_after
+from ballot.requests import LogPart, Projected
+from ballot.web import job_process
+from ballot.web.base import jobs
+from ballot.web.base.cluster_view import Known
+from ballot.web.base.job_types import Failed, Opened, OpenTask
+from ballot.web.base.signatures import Signer
+from ballot.web.secret import opener
+from ballot.web.secret.key_file import KeyFile, keys_file
+from ballot.web.secret.opener import Opener
+from tests.ballot.samples import KEY, ranked
+from tests.ballot.secret import CODES, NAMES, Vote, signer
+
+FIVE = CODES[:5]
+SECONDS_MAX = 60.0
+LOOKS = 5
+"""After so many looks at all elections, a site has done what it can."""
+DAY_SECONDS = 86_400
+NODES = ("CA-A-1", "CA-B-1", "MI-A-1", "NY-A-1", "TX-A-1")
+RECORD = Record(1, NODES[0], NODES, "active", None, 1, "x")
+
+
+class Killed(BaseException):
+    """A site is killed at this moment."""
+
+
+class Cluster:
+    """One log, and the sites that read and write it, without processes and network.
+
+    `fault` is what happens to each message when it is sent for the first time.
+    """
+
+    def __init__(self, folder, vote, fault="") -> None:
+        self.folder, self.vote, self.fault = folder, vote, fault
+        self.sent = {}
+        self.figures = {}
+        """What the sites read of the election, if it is not what the log says."""
+        self.keys = {name: signer(name).public_key().public_bytes_raw().hex() for name in NAMES}
+        """What the sites say, None if one does not answer."""
+        self.levels = dict.fromkeys(NAMES, LEVEL)
+        self.looks = dict.fromkeys(NAMES, 0)
+        self.openers = {}
+        self.tasks = self.asked = 0
+
+    # ------------------------------------------------------------ what sites call
+
+    def __call__(self, folders, sites=()):
+        return self
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *_):
+        pass
+
+    async def command(self, command, timeout):
+        id = command.actor, command.command_id
+        is_new = id not in self.sent
+        assert self.sent.setdefault(id, command) == command, "equal ids have equal messages"
+        if is_new and self.fault == "killed before":
+            raise Killed
+        if is_new and self.fault == "lost":
+            raise CommandTimeout(key=KEY, seconds=timeout, last="lost")
+        reason = self.do(command)
+        if self.fault == "twice":
+            assert self.do(command) == reason
+        if is_new and self.fault == "killed after":
+            raise Killed
+        if is_new and self.fault == "unanswered":
+            raise CommandTimeout(key=KEY, seconds=timeout, last="unanswered")
+        return Refused(reason, f"{KEY}: {reason}") if reason else Recorded(1, 0, 1)
+
+    def do(self, command):
+        """Returns why a command is refused. The log has each one once."""
+        known = any(
+            (e.actor, e.command_id) == (command.actor, command.command_id) for e in self.log
+        )
+        outcome = None if known else self.vote.do(command)
+        return outcome if isinstance(outcome, str) else ""
+
+    async def log_part(self, key, node, after):
+        events = batch([msgspec.msgpack.encode(event) for event in self.log])
+        return LogPart((entry_after(START, 1, events),), end=True)
+
+    @property
+    def log(self):
+        return self.vote.log
+
+    async def ask_site(self, url):
+        self.asked += 1
+        name = url.removeprefix("https://")[:2]
+        info = SiteInfo(name, level=self.levels[name], public_key=self.keys[name])
+        return (0, None) if self.keys[name] is None else (200, info)
+
+    async def run_task(self, task):
+        """Does in this process what a site gives to another one."""
+        self.tasks += 1
+        return await job_process._work(task)
+
+    # ------------------------------------------------------------ the sites
+
+    def kept(self, name):
+        """Returns the private key that a site keeps, or None."""
+        with closing(KeyFile(keys_file(self.folder, name))) as file:
+            return file.get(KEY, "key")
+
+    def site(self, name):
+        """Returns a new process of a site, with the file of the one before."""
+        file = KeyFile(keys_file(self.folder, name))
+        sites = {each: f"https://{each}.example.org" for each in NAMES}
+        self.openers[name] = Opener(Reader(name, self), Signer(name, signer(name)), file, sites)
+        return self.openers[name], file
+
+    async def live(self, name):
+        """Runs a site, and starts it again each time that it is killed."""
+        while True:
+            site, file = self.site(name)
+            try:
+                await site.run()
+            except Killed:
+                continue
+            finally:
+                file.close()
+
+    def run(self, until=None, names=NAMES):
+        """Runs sites until something is true, or until they have done what they can."""
+        looks = {name: self.looks[name] + LOOKS for name in names}
+
+        def looked():
+            return all(self.looks[name] >= looks[name] for name in names)
+
+        async def run():
+            ended = asyncio.Event()
+            self.on_look = lambda: (until or looked)() and ended.set()
+            sites = asyncio.gather(*map(self.live, names))
+            waits = asyncio.create_task(ended.wait())
+            both = {sites, waits}
+            done, _ = await asyncio.wait(both, timeout=SECONDS_MAX, return_when="FIRST_COMPLETED")
+            for each in both:
+                each.cancel()
+            await asyncio.gather(*both, return_exceptions=True)
+            assert waits in done, done
+
+        asyncio.run(run())
+
+
+class Reader:
+    """What a site has read of the cluster."""
+
+    folders = ("nowhere",)
+
+    def __init__(self, community, cluster):
+        self.community, self._cluster = community, cluster
+
+    def elections(self):
+        self._cluster.looks[self.community] += 1
+        self._cluster.on_look()
+        return [self.known(KEY)]
+
+    def known(self, key):
+        state = self._cluster.vote.state
+        figures = Figures(**{"status": state.status, **self._cluster.figures})
+        return Known(key, RECORD, state.definition, figures, node=self.nearest(RECORD)[0])
+
+    def nearest(self, record):
+        return [node for node in record.members if node.startswith(self.community)]
+
+    async def project(self, known, name, *, only_own):
+        value = msgspec.to_builtins(self._cluster.vote.state.opening)
+        return Projected(1, msgspec.msgpack.decode(msgspec.msgpack.encode(value)))
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    """A sealed vote, and four sites that wait for nothing."""
+    made = Cluster(tmp_path, Vote())
+    monkeypatch.setattr(opener, "Elections", made)
+    monkeypatch.setattr(job_process, "Elections", made)
+    monkeypatch.setattr(opener, "ask_site", made.ask_site)
+    monkeypatch.setattr(jobs, "run", made.run_task)
+    for name in ("LOOK_SECONDS", "KEYS_SECONDS", "PARTNER_SECONDS"):
+        monkeypatch.setattr(opener, name, 0)
+    return made
+
+
+def hold(cluster, codes=FIVE):
+    """Lets people vote as soon as all keys are there, and closes the vote."""
+    vote = cluster.vote
+    cluster.run(lambda: not waits_for_key(vote.state.opening))
+    vote.keys = keys_of(KEY, vote.state.definition, vote.state.opening)
+    vote.officer(OpenElection)
+    for code in codes:
+        vote.cast(code, [1, 2, 0])
+    vote.close()
+
+
+def messages(cluster):
+    """Returns who has said what in the log."""
+    return [(e.actor, e.kind) for e in cluster.log if e.actor in NAMES]
+
+
+# --- four sites ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "fault", ["", "lost", "unanswered", "twice", "killed before", "killed after"]
+)
+def test_four_sites_open_a_vote_whatever_happens_to_their_messages(cluster, capsys, fault):
+    cluster.fault = fault
+    hold(cluster)
+    assert cluster.vote.state.status == "opening"
+    cluster.run(lambda: cluster.vote.state.status == "closed")
+    assert ballots_counted(cluster.vote.state) == {ranked("a b"): 5}
+    kinds = [kind for _, kind in messages(cluster)]
+    assert kinds.count("key_made") == 2 and kinds.count("opening_reported") == 4
+    if fault in ("", "twice"):
+        assert capsys.readouterr().err == ""
+
+
+def test_the_partner_records_the_list_if_the_first_community_does_not(cluster):
+    hold(cluster)
+    cluster.run(lambda: "CA" in cluster.vote.state.opening.outer.reports, ["CA"])
+    cluster.run(lambda: cluster.vote.state.opening.outer.complete, ["MI"])
+    cluster.run(lambda: cluster.vote.state.status == "closed", ["NY", "TX"])
+    assert ("MI", "envelopes_opened") in messages(cluster)
+
+
+# --- what other communities say ------------------------------------------------------------------
+
+
+def test_no_site_makes_a_key_if_a_community_has_another_key_than_the_vote_says(cluster):
+    cluster.keys["TX"] = "00" * 32
+    cluster.run(names=NAMES[:3])
+    assert messages(cluster) == []
+    for name in NAMES[:3]:
+        problem = cluster.openers[name].problem(cluster.vote.state.definition)
+        assert problem == "TX has another key than this vote has for it."
+    cluster.keys["TX"] = signer("TX").public_key().public_bytes_raw().hex()
+    hold(cluster)
+
+
+def test_no_site_makes_a_key_before_all_communities_have_shown_theirs(cluster):
+    key, cluster.keys["TX"] = cluster.keys["TX"], None
+    cluster.run(names=NAMES[:3])
+    assert messages(cluster) == []
+    assert cluster.openers["CA"].problem(cluster.vote.state.definition) == ""
+    cluster.keys["TX"] = key
+    hold(cluster)
+
+
+def test_a_key_that_cannot_be_used_is_named_once(cluster, capsys):
+    """TX and CA sign bytes that are no keys."""
+    vote, line = cluster.vote, f"envelopes: {KEY}: {{}} has sent a key that cannot be used\n"
+    vote.says("TX", AskForKey, KeyAsked, "inner", letter=b"no key")
+    cluster.run(names=["NY"])
+    assert capsys.readouterr().err == line.format("TX")
+    cluster.run(names=["MI"])
+    vote.says("CA", MakeKey, KeyMade, "outer", public=b"public", private=b"x" * 200)
+    cluster.run(names=["MI"])
+    assert capsys.readouterr().err == line.format("CA")
+    assert waits_for_key(vote.state.opening) == "MI"
+
+
+def test_a_site_asks_nobody_for_the_key_of_a_vote_with_a_result(cluster):
+    cluster.run()
+    assert cluster.asked
+    cluster.asked, cluster.figures = 0, {"status": "closed"}
+    cluster.run()
+    assert cluster.asked == 0
+
+
+@pytest.mark.parametrize(
+    ("before", "at_the_close", "names_ballots"),
+    [(LEVEL, None, True), (6, None, False), (6, 6, False), (6, LEVEL, True)],
+)
+def test_reports_name_their_ballots_unless_a_site_may_be_older(
+    cluster, before, at_the_close, names_ballots
+):
+    """`None`: the site does not answer. An older one would refuse such a report for good."""
+    cluster.levels["NY"] = before
+    hold(cluster)
+    cluster.levels["NY"] = at_the_close
+    cluster.keys["NY"] = at_the_close and cluster.keys["NY"]
+    reports = cluster.vote.state.opening.outer.reports
+    cluster.run(lambda: "CA" in reports, ["CA"])
+    assert bool(reports["CA"].ballots) == names_ballots
+
+
+# --- the file ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("status", "days", "is_kept"),
+    [
+        ("sealed", 0, True),
+        ("opening", 89, True),
+        ("closed", 89, True),
+        ("opening", 91, False),
+        ("closed", 91, False),
+        ("certified", 1, False),
+        ("voided", 1, False),
+        ("voided", 0, False),  # before it has opened
+    ],
+)
+def test_when_keys_are_deleted(cluster, monkeypatch, status, days, is_kept):
+    hold(cluster)
+    private = {name: cluster.kept(name) for name in NAMES}
+    assert all(private.values())
+    if status == "certified":  # the site believes that only after its audit
+        cluster.run(lambda: cluster.vote.state.status == "closed")
+        cluster.vote.officer(ValidateElection)
+    cluster.figures = {"status": status, "closed_at": 1 if days else 0}  # the writer says 1970
+    cluster.run()
+    then = time.time() + days * DAY_SECONDS
+    monkeypatch.setattr(
+        opener, "time", SimpleNamespace(time=lambda: then, monotonic=time.monotonic)
+    )
+    cluster.run()
+    for name in NAMES:
+        assert (cluster.kept(name) is not None) == is_kept
+        content = keys_file(cluster.folder, name).read_bytes()
+        assert (private[name] in content) == is_kept
+
+
+def test_a_site_without_its_key_starts_no_process_again_and_again(cluster, capsys):
+    hold(cluster)
+    keys_file(cluster.folder, "CA").unlink()
+    cluster.tasks = 0
+    cluster.run(names=["CA"])
+    assert cluster.tasks == 0
+    assert capsys.readouterr().err.count("\n") == 1
+
+
+def test_a_file_that_cannot_be_written_gives_one_line(cluster, capsys):
+    site, file = cluster.site("MI")
+    file.file.unlink()  # SQLite does not write into a file without a name
+    cluster.site = lambda name: (site, file)
+    cluster.run(names=["MI"])
+    assert messages(cluster) == []
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith(f"envelopes: MI: {file.file}: ")
+
+
+def test_nothing_is_opened_if_the_site_cannot_note_it(cluster):
+    hold(cluster)
+    file = keys_file(cluster.folder, "CA")
+    file.write_bytes(b"x" * 8192)
+    answer = opened(cluster, "outer", "CA")
+    assert answer == Failed(f"{file}: file is not a database", for_all=True)
+
+
+# --- which envelopes a community opens -----------------------------------------------------------
+
+
+def opened(cluster, step, name):
+    """Returns what the process of a site answers."""
+    file = str(keys_file(cluster.folder, name))
+    return asyncio.run(
+        job_process._work(OpenTask(name, KEY, "opening", NODES[0], step=step, file=file))
+    )
+
+
+def test_after_a_recovery_nobody_opens_other_envelopes(cluster, monkeypatch):
+    """Two lists that differ by one ballot would show this ballot."""
+    hold(cluster, CODES[:6])
+    log, last = [*cluster.log], code_hash(CODES[5], "secret").hex()
+
+    def killed(*_):
+        raise Killed
+
+    with monkeypatch.context() as patch:
+        patch.setattr(job_process, "contents_of", killed)
+        with pytest.raises(Killed):  # it has noted what it opens before it does
+            opened(cluster, "outer", "CA")
+    others = enumerate((event for event in log if event.actor != last), start=1)
+    cluster.log[:] = [msgspec.structs.replace(event, version=n) for n, event in others]
+    assert opened(cluster, "outer", "CA") == Opened(Report(refused="others"))
+    assert opened(cluster, "outer", "MI").report.envelopes == 5  # it has opened nothing before
+    cluster.log[:] = log
+    assert opened(cluster, "outer", "CA").report.envelopes == 6
+
+
+def test_a_site_that_goes_on_reads_the_log_again_after_a_recovery(cluster):
+    """The recovered log has neither the last ballot, nor the report of the site."""
+    hold(cluster, CODES[:6])
+    vote, lost = cluster.vote, []
+    last = max(n for n, event in enumerate(vote.log) if isinstance(event, EnvelopeCasted))
+
+    def reported_again():
+        report = vote.state.opening.outer.reports.get("CA")
+        if report is None or lost:
+            return report
+        lost[:], vote.log[last:], vote.state = vote.log[last:], [], Election()
+        for event in vote.log:
+            evolve(vote.state, event)
+        vote.at += 1
+        vote.close()
+        return None
+
+    cluster.run(reported_again, ["CA"])
+    assert reported_again() == Report(refused="others")
+
+
+def test_a_copy_that_is_behind_opens_nothing(cluster):
+    hold(cluster)
+    cluster.run(lambda: cluster.vote.state.opening.outer.complete, NAMES[:2])
+    (event,) = [each for each in cluster.log if isinstance(each, EnvelopesOpened)]
+    cluster.log.remove(event)
+    assert isinstance(opened(cluster, "inner", "NY"), Failed)
+    cluster.log.append(event)
+    assert opened(cluster, "inner", "NY").report.envelopes == 5

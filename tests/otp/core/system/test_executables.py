@@ -1,0 +1,52 @@
+"""Programs that cannot run."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+import pytest
+
+from otp.core.system.executables import find, problem_with
+
+
+@pytest.mark.parametrize(
+    ("content", "mode", "error", "problem"),
+    [
+        (b"#!/bin/sh\necho\n", 0o755, 0, ""),
+        (b"#!/bin/sh\r\necho\r\n", 0o755, errno.ENOENT, "its lines end as on Windows"),
+        (b"#!/usr/bin/env python3\r\n", 0o755, 0, "run `sed -i 's/\\r$//' {file}`"),
+        (b"#!/opt/gone -u\n", 0o755, 0, "names /opt/gone, which does not exist"),
+        (b"#!/bin/sh\n", 0o644, errno.EACCES, "run `chmod +x {file}`"),
+        (b"echo\n", 0o755, errno.ENOEXEC, "must name its interpreter"),
+        (b"echo\n", 0o755, 0, ""),
+        (b"\x7fELF", 0o755, 0, ""),
+        (b"\x7fELF", 0o755, errno.ENOENT, "the C library of another system"),
+        (b"\x7fELF", 0o755, errno.ENOEXEC, "another type of CPU"),
+    ],
+)
+def test_the_cause_is_named(
+    tmp_path: Path, content: bytes, mode: int, error: int, problem: str
+) -> None:
+    file = tmp_path / "run"
+    file.write_bytes(content)
+    file.chmod(mode)
+    for name, search, folder in (
+        (str(file), "", ""),
+        ("./run", "/bin", str(tmp_path)),
+        ("run", f"/bin:{tmp_path}", ""),
+    ):
+        found = problem_with(name, search, folder, error=error)
+        where = find(name, search, folder)
+        assert problem.format(file=where) in found and bool(problem) == bool(found)
+
+
+def test_arguments_are_items_of_their_own() -> None:
+    assert "of its own: [sh, -c]" in problem_with("sh -c", "/bin")
+    assert problem_with("gone -c", "/bin") == problem_with("gone", "/bin") == ""
+    assert problem_with("/etc", "/bin") == "it is a folder"
+
+
+def test_a_program_that_may_run_is_preferred(tmp_path: Path) -> None:
+    (tmp_path / "sh").touch()
+    assert find("sh", f"{tmp_path}:/bin") == "/bin/sh"

@@ -1,0 +1,181 @@
+"""A whole secret vote in each browser, from the invitation to `ballot verify --all`."""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
+
+import pytest
+
+from ballot.office.mail.mail_texts import TEMPLATES
+from ballot.web.voting import voter_texts as texts
+from otp.testing import eventually
+from tests.browser import chromium, firefox
+from tests.system.elections.shared_cluster import SHARED, ballot
+from tests.system.sites.officers import Browser, ask_and_agree, officer
+from tests.system.sites.test_secret_votes import SECONDS_MAX, SecretVote
+from tests.system.sites.voters import hidden
+
+pytestmark = [SHARED, pytest.mark.long]
+
+QUESTIONS = {"title1": "A boat?", "title2": "Trip", "method2": "irv", "candidates2": "Lake\nTown"}
+CHOICES = [("yes", "lake"), ("no", "town"), ("yes", "town"), ("yes", "town"), ("abstain", "lake")]
+MEMBERS = "name,email\n" + "".join(f"Member {n},m{n}@x.example\n" for n in range(len(CHOICES)))
+
+
+class Tab:
+    """What a member does in a browser. Each browser has `load`, `run`, `back` and `_element`."""
+
+    def all(self, selector: str, field: str = "innerText") -> list[str]:
+        """Returns the text, or another field, of each element that is visible."""
+        found = f"[...document.querySelectorAll({selector!r})]"
+        return self.run(f"{found}.filter(e => e.checkVisibility()).map(e => e.{field})")
+
+    def wait_for(self, selector: str, text: str = "") -> list[str]:
+        """Returns the texts of the elements as soon as one is visible, and has this text."""
+        try:
+            return eventually(
+                lambda: [each for each in self.all(selector) if text in each], within=SECONDS_MAX
+            )
+        except AssertionError as error:
+            raise AssertionError(f"no {selector} {text} in {self.all('main')}") from error
+
+    def open(self, url: str) -> None:
+        self.load("about:blank")  # another text behind the "#" alone would load nothing
+        self.load(url)
+
+    def click(self, selector: str) -> None:
+        self.wait_for(selector)
+        self._element(selector).click()
+
+
+class ChromiumTab(Tab):
+    def __init__(self, page) -> None:
+        self.load, self.run, self.back = page.goto, page.evaluate, page.go_back
+        self._element = page.locator
+
+    def type(self, selector: str, text: str) -> None:
+        self._element(selector).fill(text)
+
+
+class FirefoxTab(Tab):
+    def __init__(self, driver) -> None:
+        self.load, self.back = driver.navigate, driver.go_back
+        self.run = lambda expression: driver.execute_script(f"return {expression}")
+        self._element = lambda selector: driver.find_element("css selector", selector)
+
+    def type(self, selector: str, text: str) -> None:
+        self._element(selector).send_keys(text)
+
+
+@pytest.fixture(scope="module")
+def officers(cluster) -> list[Browser]:
+    pytest.importorskip("litestar")
+    cluster.wait_for_sites()
+    return [Browser(cluster, "MI", officer(cluster, name, "MI")) for name in ("Ida", "Ivo")]
+
+
+@pytest.fixture(params=["Firefox", "Chromium"])
+def tab(request) -> Iterator[Tab]:
+    if request.param == "Firefox":
+        with firefox() as driver:
+            yield FirefoxTab(driver)
+    else:
+        with chromium() as browser:
+            yield ChromiumTab(browser.new_page())
+
+
+def invite(ida: Browser, path: str) -> list[str]:
+    """Sends the invitations. Returns the first link of each, from the outbox."""
+    assert ida.send(f"{path}/backup", {"passphrase": "five members and a boat"}).status == 200
+    usual, form = TEMPLATES["invitation"], hidden(ida.send(f"{path}/mail?kind=invitation").page)
+    form |= {"kind": "invitation", "subject": usual.subject, "text": usual.text, "action": "send"}
+    sent = ida.send(f"{path}/mail", form)
+
+    def links() -> list[str]:
+        outbox = ida.send("/office/outbox", {"key": path.removeprefix("/office/")}).page
+        mails = re.findall(r"<pre.*?>(.*?)</pre>", outbox, re.DOTALL)
+        assert len(mails) == len(CHOICES), sent.text
+        return [re.findall(r"http\S+#\S+", html.unescape(mail))[0] for mail in mails]
+
+    return eventually(links, within=SECONDS_MAX, ignoring=(AssertionError,))
+
+
+def vote(tab: Tab, link: str, answer: str, first: str) -> list[str]:
+    """Casts a ballot, and returns its numbers."""
+    tab.open(link)
+    tab.click(f"input[name=q1][value={answer}]")
+    tab.click(f"[data-key='2.{first}'] .pick")
+    tab.click("button[value=check]")
+    tab.click("button[value=cast]")
+    tab.wait_for("h1", texts.IN_THE_BOX)
+    return tab.all(".ballot-numbers code")
+
+
+def test_a_whole_secret_vote(cluster, officers, tab, tmp_path):
+    ida, ivo = officers
+    path = ida.new_vote("Summer", secret="1", contact="board@x.example", **QUESTIONS)
+    key, sites = path.removeprefix("/office/"), cluster.sites.urls
+    ida.send(f"{path}/members", {"revision": "1"}, file=MEMBERS.encode())
+    assert ivo.send(path, {"action": "seal", "revision": ivo.revision(path)}).location == path
+    eventually(lambda: 'value="open"' in ida.send(path).page, within=SECONDS_MAX)
+    ask_and_agree(ida, ivo, path, {"action": "open"})
+    links = invite(ida, path)
+    numbers = [vote(tab, link, *choice) for link, choice in zip(links, CHOICES, strict=True)]
+    assert len({number for both in numbers for number in both}) == 2 * len(CHOICES)
+    code, look = links[-1].partition("#")[2], tab.all("a.look", "href")[0]
+
+    tab.back()
+    tab.wait_for("button[value=change]", texts.CHANGE)
+    assert not tab.all(".chosen")
+    tab.back()
+    tab.wait_for("button[value=check]")
+    assert not tab.all("input:checked, .ranked-row")
+
+    tab.open(look)
+    tab.type("#code", code)
+    tab.click("button")
+    tab.wait_for(".means")
+    assert [each.split() for each in tab.all(".chosen")] == [["Abstain"], ["1", "Lake"]]
+    assert "#" not in tab.run("location.href")
+
+    def each_site_shows_the_numbers(sentence: str) -> None:
+        for url in sites.values():
+            address = f"{url}vote/{key}"
+            eventually(lambda at=address: sentence.encode() in read(at), within=SECONDS_MAX)
+            tab.open(f"{address}#{code}")
+            assert tab.wait_for(".ballot-numbers code") == numbers[-1], url
+
+    each_site_shows_the_numbers(texts.CHECK)
+    ask_and_agree(ida, ivo, path, {"action": "close"})
+    each_site_shows_the_numbers(texts.WAS_IT_THERE)
+    tab.open(look)
+    tab.wait_for(".lead", texts.LOOK_ENDED)
+    eventually(lambda: "Look at it together" in ida.send(path).text, within=SECONDS_MAX)
+    ask_and_agree(ida, ivo, path, {"action": "certify"})
+    each_site_shows_the_numbers("The result is final.")
+
+    counted = SecretVote(cluster, 0)
+    counted.keys = (f"{key}-1", f"{key}-2")
+    motion, trip = counted.results()
+    assert motion.tally == {"yes": 3, "no": 1, "abstain": 1}
+    assert trip.rounds[0].tally == {"lake": 2, "town": 3}
+    for question in counted.keys:
+
+        def is_verified(question: str = question) -> bool:
+            file = tmp_path / "export.zip"
+            file.write_bytes(read(f"{sites['TX']}api/elections/{question}/export.zip"))
+            with ThreadPoolExecutor(1) as thread:  # Playwright has an event loop in this one
+                done = thread.submit(ballot, "verify", str(file), "--all", "--code", code).result()
+            assert done.returncode == 0 and "This code has a ballot" in done.stdout, done
+            return True
+
+        eventually(is_verified, within=SECONDS_MAX, ignoring=(OSError, AssertionError))
+
+
+def read(url: str) -> bytes:
+    with urlopen(url, timeout=SECONDS_MAX) as answer:
+        return answer.read()

@@ -1,0 +1,198 @@
+"""A meeting in which some vote on paper, others in a browser, and a lot decides, by real pages."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from ballot.client import Elections
+from ballot.election.codes import code_hashes
+from ballot.election.messages import Choice, CountSlips, GiveSlips, Recorded
+from ballot.web.voting import voter_texts as texts
+from otp.testing import eventually
+from tests.ballot.samples import ranked
+from tests.system.elections.shared_cluster import SHARED, SharedCluster, ballot
+from tests.system.sites.officers import SECONDS_MAX, Answer, Browser, seen
+from tests.system.sites.test_office_rights import Board
+from tests.system.sites.test_secret_votes import SecretVote
+from tests.system.sites.voters import hidden, send
+
+pytestmark = SHARED
+
+NAMES = ("Jo Park", "Kim Lee", "Lou Ray", "Max Orr", "Nia Fox", "Pat Roe")
+LIST = "\n".join(["name,email", *(f"{name},{name[:2]}@x.example" for name in NAMES)]).encode()
+QUESTIONS = {
+    **{"method1": "plurality", "title1": "Chair", "candidates1": "Ann\nBen\nCleo", "tie1": "1"},
+    **{"method2": "irv", "title2": "Trip", "candidates2": "Lake\nTown\nHill"},
+}
+TABLE = b"1st,2nd\nlake,Town\nHill,\n"
+
+
+@pytest.fixture(scope="module")
+def board(cluster: SharedCluster) -> Board:
+    pytest.importorskip("litestar")
+    cluster.wait_for_sites()
+    return Board(cluster)
+
+
+class Hall:
+    """An open vote. Its members vote, and the desk marks them."""
+
+    def __init__(self, board: Board) -> None:
+        self.board, self.mia = board, board.mia
+        self.path = board.mia.new_vote("Meeting", contact="board@x.example", **QUESTIONS)
+        self.key = self.path.removeprefix("/office/")
+        self.slips = f"{self.path}/slips"
+        self.mia.send(f"{self.path}/members", {"revision": "1"}, file=LIST)
+        seal = {"action": "seal", "revision": board.max.revision(self.path)}
+        assert board.max.send(self.path, seal).location == self.path
+        board.both(self.path, action="open")
+        self.codes = dict(zip(NAMES, board.codes(self.path), strict=True))
+        self.url = board.cluster.sites.urls["TX"]
+
+    def vote(self, name: str, chair: str, trip: str) -> str:
+        """Votes in a browser. Returns the last page."""
+        choice = {"code": self.codes[name], "q1": chair, f"q2.{trip}": "1", "action": "check"}
+        page = eventually(
+            lambda: self.found(choice, texts.IS_THIS_IT, texts.ON_PAPER), within=SECONDS_MAX
+        )
+        if texts.IS_THIS_IT not in page:
+            return page
+        return send(self.url, self.key, {**hidden(page), "action": "cast"})
+
+    def found(self, form: dict[str, str], *wanted: str) -> str:
+        page = send(self.url, self.key, form)
+        return page if any(text in page for text in wanted) else ""
+
+    def mark(self, officer: Browser, name: str) -> Answer:
+        """Finds a member, and says that this one votes on paper."""
+        find = {"action": "find", "find": name}
+        page = officer.send(self.slips, find).page
+        value = re.search(r'name="member" value="([^"]+)"', page)
+        assert value, page
+        return officer.send(self.slips, {**hidden(page), "member": value[1]})
+
+    def enter(self, officer: Browser, box: str, table: bytes = TABLE, **chair: str) -> Answer:
+        form = hidden(officer.send(self.slips).page)
+        totals = {f"total1.{name}": number for name, number in chair.items()}
+        form |= {"action": "count", "box": box, **totals}
+        return officer.send(self.slips, form, file=table, name="table2")
+
+
+def verified(cluster: SharedCluster, key: str, file: Path) -> bool:
+    """Whether `ballot verify` accepts the export of an election. Some sites may still count."""
+    with suppress(OSError):
+        url = f"{cluster.sites.urls['TX']}api/elections/{key}/export.zip"
+        with urlopen(url, timeout=SECONDS_MAX) as answer:
+            file.write_bytes(answer.read())
+        return ballot("verify", str(file), "--all").returncode == 0
+    return False
+
+
+@pytest.mark.long
+def test_a_meeting_with_paper_browsers_and_a_lot(board: Board, tmp_path: Path) -> None:
+    hall = Hall(board)
+    for name, chair, trip in (("Jo Park", "ann", "lake"), ("Kim Lee", "ben", "town")):
+        assert texts.IN_THE_BOX in hall.vote(name, chair, trip)
+    assert "Give a ballot to Lou Ray now" in hall.mark(board.mia, "Lou").text
+    assert "Give a ballot to Max Orr now" in hall.mark(board.max, "Max").text
+    assert texts.ON_PAPER in hall.vote("Lou Ray", "ann", "lake")
+    page = board.mia.send(hall.slips, {"action": "find", "find": "jo"}).page
+    assert "Has voted in a browser" in page and "Votes on paper</button>" not in page
+    assert "To close voting now, enter their ballots" in board.mia.send(hall.path).text
+
+    wrong = hall.enter(board.mia, "2", ann="1")
+    assert "2 ballots were in the box, but “Chair” has 1" in wrong.text
+    unknown = hall.enter(board.mia, "2", b"1st\nLake\nSea\n", ann="1", ben="1")
+    assert "“Sea”: not on the ballot of “Trip”" in unknown.text
+    asked = hall.enter(board.mia, "2", ann="1", ben="1")
+    assert asked.location == hall.path, asked.text
+    page = board.max.send(hall.path)
+    assert "enter 2 ballots on paper, which closes voting" in page.text
+    assert "Chair: 1 ballot: Ann" in page.text and "Trip: 1 ballot: 1. Lake, 2. Town" in page.text
+    id = re.search(r'name="id" value="([^"]+)"', page.page)
+    assert id
+    ids = {"id": id[1], "seen": seen(board.max, hall.path)}
+    assert board.max.send(hall.path, {"action": "confirm", **ids}).location == hall.path
+
+    def tie() -> str:
+        text = board.mia.send(hall.path).text
+        return text if "One of them wins" in text else ""
+
+    assert "A tie: Chair" in eventually(tie, within=SECONDS_MAX)
+    question = f"{hall.key}-1"
+    form = {"action": "tie", "question": question, "tied": "ann", "winner": "ben"}
+    how = "lot, drawn by Jo Park"
+    refused = board.mia.send(
+        hall.path,
+        {**form, "how": how, "id": secrets.token_hex(16), "seen": seen(board.mia, hall.path)},
+    )
+    assert "not tied for a seat" in refused.text
+    ids = {"id": secrets.token_hex(16), "seen": seen(board.mia, hall.path)}
+    both = "&".join(["tied=ann", "tied=ben", "winner=ben"])
+    done = board.mia.send_text(hall.path, f"action=tie&question={question}&{both}", how=how, **ids)
+    assert done.location == hall.path, done.text
+    agree = {"action": "confirm", "id": ids["id"], "seen": seen(board.max, hall.path)}
+    assert board.max.send(hall.path, agree).location == hall.path
+
+    def result() -> str:
+        text = board.mia.send(f"/elections/{question}").text
+        return text if "Ben has won the count" in text else ""
+
+    assert "the officers decided between Ann and Ben" in eventually(result, within=SECONDS_MAX)
+
+    def decided() -> str:  # the pages of officers run in another process than the public ones
+        text = board.mia.send(f"{hall.path}/minutes").text
+        return text if f"The officers decided: {how}. Elected: Ben." in text else ""
+
+    minutes = eventually(decided, within=SECONDS_MAX)
+    text = "2 ballots on paper were counted (members who had got one: 2), by Mia and Max."
+    assert text in minutes
+    for key in (question, f"{hall.key}-2"):
+        is_proved = partial(verified, board.cluster, key, tmp_path / f"{key[-1]}.zip")
+        eventually(is_proved, within=SECONDS_MAX)
+
+
+def test_a_member_on_paper_gets_a_new_link_only_for_a_returned_ballot(board: Board) -> None:
+    hall = Hall(board)
+    assert "Give a ballot to Lou Ray now" in hall.mark(board.mia, "Lou").text
+    page = board.mia.send(f"{hall.path}/members", {"action": "find", "find": "lou"}).page
+    member = re.search(r'name="(member\d+)" value="([^"]+)"', page)
+    assert member
+    form = {**hidden(page), member[1]: member[2], "action": "new-link"}
+    refused = board.mia.send(f"{hall.path}/members", form)
+    assert "Take the ballot on paper back first" in refused.text
+    form |= {"returned": "1", "id": secrets.token_hex(16)}
+    assert board.mia.send(f"{hall.path}/members", form).location
+    ids = {"id": form["id"], "seen": seen(board.max, hall.path)}
+    assert board.max.send(hall.path, {"action": "confirm", **ids}).location == hall.path
+    board.mia.send(f"{hall.path}/members")
+    hall.codes = dict(zip(NAMES, board.codes(hall.path), strict=True))
+    assert texts.IN_THE_BOX in hall.vote("Lou Ray", "ann", "lake")
+
+
+@pytest.mark.long
+def test_a_secret_vote_with_paper(cluster: SharedCluster, board: Board, tmp_path: Path) -> None:
+    vote = SecretVote(cluster, 10).open()
+    vote.cast([[1, 2, 0], [1, 0, 0]], vote.codes[:5])
+    last = code_hashes(vote.codes[5:], "secret")
+    contents = zip(vote.keys, (ranked("b"), Choice("v", (("no",),))), strict=True)
+
+    async def paper(_: Elections, officer: Elections) -> None:
+        for key, choice in contents:
+            marked = await vote.do(officer, key, GiveSlips, credentials=last)
+            box = {"ballots": ((5, choice),), "box": 5, "given": 5}
+            counted = await vote.do(officer, key, CountSlips, **box)
+            assert isinstance(marked, Recorded) and isinstance(counted, Recorded), counted
+
+    vote.run(paper)
+    first, motion = vote.results()
+    assert first.ballots == 10 and motion.tally == {"yes": 5, "no": 5, "abstain": 0}
+    assert first.rounds[0].tally == {"a": 5, "b": 5, "c": 0}
+    eventually(lambda: verified(cluster, vote.keys[0], tmp_path / "a.zip"), within=SECONDS_MAX)
