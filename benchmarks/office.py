@@ -22,7 +22,7 @@ from urllib.parse import urlencode, urlsplit
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.node import ClusterError
 from ballot.election.messages import Officer, credential_hash
-from ballot.office.database import Store, office_file
+from ballot.office.database import OfficeStore, office_file
 from benchmarks.commands import BASE_PORT, FREE_BYTES_MIN
 from benchmarks.report import Results, at_most, at_most_times, percentile, run
 from otp.testing import eventually
@@ -131,7 +131,7 @@ def measure(quick: bool) -> Results:
         cluster.sites.join()
         for members, site in SITES.items():
             url, token = cluster.sites.urls[site], secrets.token_urlsafe()
-            store = Store(office_file(Path(cluster.run_dir), site))
+            store = OfficeStore(office_file(Path(cluster.run_dir), site))
             store.set_officer(Officer("Ann", credential_hash(token)))
             store.close()
             desk = Desk(url, token)

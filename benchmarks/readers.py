@@ -149,10 +149,10 @@ async def _lines() -> asyncio.StreamReader:
 
 async def _site() -> None:
     from ballot.web.app import application
-    from ballot.web.base.cluster_view import Reader
+    from ballot.web.base.cluster_reader import ClusterReader
     from ballot.web.base.server import serving
 
-    reader = Reader("MI", Path(os.devnull))
+    reader = ClusterReader("MI", Path(os.devnull))
     listener = socket.create_server(("127.0.0.1", 0), backlog=READERS)
     async with serving(application(reader), listener, on_stop=reader.streams.close):
         print(listener.getsockname()[1], flush=True)

@@ -44,7 +44,7 @@ ELECTIONS_MAX = 4
 """Elections whose state is kept. A retry then continues where the last attempt ended."""
 
 
-class Count:
+class CountedLog:
     """The state of one election, made from its log, and its result."""
 
     def __init__(self) -> None:
@@ -149,13 +149,13 @@ class Counting(otp.GenServer):
     """The process `counting@NODE`. Writers forward requests for results to it."""
 
     def __init__(self) -> None:
-        self._counts: dict[str, Count] = {}
+        self._counts: dict[str, CountedLog] = {}
 
     def handle_call(
         self, request: GetOutcome, sender: otp.From[Outcome | Refused | Retry]
     ) -> Outcome | Refused | Retry:
         key = request.key
-        count = self._counts.pop(key, None) or Count()
+        count = self._counts.pop(key, None) or CountedLog()
         self._counts[key] = count  # the last one used
         if len(self._counts) > ELECTIONS_MAX:
             del self._counts[next(iter(self._counts))]

@@ -150,13 +150,13 @@ def _run(run: Callable[..., Awaitable[Any]], arguments: argparse.Namespace) -> i
 
     async def connected() -> Any:
         async with Elections(cluster.socket_dirs, token=token, sites=sites) as elections:
-            return await run(Session(cluster, elections, arguments.json), arguments)
+            return await run(ConsoleSession(cluster, elections, arguments.json), arguments)
 
     asyncio.run(connected())
     return 0
 
 
-class Session:
+class ConsoleSession:
     """The connection of one command, and its output."""
 
     def __init__(self, cluster: RunningCluster, elections: Elections, json: bool) -> None:
@@ -289,7 +289,7 @@ def checked(answer: Any) -> Any:
 # ------------------------------------------------------------ commands
 
 
-async def _open(session: Session, arguments: argparse.Namespace) -> None:
+async def _open(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key = arguments.key
     questions, done = await _change(session, OpenElection, key, "open")
     first = next(iter(questions.values()))
@@ -299,17 +299,17 @@ async def _open(session: Session, arguments: argparse.Namespace) -> None:
     session.show(done, f"{key} is open; {next_}")
 
 
-async def _close(session: Session, arguments: argparse.Namespace) -> None:
+async def _close(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     _, done = await _change(session, CloseElection, arguments.key, "closed")
     session.show(done, f"{arguments.key} is closed; next: ballot results {arguments.key}")
 
 
-async def _certify(session: Session, arguments: argparse.Namespace) -> None:
+async def _certify(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     _, done = await _change(session, ValidateElection, arguments.key, "certified")
     session.show(done, f"the result of {arguments.key} is final")
 
 
-async def _void(session: Session, arguments: argparse.Namespace) -> None:
+async def _void(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key = arguments.key
     questions, done = await _change(session, InvalidateElection, key, "voided")
     again = f"`ballot open {key}` repeats it, without the old ballots"
@@ -318,7 +318,7 @@ async def _void(session: Session, arguments: argparse.Namespace) -> None:
     session.show(done, f"{key} is void; {again}")
 
 
-async def _extend(session: Session, arguments: argparse.Namespace) -> None:
+async def _extend(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key = arguments.key
     questions = await session.questions(key)
     zone = next(iter(questions.values())).time_zone or machine_zone()
@@ -334,7 +334,7 @@ async def _extend(session: Session, arguments: argparse.Namespace) -> None:
 
 
 async def _change(
-    session: Session, kind: type[Command], key: str, status: Status
+    session: ConsoleSession, kind: type[Command], key: str, status: Status
 ) -> tuple[dict[str, Definition], Any]:
     """Changes the status of all questions. Returns them, and the answer to show.
 
@@ -362,7 +362,7 @@ def _answer(done: dict[str, Any]) -> Any:
     return done if len(done) > 1 else next(iter(done.values()))
 
 
-async def _cast(session: Session, arguments: argparse.Namespace) -> None:
+async def _cast(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key, credential = arguments.key, arguments.credential.strip()
     if not credential:
         raise ConsoleError("--credential is empty; it is the code that entitles to one ballot")
@@ -400,7 +400,7 @@ def choice_of(words: Sequence[str], contest: Contest) -> Choice:
         raise ConsoleError(f"{error}; the ballot was not cast") from None
 
 
-async def _results(session: Session, arguments: argparse.Namespace) -> None:
+async def _results(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     questions = await session.questions(arguments.key)
     found, lines = {}, list[str]()
     for key, definition in questions.items():
@@ -412,7 +412,7 @@ async def _results(session: Session, arguments: argparse.Namespace) -> None:
     session.show(_answer(found), *lines[1:])
 
 
-async def _move(session: Session, arguments: argparse.Namespace) -> None:
+async def _move(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key, node = arguments.key, arguments.node
     record = dict((await session.records()).records).get(key)
     if record is None:

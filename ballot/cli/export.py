@@ -10,8 +10,8 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from ballot.actors.counting import Count
-from ballot.cli.console import ConsoleError, Session, checked, connects
+from ballot.actors.counting import CountedLog
+from ballot.cli.console import ConsoleError, ConsoleSession, checked, connects
 from ballot.client import RETRYABLE
 from ballot.election.opening import OPENS_ENVELOPES
 from ballot.files.export.folder import save
@@ -34,7 +34,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     export.add_argument("folder", type=Path, metavar="DIR", help="a new folder")
 
 
-async def _export(session: Session, arguments: argparse.Namespace) -> None:
+async def _export(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key, folder = arguments.key, arguments.folder
     if folder.exists():
         raise ConsoleError(f"{folder} exists already; choose a new folder")
@@ -46,7 +46,7 @@ async def _export(session: Session, arguments: argparse.Namespace) -> None:
     session.show(answer, f"wrote {count(data.count, 'ballot')}; {next_}")
 
 
-async def _closed_election(session: Session, key: str) -> Count:
+async def _closed_election(session: ConsoleSession, key: str) -> CountedLog:
     """Reads an election from the log of one of its copies. Raises ConsoleError."""
     figures = checked(await session.elections.outcome(key)).status
     if figures.status == "opening":
@@ -56,7 +56,7 @@ async def _closed_election(session: Session, key: str) -> Count:
             f"{key}: the election is {figures.status}; ballots are exported after it has closed"
         )
     nodes = dict((await session.records()).records)[key].members
-    counted = Count()
+    counted = CountedLog()
     deadline = time.monotonic() + LOG_SECONDS_MAX
     for node in itertools.cycle(nodes):
         while entries := await _entries(session, key, node, counted.last):
@@ -72,7 +72,9 @@ async def _closed_election(session: Session, key: str) -> Count:
     raise AssertionError("an election has copies")
 
 
-async def _entries(session: Session, key: str, node: str, last: EntryId) -> tuple[Entry, ...]:
+async def _entries(
+    session: ConsoleSession, key: str, node: str, last: EntryId
+) -> tuple[Entry, ...]:
     """Returns the next entries; none if there are no more, or the copy does not answer."""
     try:
         return (await session.elections.log_part(key, node, last.position)).entries

@@ -10,7 +10,7 @@ from pathlib import Path
 from ballot.cli.console import ConsoleError
 from ballot.follow.folder import write_folder
 from ballot.follow.following import StateError, follow, opened, say
-from ballot.follow.site_client import BadAddress, Sites
+from ballot.follow.site_client import BadAddress, SiteClient
 from ballot.web.base.api_types import HistoryChange
 
 HELP = """examples:
@@ -44,22 +44,22 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 
 def _run(arguments: argparse.Namespace) -> int:
     try:
-        sites = Sites(arguments.pages, report=say)
+        sites = SiteClient(arguments.pages, report=say)
         path = arguments.state or Path(f"{sites.key.replace('/', '-')}.follow.json")
         with opened(path, sites.key) as state:
             if arguments.folder is not None:
                 state.repeat_last()  # files may be missing, or from an earlier version
                 follow(sites, state, partial(_write, arguments.folder, sites))
                 return 0
-            from ballot.follow.shell_command import Commands
+            from ballot.follow.shell_command import ShellCommand
 
-            with Commands(arguments.shell) as commands:
+            with ShellCommand(arguments.shell) as commands:
                 follow(sites, state, lambda change: commands.run(sites.about(change)))
     except (BadAddress, StateError) as error:
         raise ConsoleError(str(error)) from None
     return 0
 
 
-def _write(folder: Path, sites: Sites, change: HistoryChange) -> str:
+def _write(folder: Path, sites: SiteClient, change: HistoryChange) -> str:
     with sites.up_to_date(change):
         return write_folder(folder, sites)

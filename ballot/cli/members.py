@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from ballot.cli.console import COMMAND_SECONDS, ConsoleError, Session, checked, connects
+from ballot.cli.console import COMMAND_SECONDS, ConsoleError, ConsoleSession, checked, connects
 from ballot.cli.web import node_file
 from ballot.cluster.node import site_addresses
 from ballot.cluster.records import LOOPBACK
@@ -45,7 +45,7 @@ from ballot.files.lists.links import (
     with_members,
     without_members,
 )
-from ballot.files.lists.people import People, Person, read_people
+from ballot.files.lists.people import People, PersonRow, read_people
 from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import count
 from ballot.office.draft.election_file import (
@@ -96,7 +96,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 # ------------------------------------------------------------ create
 
 
-async def _create(session: Session, arguments: argparse.Namespace) -> None:
+async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     notes: list[str] = []
     file = read_election_file(arguments.file, notes)
     if isinstance(file, PaperFile):
@@ -116,7 +116,7 @@ async def _create(session: Session, arguments: argparse.Namespace) -> None:
 
 
 async def _create_paper(
-    session: Session, arguments: argparse.Namespace, file: PaperFile, notes: list[str]
+    session: ConsoleSession, arguments: argparse.Namespace, file: PaperFile, notes: list[str]
 ) -> None:
     """Creates all questions, and gives each member a code."""
     definitions = file.definitions()
@@ -166,7 +166,7 @@ async def _create_paper(
 
 
 async def _paper_so_far(
-    session: Session, definitions: dict[str, Definition], title: str
+    session: ConsoleSession, definitions: dict[str, Definition], title: str
 ) -> Paper | None:
     """Returns the paper that an interrupted run has created, if any. Raises ConsoleError."""
     paper = None
@@ -192,7 +192,7 @@ def _check_times(definitions: dict[str, Definition]) -> None:
 # ------------------------------------------------------------ later changes
 
 
-async def _add_voters(session: Session, arguments: argparse.Namespace) -> None:
+async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key, file, notes = arguments.key, arguments.file, list[str]()
     questions = await session.questions(key)
     if (paper := _paper(questions)) is None:
@@ -223,7 +223,7 @@ async def _add_voters(session: Session, arguments: argparse.Namespace) -> None:
     session.show(done, *lines)
 
 
-async def _remove_voters(session: Session, arguments: argparse.Namespace) -> None:
+async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     paper = _paper(await session.questions(arguments.key))
     if paper is None:
         raise ConsoleError(f"{arguments.key}: only members with personal links can be removed")
@@ -254,7 +254,7 @@ def _paper(questions: dict[str, Definition]) -> Paper | None:
     return next(iter(questions.values())).paper or None
 
 
-async def _check_not_closed(session: Session, paper: Paper) -> None:
+async def _check_not_closed(session: ConsoleSession, paper: Paper) -> None:
     """Raises ConsoleError if the list of voters cannot change any more."""
     for key in paper.questions:
         if (status := (await session.figures(key)).status) not in ("sealed", "open"):
@@ -264,7 +264,7 @@ async def _check_not_closed(session: Session, paper: Paper) -> None:
 # ------------------------------------------------------------ what the cluster gets
 
 
-async def _send_voters(session: Session, key: str, voters: Sequence[bytes]) -> Any:
+async def _send_voters(session: ConsoleSession, key: str, voters: Sequence[bytes]) -> Any:
     """Adds voters. A repetition changes nothing."""
     done = None
     for first in range(0, len(voters), CODES_IN_COMMAND):
@@ -273,7 +273,7 @@ async def _send_voters(session: Session, key: str, voters: Sequence[bytes]) -> A
     return done
 
 
-async def _send_codes(session: Session, paper: Paper, path: Path, links: Links) -> Any:
+async def _send_codes(session: ConsoleSession, paper: Paper, path: Path, links: Links) -> Any:
     """Sends all codes and removals to all questions. A repetition changes nothing.
 
     A question opens only if its roll has once been that of the paper. So these codes come first.
@@ -375,7 +375,7 @@ def _unknown_languages(people: People) -> list[str]:
 
 def _links_text(links: Links, key: str, sites: Sequence[str]) -> str:
     """Returns the text of a links file. Links open pages in the language of each member."""
-    rows = tuple(Person(member.line, member.cells) for member in links.members)
+    rows = tuple(PersonRow(member.line, member.cells) for member in links.members)
     found = spoken(People(Path(), links.headings, rows))
     return links_text(links, key, sites, [each.query if each else "" for each in found])
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from rich.table import Table
 
 import otp
-from ballot.cli.console import ANSWER_SECONDS, ConsoleError, Session, connects
+from ballot.cli.console import ANSWER_SECONDS, ConsoleError, ConsoleSession, connects
 from ballot.cluster.node import load_node
 from ballot.cluster.records import CoordinationError, holders
 from ballot.cluster.versions import node_version
@@ -75,7 +75,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
 
 
 async def node_states(
-    session: Session, changes: Changes
+    session: ConsoleSession, changes: Changes
 ) -> tuple[dict[str, Any], Table, dict[str, NodeAnswer | None]]:
     """Returns what each node does, also as a table; and what the nodes say about themselves."""
     nodes = _nodes_of(changes)
@@ -105,14 +105,14 @@ async def node_states(
 
 
 async def ask_copies(
-    session: Session, key: str, nodes: Sequence[str]
+    session: ConsoleSession, key: str, nodes: Sequence[str]
 ) -> dict[str, CopyStatus | None]:
     """Returns the status of the copies on these nodes, None if they do not answer."""
     found = await asyncio.gather(*(session.copy(key, node) for node in nodes))
     return dict(zip(nodes, found, strict=True))
 
 
-async def _list(session: Session, arguments: argparse.Namespace) -> None:
+async def _list(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     changes, store_problem = await session.known_records()
     answer, table, _ = await node_states(session, changes)
     session.show(answer, table)
@@ -126,7 +126,7 @@ def _nodes_of(changes: Changes) -> ClusterNodes:
     return changes.members
 
 
-async def _is_up(session: Session, node: str, version: int = 0) -> bool:
+async def _is_up(session: ConsoleSession, node: str, version: int = 0) -> bool:
     """Returns whether a node answers. `version`: of the records that are known."""
     request = GetChanges(version, noticed=True)
     try:
@@ -149,7 +149,7 @@ class NodeAnswer(NamedTuple):
     expires_at: float = 0
 
 
-async def ask_nodes(session: Session) -> dict[str, NodeAnswer | None]:
+async def ask_nodes(session: ConsoleSession) -> dict[str, NodeAnswer | None]:
     """Asks all nodes about themselves. Those that do not answer have None."""
 
     async def ask(node: str) -> NodeAnswer | None:
@@ -183,7 +183,7 @@ def wrong_clocks(nodes: dict[str, NodeAnswer | None]) -> dict[str, float]:
 
 
 async def change_nodes(
-    session: Session, node: str, change: Callable[[ClusterNodes], ClusterNodes]
+    session: ConsoleSession, node: str, change: Callable[[ClusterNodes], ClusterNodes]
 ) -> ClusterNodes:
     """Changes the list of nodes. Begins again if another operator was faster."""
     nodes = _nodes_of(await session.records())
@@ -200,7 +200,7 @@ async def change_nodes(
         nodes = current
 
 
-async def _remove(session: Session, arguments: argparse.Namespace) -> None:
+async def _remove(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     node = arguments.node
 
     def without(nodes: ClusterNodes) -> ClusterNodes:
@@ -221,7 +221,7 @@ async def _remove(session: Session, arguments: argparse.Namespace) -> None:
 # ------------------------------------------------------------ drain
 
 
-async def _drain(session: Session, arguments: argparse.Namespace) -> None:
+async def _drain(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     node = arguments.node or (load_node(arguments.config).name if arguments.config else "")
     if arguments.undo:
         await change_nodes(
@@ -245,7 +245,7 @@ def _with_drained(nodes: ClusterNodes, drained: set[str]) -> ClusterNodes:
     return replace(nodes, drained=tuple(sorted(drained)))
 
 
-async def _unsafe_elections(session: Session, node: str) -> dict[str, str]:
+async def _unsafe_elections(session: ConsoleSession, node: str) -> dict[str, str]:
     """Returns the elections that still need this node, and why. Moves their writers away."""
     changes = await session.records()
     drained = frozenset(_nodes_of(changes).drained)

@@ -8,14 +8,14 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from ballot.authorization import TOKEN_BYTES
-from ballot.cli.console import COMMAND_SECONDS, ConsoleError, Session, connects
+from ballot.cli.console import COMMAND_SECONDS, ConsoleError, ConsoleSession, connects
 from ballot.cli.web import node_file
 from ballot.cluster.node import site_addresses
 from ballot.cluster.topology import parse_node
 from ballot.election.messages import ChangeOfficers, Officer, credential_hash
 from ballot.election.officers import officers_fault
 from ballot.i18n.numbers import count
-from ballot.office.database import OfficeError, Store, office_file
+from ballot.office.database import OfficeError, OfficeStore, office_file
 from ballot.office.members.member_list import mail_address
 from ballot.requests import OfficeStatus
 
@@ -41,7 +41,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     parser.add_argument("--community", metavar="NAME", help=about)
 
 
-async def _officer(session: Session, arguments: argparse.Namespace) -> None:
+async def _officer(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     name = " ".join(arguments.name.split())
     email = mail_address(arguments.email) if arguments.email else arguments.email
     if arguments.email and email is None:
@@ -51,7 +51,7 @@ async def _officer(session: Session, arguments: argparse.Namespace) -> None:
     token = secrets.token_urlsafe(TOKEN_BYTES)
     officer = Officer(name, credential_hash(token))
     try:
-        store = Store(office_file(Path(node.disk_dir), community))
+        store = OfficeStore(office_file(Path(node.disk_dir), community))
         if arguments.remove:
             if name not in [each.name for each in store.officers()]:
                 raise ConsoleError(f"{community} has no officer {name!r}")
@@ -82,7 +82,10 @@ def _votes(number: int) -> str:
 
 
 async def _change(
-    session: Session, store: Store, name: str, new: Callable[[Sequence[Officer]], Sequence[Officer]]
+    session: ConsoleSession,
+    store: OfficeStore,
+    name: str,
+    new: Callable[[Sequence[Officer]], Sequence[Officer]],
 ) -> int:
     """Changes an officer in all votes that are not over. Returns their number."""
     changed = set()

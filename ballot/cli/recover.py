@@ -10,7 +10,7 @@ from datetime import datetime
 from rich.table import Table
 
 from ballot.actors.journal_file import JournalError
-from ballot.cli.console import ConsoleError, Session, connects
+from ballot.cli.console import ConsoleError, ConsoleSession, connects
 from ballot.cli.status import lost_elections
 from ballot.cluster.records import BadRecord, CoordinationError
 from ballot.cluster.recovery import COPIES_NEEDED, best_log, continued, restored, voters
@@ -41,7 +41,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     parser.add_argument("--records", action="store_true", help=about)
 
 
-async def _recover(session: Session, arguments: argparse.Namespace) -> None:
+async def _recover(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     if arguments.records == (arguments.key is not None):
         raise ConsoleError("name an election, or use --records")
     found = await Found.read(session, arguments.key or "")
@@ -72,7 +72,7 @@ class Found:
         self.nodes = MemberList(answered, changes.members.version if changes.members else 0)
 
     @classmethod
-    async def read(cls, session: Session, key: str) -> Found:
+    async def read(cls, session: ConsoleSession, key: str) -> Found:
         """Asks all nodes; with `key`, for one election."""
 
         async def logs(node: str) -> list[NodeLog] | None:
@@ -112,7 +112,7 @@ class Found:
         return [f"[red]no answer from {', '.join(self.silent)}[/]: what they have does not count"]
 
 
-def _show_logs(session: Session, found: Found, key: str) -> None:
+def _show_logs(session: ConsoleSession, found: Found, key: str) -> None:
     """Shows all logs. Raises ConsoleError if the election needs none, or without the store."""
     best, problem = best_log(found.logs), ""
     try:
@@ -132,7 +132,7 @@ def _show_logs(session: Session, found: Found, key: str) -> None:
         raise ConsoleError(f"{problem}{found.store_problem}")
 
 
-async def _continue(session: Session, found: Found, key: str) -> None:
+async def _continue(session: ConsoleSession, found: Found, key: str) -> None:
     best = found.best(key)
     record = found.records.get(key)
     new = continued(best, found.logs, record, found.nodes)
@@ -150,7 +150,7 @@ async def _continue(session: Session, found: Found, key: str) -> None:
     session.show(copy, *lines)
 
 
-async def _restore_records(session: Session, found: Found) -> None:
+async def _restore_records(session: ConsoleSession, found: Found) -> None:
     """Restores all records that it can. Raises ConsoleError if others are left."""
     lost = await lost_elections(session, found.nodes.nodes, found.records)
     done, failed = {}, list[str]()
@@ -164,7 +164,7 @@ async def _restore_records(session: Session, found: Found) -> None:
         raise ConsoleError("\n".join(failed))
 
 
-async def _restore_record(session: Session, found: Found, key: str) -> Record:
+async def _restore_record(session: ConsoleSession, found: Found, key: str) -> Record:
     """Writes the record that the copies show. Begins again if a copy has changed it meanwhile."""
     record, logs = found.records.get(key), [log for log in found.logs if log.key == key]
     for _ in range(TRIES_MAX):

@@ -12,7 +12,13 @@ from rich.markup import escape
 from rich.table import Table
 
 import otp
-from ballot.cli.console import ANSWER_SECONDS, COMMAND_SECONDS, ConsoleError, Session, connects
+from ballot.cli.console import (
+    ANSWER_SECONDS,
+    COMMAND_SECONDS,
+    ConsoleError,
+    ConsoleSession,
+    connects,
+)
 from ballot.cli.nodes import (
     ELECTIONS_AT_ONCE,
     ask_copies,
@@ -54,7 +60,7 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     parsers["status"].add_argument("key", nargs="?", metavar="KEY")
 
 
-async def _status(session: Session, arguments: argparse.Namespace) -> None:
+async def _status(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     changes, store_problem = await session.known_records()
     records = dict(changes.records)
     if arguments.key is None:
@@ -76,7 +82,7 @@ async def _status(session: Session, arguments: argparse.Namespace) -> None:
 
 
 async def lost_elections(
-    session: Session, nodes: Iterable[str], records: Container[str]
+    session: ConsoleSession, nodes: Iterable[str], records: Container[str]
 ) -> dict[str, list[str]]:
     """Returns the elections without a record, with the nodes that have a log of them.
 
@@ -111,7 +117,7 @@ def _about_lost(keys: Collection[str]) -> str:
 
 
 async def _show_all(
-    session: Session,
+    session: ConsoleSession,
     records: dict[str, Record],
     changes: Changes,
     store_problem: str,
@@ -167,7 +173,7 @@ async def _show_all(
 
 
 async def _election(
-    session: Session, key: str, record: Record, up: set[str]
+    session: ConsoleSession, key: str, record: Record, up: set[str]
 ) -> tuple[dict[str, Any], str]:
     """Returns the figures of an election, and why it takes no ballots now, if so."""
     nodes = record.authoritative or record.members
@@ -194,7 +200,7 @@ async def _election(
 
 
 async def _is_outdated(
-    session: Session, key: str, record: Record, copies: dict[str, CopyStatus | None]
+    session: ConsoleSession, key: str, record: Record, copies: dict[str, CopyStatus | None]
 ) -> bool:
     """Returns whether the record store has lost changes: a record has each epoch first (R2)."""
     promised = max((copy.epoch for copy in copies.values() if copy is not None), default=0)
@@ -207,7 +213,7 @@ async def _is_outdated(
     return current is not None and promised > current.epoch
 
 
-async def _show_questions(session: Session, key: str, records: dict[str, Record]) -> None:
+async def _show_questions(session: ConsoleSession, key: str, records: dict[str, Record]) -> None:
     """Shows the ballots and copies of each question of a paper."""
     answer, shown = {}, list[str | Table]()
     for question in takewhile(records.__contains__, (question_key(key, n) for n in count(1))):
@@ -224,7 +230,9 @@ async def _show_questions(session: Session, key: str, records: dict[str, Record]
     session.show(answer, *shown[1:])
 
 
-async def _copies_of(session: Session, key: str, record: Record) -> tuple[list[CopyStatus], Table]:
+async def _copies_of(
+    session: ConsoleSession, key: str, record: Record
+) -> tuple[list[CopyStatus], Table]:
     """Returns the status of all copies that answer, also as a table."""
     copies = await ask_copies(session, key, record.members)
     answered = [copy for copy in copies.values() if copy is not None]

@@ -18,7 +18,7 @@ from ballot.cluster.sites import installed
 from ballot.cluster.topology import parse_node
 
 if TYPE_CHECKING:
-    from ballot.web.base.cluster_view import Reader
+    from ballot.web.base.cluster_reader import ClusterReader
     from ballot.web.base.signatures import Signer
     from ballot.web.office_process import OfficeProcess
     from ballot.web.secret.opener import Opener
@@ -61,11 +61,11 @@ def _run(arguments: argparse.Namespace) -> int:
     if not installed():
         raise ConsoleError("web sites need the extra `web`: pip install '.[web]'")
     from ballot.web.app import application
-    from ballot.web.base.cluster_view import Reader
+    from ballot.web.base.cluster_reader import ClusterReader
     from ballot.web.base.server import serve
 
     listener = _listen(port)
-    reader = Reader(community, Path(file.socket_dir), live=file.web.live)
+    reader = ClusterReader(community, Path(file.socket_dir), live=file.web.live)
     if not arguments.quiet:
         print(f"{community}: http://127.0.0.1:{port}/ (Ctrl-C stops it)", flush=True)
     signer = _signer(file, community)
@@ -127,7 +127,7 @@ def _signer(file: NodeFile, community: str) -> Signer:
         return Signer(community)
 
 
-def _opener(file: NodeFile, reader: Reader, signer: Signer) -> Opener | None:
+def _opener(file: NodeFile, reader: ClusterReader, signer: Signer) -> Opener | None:
     """Returns what opens the envelopes of secret votes. Without a writable folder, nothing."""
     from ballot.web.secret.key_file import KeyFile, KeyFileError, keys_file
     from ballot.web.secret.opener import Opener

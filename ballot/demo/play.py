@@ -26,12 +26,12 @@ from ballot.demo.kills import Killer
 from ballot.demo.load import Load
 from ballot.report.html import Site
 from ballot.web.app import application
-from ballot.web.base.cluster_view import Reader
+from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.responses import html
 from ballot.web.base.server import serving
 from ballot.web.map.drawing import WRITER, Kills, render_map
 from ballot.web.map.map_state import score_text
-from ballot.web.map.watcher import MapReader, state_of
+from ballot.web.map.watcher import MapWatcher, state_of
 
 BALLOTS_PER_SECOND = 5
 POLL_SECONDS = 0.2
@@ -43,7 +43,7 @@ KILLS_MAX, KILLS_SECONDS = 40, 30.0
 class Game:
     """The map of a demo, and what people may do on it."""
 
-    def __init__(self, killer: Killer, map: MapReader, about: str) -> None:
+    def __init__(self, killer: Killer, map: MapWatcher, about: str) -> None:
         self.secret = secrets.token_urlsafe(SECRET_BYTES)
         self.path = f"/play/{self.secret}"
         self.map = map
@@ -77,7 +77,7 @@ class Game:
             self._killing.remove(name)
 
 
-def routes(game: Game, reader: Reader) -> list[Any]:
+def routes(game: Game, reader: ClusterReader) -> list[Any]:
     """Returns the pages of the game. Who does not know the secret cannot see that they exist."""
 
     def check(secret: str) -> None:
@@ -111,8 +111,8 @@ async def play(
     announce: Callable[[str], None],
 ) -> None:
     """Casts ballots until Ctrl-C. `announce` gets the address of the map."""
-    reader = Reader(DATA_CENTRES[0], cluster.sockets, live=True)
-    map = MapReader(
+    reader = ClusterReader(DATA_CENTRES[0], cluster.sockets, live=True)
+    map = MapWatcher(
         [cluster.socket_dir(name) for name in cluster.nodes],
         key,
         title,

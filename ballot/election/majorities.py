@@ -25,7 +25,7 @@ _MAJORITY = re.compile(
 _NUMBER = re.compile(r"(?P<number>\d{1,9}) (?P<what>votes|members)", re.IGNORECASE)
 
 
-class Votes(msgspec.Struct, frozen=True):
+class MotionVotes(msgspec.Struct, frozen=True):
     """The votes of a motion, and the members behind them, in the same order.
 
     `voted` are all who have a ballot, and `everybody` all who may vote, or None if nobody knows.
@@ -89,7 +89,11 @@ def fault(majorities: Sequence[str], quorums: Sequence[str]) -> str | None:
 
 
 def missed(
-    majorities: Sequence[str], quorums: Sequence[str], votes: Votes, members: Votes, unit: int = 1
+    majorities: Sequence[str],
+    quorums: Sequence[str],
+    votes: MotionVotes,
+    members: MotionVotes,
+    unit: int = 1,
 ) -> tuple[list[str], list[str]]:
     """Returns the quorums and the majorities that a motion has not reached.
 

@@ -11,7 +11,7 @@ import msgspec
 
 from ballot.files.dataset import Dataset
 from ballot.files.reading import WORKBOOKS, FileError, first_bytes, read_blocks
-from ballot.files.tables.questions import Told
+from ballot.files.tables.questions import ReadOptions
 
 FORMATS = "a table, a file in BLT, PrefLib, ABIF or .cvotes, or a directory with an election.json"
 
@@ -56,7 +56,11 @@ _WEB_PAGE = re.compile(r"\s*<(?:!doctype|html|\?xml|table)", re.IGNORECASE)
 
 
 def load_election(
-    where: Path, *, method: str | None = None, seats: int | None = None, told: Told | None = None
+    where: Path,
+    *,
+    method: str | None = None,
+    seats: int | None = None,
+    told: ReadOptions | None = None,
 ) -> Dataset:
     """Reads an election, with another method or number of seats if they are given.
 

@@ -9,7 +9,7 @@ import msgspec
 
 from ballot.election.candidates import present
 from ballot.follow.following import replace_file
-from ballot.follow.site_client import Sites, Unavailable
+from ballot.follow.site_client import SiteClient, Unavailable
 from ballot.i18n.local_time import time_text
 from ballot.office.draft.election_file import QUESTIONS_MAX
 from ballot.report.history import Line, merged_lines
@@ -23,7 +23,7 @@ RESULTS = ("result", *(f"result-{number}" for number in range(1, QUESTIONS_MAX +
 """The names of the files with a result, of one question or of several."""
 
 
-def write_folder(folder: Path, sites: Sites) -> str:
+def write_folder(folder: Path, sites: SiteClient) -> str:
     """Writes index.html, history.json and, while there is a result, result.json and result.csv.
 
     If there are several questions, the last two have a number: result-1.csv. Returns nothing, as
@@ -80,7 +80,7 @@ def write_folder(folder: Path, sites: Sites) -> str:
     return ""
 
 
-def _questions(sites: Sites, history: ElectionHistory) -> list[ElectionDetails]:
+def _questions(sites: SiteClient, history: ElectionHistory) -> list[ElectionDetails]:
     """Returns all questions, in the order of the paper. Raises Unavailable if a site lacks some."""
     known = {change.election for change in history.changes}
     if not known:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from ballot.follow.site_client import OVER, Sites, Unavailable
+from ballot.follow.site_client import OVER, SiteClient, Unavailable
 from ballot.report.names import printable
 from ballot.web.base.api_types import HistoryChange
 
@@ -113,7 +113,7 @@ Act = Callable[[HistoryChange], str]
 
 
 def follow(
-    sites: Sites, state: StateFile, act: Act, *, sleep: Callable[[float], None] = time.sleep
+    sites: SiteClient, state: StateFile, act: Act, *, sleep: Callable[[float], None] = time.sleep
 ) -> None:
     """Acts on each change once. After a crash, the last one can come again."""
     may_be_over = bool(state.done)
@@ -129,7 +129,7 @@ def follow(
             return
 
 
-def _is_over(sites: Sites, state: StateFile, sleep: Callable[[float], None]) -> bool:
+def _is_over(sites: SiteClient, state: StateFile, sleep: Callable[[float], None]) -> bool:
     while True:
         try:
             return sites.is_over(state.done)

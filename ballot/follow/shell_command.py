@@ -43,7 +43,7 @@ def _run(command: str, content: bytes, seconds: float) -> tuple[str, bytes]:
         return problem, output.read()
 
 
-class Commands:
+class ShellCommand:
     """Runs one command again and again."""
 
     _node: otp.StartedNode
@@ -51,7 +51,7 @@ class Commands:
     def __init__(self, command: str, *, seconds_max: float = COMMAND_SECONDS_MAX) -> None:
         self._command, self._seconds = command, seconds_max
 
-    def __enter__(self) -> Commands:
+    def __enter__(self) -> ShellCommand:
         tree = otp.Supervisor("follow", [otp.task_supervisor("tasks")])
         self._node = otp.start(tree, log="none")
         return self

@@ -43,7 +43,7 @@ class Unavailable(Exception):
     """No site has the answer now."""
 
 
-class Sites:
+class SiteClient:
     """One election at several sites. `report` gets what people should know."""
 
     def __init__(self, pages: Sequence[str], *, report: Callable[[str], None]) -> None:

@@ -4,7 +4,7 @@ If a command reaches only some of them, the page shows that, and a repetition co
 form has the id of its command, and a repetition never does anything twice.
 
 The sender chooses this id, so it says nothing about the content: questions can have different
-requests with the same one. `View.requests` keeps these apart.
+requests with the same one. `VoteState.requests` keeps these apart.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from ballot.election.rules import ALLOWED_WITH_CODES
 from ballot.election.state import Status
 from ballot.election.waiting import POSSIBLE_IN
 from ballot.i18n.language import later, say
-from ballot.office.database import Member, OfficeError, Vote
+from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.requests import CODES_MAX, OfficeStatus
 
 T = TypeVar("T")
@@ -119,7 +119,7 @@ def gist(action: Action) -> Action:
     return msgspec.structs.replace(action, **own)
 
 
-class View(msgspec.Struct, frozen=True):
+class VoteState(msgspec.Struct, frozen=True):
     """The answers of all writers. `ballots` has the present ballot of each code."""
 
     questions: dict[str, OfficeStatus]
@@ -242,7 +242,7 @@ class View(msgspec.Struct, frozen=True):
         )
 
 
-class Desk:
+class OfficerActions:
     """Sends the commands of one officer. `elections` has the officer's token.
 
     `can_read` returns whether all nodes and sites know a kind of event. Without it, requests are of
@@ -252,12 +252,12 @@ class Desk:
     def __init__(
         self,
         elections: Elections,
-        vote: Vote,
+        vote: StoredVote,
         can_read: Callable[[str], Awaitable[bool]] | None = None,
     ) -> None:
         self._elections, self._vote, self._can_read = elections, vote, can_read
 
-    async def look(self, members: Sequence[Member] = ()) -> View:
+    async def look(self, members: Sequence[Member] = ()) -> VoteState:
         """Asks all writers, also for the ballots of these members. Raises OfficeError.
 
         It raises `Missing` only if all questions that exist have accepted the token.
@@ -268,7 +268,7 @@ class Desk:
         for key, (_, found) in answers.items():
             for code, ballot in zip(codes, found, strict=True):
                 ballots[code][key] = ballot
-        return View({key: status for key, (status, _) in answers.items()}, ballots)
+        return VoteState({key: status for key, (status, _) in answers.items()}, ballots)
 
     async def _status(
         self, key: str, codes: Sequence[str]
@@ -350,7 +350,7 @@ class Desk:
                 text = f"{done} {text}"
             raise OfficeError(text)
 
-    async def _is_lasting(self, view: View, id: str) -> bool | UnsetType:
+    async def _is_lasting(self, view: VoteState, id: str) -> bool | UnsetType:
         """Returns the field `lasting` of a request. A repetition has the same one as the first."""
         actions = [action for each in view.questions.values() for action in each.requests]
         for known in actions:
@@ -402,7 +402,7 @@ def _text(refused: Refused, key: str) -> str:
     return say("This is not possible: {reason}.", reason=refused.text.removeprefix(f"{key}: "))
 
 
-def settled(members: Sequence[Member], view: View) -> list[Member]:
+def settled(members: Sequence[Member], view: VoteState) -> list[Member]:
     """Returns the members for whom a request was carried out, as they are now.
 
     The cluster knows: the new code is valid, or a removed one is not. So nothing is lost if the
@@ -440,7 +440,7 @@ def settled(members: Sequence[Member], view: View) -> list[Member]:
     return found
 
 
-def mark(view: View, member: Member) -> str:
+def mark(view: VoteState, member: Member) -> str:
     """Returns a short hash of a member's ballots: a page sends it back, to say what it showed."""
     ballots = sorted((view.ballots.get(member.code) or {}).items())
     return hashlib.sha256(repr(ballots).encode()).hexdigest()[:16]

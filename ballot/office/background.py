@@ -18,9 +18,9 @@ from ballot.client import Elections
 from ballot.election.messages import UNCHANGED
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.i18n.language import ENGLISH, Language
-from ballot.office.actions import NOT_CLOSED, Desk, Missing, View
+from ballot.office.actions import NOT_CLOSED, Missing, OfficerActions, VoteState
 from ballot.office.clock import now_ms
-from ballot.office.database import MailKind, Member, OfficeError, Store, Vote
+from ballot.office.database import MailKind, Member, OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.reminders import hours_of, is_due
 from ballot.office.mail.mail_texts import new_mails
 from ballot.office.mail.mailings import write_recorded
@@ -37,7 +37,7 @@ FINAL = ("certified", "voided")
 
 
 async def run_office(
-    store: Store,
+    store: OfficeStore,
     folders: Callable[[], Sequence[str]],
     token: str,
     sites: Sequence[str],
@@ -95,7 +95,7 @@ async def _repeat(work: Callable[[], Awaitable[None]]) -> None:
             await asyncio.sleep(RETRY_SECONDS)
 
 
-async def _lock(store: Store) -> int:
+async def _lock(store: OfficeStore) -> int:
     """Waits until no other site has this store: else people would get each mail twice."""
     lock = os.open(store.file.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     while True:
@@ -110,21 +110,21 @@ def _report(text: str) -> None:
     print(f"office: {text}", file=sys.stderr, flush=True)
 
 
-async def watch_votes(store: Store, elections: Elections, now: int) -> dict[str, str]:
+async def watch_votes(store: OfficeStore, elections: Elections, now: int) -> dict[str, str]:
     """Looks at all votes once. Returns why that was not possible, by key.
 
     `elections` has the token of the cluster.
     """
     problems = {}
 
-    async def look(vote: Vote) -> None:
+    async def look(vote: StoredVote) -> None:
         name = f"Vote {vote.key}"
         try:
             if vote.ended_at:  # only a mail is left that an officer has asked for
-                write_recorded(store, vote.key, await Desk(elections, vote).look(), now)
+                write_recorded(store, vote.key, await OfficerActions(elections, vote).look(), now)
                 return
             members = store.members(vote.key)
-            view = await Desk(elections, vote).look(members)
+            view = await OfficerActions(elections, vote).look(members)
             with store.change():
                 if (present := store.vote(vote.key)) is not None:  # else somebody has deleted it
                     settle(store, present, view, members)
@@ -144,7 +144,7 @@ async def watch_votes(store: Store, elections: Elections, now: int) -> dict[str,
     return problems
 
 
-def _save(store: Store, key: str, view: View, now: int) -> None:
+def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
     """Saves what has changed. Members get a mail about their ballot, in the same transaction."""
     if (vote := store.vote(key)) is None:
         return
@@ -202,7 +202,7 @@ def _save(store: Store, key: str, view: View, now: int) -> None:
             store.add_mails(new_mails("reminder", after, store.members(key), now))
 
 
-def _tell_members(store: Store, before: Vote, after: Vote, now: int) -> None:
+def _tell_members(store: OfficeStore, before: StoredVote, after: StoredVote, now: int) -> None:
     """Writes mails if the vote is void, or its closing time or candidates are not as members know.
 
     All members get them: only those who have chosen a candidate would be known by that.
@@ -222,7 +222,7 @@ def _tell_members(store: Store, before: Vote, after: Vote, now: int) -> None:
 
 
 def _noticed(
-    member: Member, view: View, ballots: Mapping[str, bytes | None], now: int, *, is_last: bool
+    member: Member, view: VoteState, ballots: Mapping[str, bytes | None], now: int, *, is_last: bool
 ) -> Member:
     """Returns a member with the ballots that the site sees now, if there is a mail about them.
 
@@ -237,7 +237,7 @@ def _noticed(
     return replace(member, ballots=seen, told_at=now)
 
 
-def _has_voted(view: View, ballots: Mapping[str, bytes | None]) -> bool:
+def _has_voted(view: VoteState, ballots: Mapping[str, bytes | None]) -> bool:
     """Returns whether there is a ballot, and none is missing for a question that is still open.
 
     So a ballot for only some of the questions is noticed at the close.

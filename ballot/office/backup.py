@@ -24,8 +24,8 @@ from ballot.office.database import (
     Member,
     Number,
     OfficeError,
+    StoredVote,
     Time,
-    Vote,
     hash_text,
 )
 from ballot.office.mail.mail_texts import TEMPLATES
@@ -54,7 +54,7 @@ CONTENT_BYTES_MAX = 199_000_000
 class Backup(msgspec.Struct, frozen=True):
     """The content of a file, as this version writes it and 104c51b reads it."""
 
-    vote: Vote
+    vote: StoredVote
     members: tuple[Member, ...]
     mails: tuple[Mail, ...] = ()
 
@@ -104,7 +104,7 @@ class Saved(msgspec.Struct, frozen=True):
             )
 
 
-def backup_of(vote: Vote, members: Sequence[Member], mails: Iterable[Mail]) -> Backup:
+def backup_of(vote: StoredVote, members: Sequence[Member], mails: Iterable[Mail]) -> Backup:
     """Returns the backup of a vote. Mails that wait are not in it: a site sends only its own.
 
     Members who still wait for a receipt look as if they had not voted: the other site sees their

@@ -34,7 +34,7 @@ from ballot.election.messages import (
 )
 from ballot.i18n.language import say
 from ballot.office.clock import DAY_MS, HOUR_MS
-from ballot.office.draft.form import PaperForm
+from ballot.office.draft.form import DraftForm
 
 FORMAT = 3
 """The `user_version` of the file. Format 1 had no sessions, and mails with codes in their texts.
@@ -102,7 +102,7 @@ class Mailing(msgspec.Struct, frozen=True):
     language: str = ""
 
 
-class Vote(msgspec.Struct, frozen=True, kw_only=True):
+class StoredVote(msgspec.Struct, frozen=True, kw_only=True):
     """A vote that officers prepare or hold. Times are in milliseconds since 1970.
 
     - paper: the ballot paper as the form has it
@@ -125,7 +125,7 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     key: str
-    paper: PaperForm
+    paper: DraftForm
     revision: Number = 0
     paper_by: str = ""
     members_by: str = ""
@@ -266,7 +266,7 @@ class Mail(msgspec.Struct, frozen=True, kw_only=True):
     language: str = ""
 
 
-class Session(msgspec.Struct, frozen=True):
+class OfficerSession(msgspec.Struct, frozen=True):
     """A browser in which an officer is signed in: see `sessions`."""
 
     id: bytes
@@ -300,7 +300,7 @@ create table tries (at integer not null, urgent integer not null);
 """`tries` has the mails of the last hour, also those of deleted votes."""
 SINCE_FORMAT_3 = "alter table officers add column email text not null default '';"
 
-T = TypeVar("T", Vote, Member, Mail)
+T = TypeVar("T", StoredVote, Member, Mail)
 
 
 def office_file(disk_dir: Path, community: str) -> Path:
@@ -308,7 +308,7 @@ def office_file(disk_dir: Path, community: str) -> Path:
     return disk_dir / f"office-{community}.sqlite"
 
 
-class Store:
+class OfficeStore:
     """The file, open. Each method is one transaction, unless it runs inside `change`."""
 
     def __init__(self, file: Path) -> None:
@@ -425,16 +425,16 @@ class Store:
 
     # ------------------------------------------------------------ sessions
 
-    def save_session(self, session: Session) -> None:
+    def save_session(self, session: OfficerSession) -> None:
         """Adds a session."""
         with self.change():
             query = "insert into sessions values (?, ?, ?, ?)"
             self._db.execute(query, (session.id, session.officer, session.token, session.until))
 
-    def session(self, id: bytes) -> Session | None:
+    def session(self, id: bytes) -> OfficerSession | None:
         """Returns a session, or None."""
         row = self._db.execute("select * from sessions where id = ?", (id,)).fetchone()
-        return None if row is None else Session(*row)
+        return None if row is None else OfficerSession(*row)
 
     def end_session(self, id: bytes) -> None:
         """Ends a session."""
@@ -443,16 +443,16 @@ class Store:
 
     # ------------------------------------------------------------ votes
 
-    def votes(self) -> list[Vote]:
+    def votes(self) -> list[StoredVote]:
         """Returns all votes by key."""
-        return self._all(Vote, "select key, content from votes order by key")
+        return self._all(StoredVote, "select key, content from votes order by key")
 
-    def vote(self, key: str) -> Vote | None:
+    def vote(self, key: str) -> StoredVote | None:
         """Returns a vote, or None."""
         query = "select key, content from votes where key = ?"
-        return next(iter(self._all(Vote, query, key)), None)
+        return next(iter(self._all(StoredVote, query, key)), None)
 
-    def save(self, vote: Vote) -> None:
+    def save(self, vote: StoredVote) -> None:
         """Saves a vote."""
         with self.change():
             query = "insert or replace into votes values (?, ?)"
@@ -464,7 +464,7 @@ class Store:
             if (vote := self.vote(key)) is not None:
                 self.save(replace(vote, **fields))
 
-    def edit(self, key: str, revision: int, **fields: Any) -> Vote:
+    def edit(self, key: str, revision: int, **fields: Any) -> StoredVote:
         """Changes a vote that is not sealed, if nobody else has changed it since `revision`."""
         with self.change():
             vote = self.vote(key)
@@ -656,7 +656,7 @@ def hash_text(code: str) -> str:
     return (code_hash(code) or b"").hex()
 
 
-def _is_over(vote: Vote, now: int) -> bool:
+def _is_over(vote: StoredVote, now: int) -> bool:
     ended = 0 < vote.ended_at <= now - KEPT_AFTER_END_MS
     closed = vote.closed_at or vote.closes  # the cluster may have lost the vote before its close
     return ended or 0 < closed <= now - KEPT_AFTER_CLOSE_MS

@@ -2,7 +2,7 @@
 votes on paper.
 
 If there are several officers, the change waits in the store until another one confirms it. The
-cluster knows what has become of it: see `desk.settled`.
+cluster knows what has become of it: see `actions.settled`.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from ballot.election.messages import (
 )
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.i18n.language import say
-from ballot.office.actions import NOT_CLOSED, Desk, View, mark, settled
+from ballot.office.actions import NOT_CLOSED, OfficerActions, VoteState, mark, settled
 from ballot.office.clock import now_ms
-from ballot.office.database import Member, NewOwner, OfficeError, Store, Vote
+from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import length_fault
 from ballot.office.mail.mail_texts import new_mails
 from ballot.office.mail.mailings import write_recorded
@@ -37,7 +37,9 @@ from ballot.office.members.share_column import in_words
 from ballot.office.sealing import random_code
 
 
-def settle(store: Store, vote: Vote, view: View, members: Sequence[Member]) -> Sequence[Member]:
+def settle(
+    store: OfficeStore, vote: StoredVote, view: VoteState, members: Sequence[Member]
+) -> Sequence[Member]:
     """Saves what has become of requests. Members with a new code get a mail, if others have one.
 
     `members` are those of the view. Returns them as they are now.
@@ -66,7 +68,7 @@ def settle(store: Store, vote: Vote, view: View, members: Sequence[Member]) -> S
         return store.members(vote.key)
 
 
-def _is_new_on_paper(view: View, member: Member) -> bool:
+def _is_new_on_paper(view: VoteState, member: Member) -> bool:
     return member.slip != member.code and view.is_on_paper(member.code)
 
 
@@ -94,13 +96,13 @@ class Click(msgspec.Struct, frozen=True):
 SAME: Final = NewOwner()
 
 
-class Changes:
+class MemberChanges:
     """Changes the members of one sealed vote."""
 
-    def __init__(self, store: Store, desk: Desk, vote: Vote) -> None:
-        self._store, self._desk, self._vote = store, desk, vote
+    def __init__(self, store: OfficeStore, actions: OfficerActions, vote: StoredVote) -> None:
+        self._store, self._desk, self._vote = store, actions, vote
 
-    async def look(self) -> tuple[View, Sequence[Member]]:
+    async def look(self) -> tuple[VoteState, Sequence[Member]]:
         """Returns what the writers say, and the members after what has become of requests."""
         before = self._store.members(self._vote.key)
         view = await self._desk.look(before)
@@ -117,7 +119,7 @@ class Changes:
             view = await self._desk.look(members)
         return view, members
 
-    async def _chosen(self, click: Click) -> tuple[View, list[Member]]:
+    async def _chosen(self, click: Click) -> tuple[VoteState, list[Member]]:
         """Returns what the writers say, and the members whom an officer has chosen on a page.
 
         If somebody has voted since the page was shown, nothing happens. Raises OfficeError.
@@ -170,7 +172,7 @@ class Changes:
             raise OfficeError(say("Something has changed at this moment. Look again."))
         return marked
 
-    async def _give(self, id: str, view: View, members: Sequence[Member]) -> None:
+    async def _give(self, id: str, view: VoteState, members: Sequence[Member]) -> None:
         """Marks members at each question that does not know yet that they vote on paper."""
 
         def missing(key: str) -> tuple[bytes, ...]:
@@ -211,7 +213,7 @@ class Changes:
         given = tuple(shares) if has_new_share else UNSET
         await self._remove(click, view, changed, self._vote.hashes(codes), given)
 
-    def _represented(self, view: View, chosen: Sequence[Member]) -> list[Member]:
+    def _represented(self, view: VoteState, chosen: Sequence[Member]) -> list[Member]:
         """Returns those for whom the chosen members vote in a browser. Raises OfficeError."""
         found = represented_by(chosen, self._store.members(self._vote.key))
         found = [member for member in found if True not in view.on_paper(member.code)]
@@ -230,7 +232,7 @@ class Changes:
     async def _remove(
         self,
         click: Click,
-        view: View,
+        view: VoteState,
         found: Sequence[Member],
         new: tuple[bytes, ...] = (),
         shares: tuple[int, ...] | UnsetType = UNSET,
@@ -278,7 +280,7 @@ class Changes:
         )
         await self.look()
 
-    def _additions(self, view: View, new: Sequence[Member]) -> list[Member]:
+    def _additions(self, view: VoteState, new: Sequence[Member]) -> list[Member]:
         members = self._store.members(self._vote.key)
         known = {_person(each): each for each in members if each.code or each.offers}
         gone = (each for each in members if each.old_codes and not each.code)
@@ -333,14 +335,14 @@ class Changes:
         await self._desk.act(kind, click.id, click.seen, credential=code.hex(), reason=click.reason)
 
 
-def _check_no_request(view: View, member: Member) -> None:
+def _check_no_request(view: VoteState, member: Member) -> None:
     """Raises OfficeError if a change of a member waits for another officer."""
     if member.request in view.request_ids:
         text = "Another change of {name} waits for an officer."
         raise OfficeError(say(text, name=member.name))
 
 
-def _completed(view: View, member: Member, owner: NewOwner) -> NewOwner:
+def _completed(view: VoteState, member: Member, owner: NewOwner) -> NewOwner:
     """Returns the new name and share of a member. If some questions have them, they stay.
 
     Raises OfficeError: else the questions could have different shares.

@@ -16,7 +16,7 @@ from ballot.election.validation import KIND_OF_METHOD, choice_fault
 from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
-from ballot.files.tables.questions import Question
+from ballot.files.tables.questions import AmbiguousTable
 from ballot.files.tables.table import reading_of
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing
@@ -126,7 +126,7 @@ def read_table(
         try:
             seats = SEATS if contest.method == "plurality" else contest.seats
             data = load_election(path, method=contest.method, seats=seats)
-        except Question as question:
+        except AmbiguousTable as question:
             text = say("Write the table so that this is clear.")
             raise FileError(name, None, f"{question.doubt.question} {text}") from None
         except ValueError as error:

@@ -32,8 +32,8 @@ from ballot.election.messages import (
 from ballot.election.validation import SECRET_BALLOTS_MIN, definition_fault
 from ballot.i18n.language import later, say
 from ballot.office.actions import NO_ANSWER, SECONDS_MAX
-from ballot.office.database import OfficeError, Store, Vote
-from ballot.office.draft.form import BadPaper, definitions, limit_of
+from ballot.office.database import OfficeError, OfficeStore, StoredVote
+from ballot.office.draft.form import BadDraft, definitions, limit_of
 from ballot.office.members.proxies import check_limit
 from ballot.report.notes import reason_text
 from ballot.requests import OfficeStatus
@@ -48,14 +48,14 @@ def random_code() -> str:
     return new_code(secrets.token_bytes(CODE_BYTES))
 
 
-def may_seal(vote: Vote, officer: str, officers: tuple[Officer, ...]) -> bool:
+def may_seal(vote: StoredVote, officer: str, officers: tuple[Officer, ...]) -> bool:
     """Returns whether this officer may seal a vote: if there are others, not the last author."""
     return len(officers) < 2 or officer not in (vote.paper_by, vote.members_by)
 
 
 def freeze(
-    store: Store, key: str, revision: int, officer: str, holders: tuple[Holder, ...] = ()
-) -> Vote:
+    store: OfficeStore, key: str, revision: int, officer: str, holders: tuple[Holder, ...] = ()
+) -> StoredVote:
     """Gives each member a code, and fixes the definitions. Raises OfficeError.
 
     `revision` is that of the page on which the officer has read what is sealed. `holders` open the
@@ -72,7 +72,7 @@ def freeze(
             raise OfficeError(say(text))
         try:
             questions = definitions(vote.paper, key)
-        except BadPaper as error:
+        except BadDraft as error:
             raise OfficeError(str(error)) from None
         members = [replace(member, code=random_code()) for member in store.members(key)]
         if not members:
@@ -114,14 +114,16 @@ async def check_versions(cluster: Elections, what: Command | Definition | str) -
         raise OfficeError(say(text, reason=refused.text))
 
 
-async def check_paper(cluster: Elections, vote: Vote) -> None:
+async def check_paper(cluster: Elections, vote: StoredVote) -> None:
     """Raises OfficeError if a node or site is too old to read a question of a vote."""
-    with suppress(BadPaper):  # `freeze` says what is wrong
+    with suppress(BadDraft):  # `freeze` says what is wrong
         for definition in definitions(vote.paper, vote.key).values():
             await check_versions(cluster, replace(definition, secrecy=vote.secrecy))
 
 
-async def create(store: Store, vote: Vote, cluster: Elections, officer: Elections) -> None:
+async def create(
+    store: OfficeStore, vote: StoredVote, cluster: Elections, officer: Elections
+) -> None:
     """Creates all questions with their members. A repetition changes nothing. Raises OfficeError.
 
     `cluster` has the token of the cluster, and `officer` that of an officer of this vote. If the

@@ -13,7 +13,7 @@ from hashlib import blake2b
 
 from ballot.election.messages import credential_hash
 from ballot.office.clock import DAY_MS
-from ballot.office.database import Session, Store
+from ballot.office.database import OfficerSession, OfficeStore
 
 SESSION_MS = 30 * DAY_MS
 COOKIE_BYTES = 32
@@ -21,18 +21,18 @@ COOKIE_CHARS_MAX = 200
 NONCE_BYTES = 12
 
 
-def begin(store: Store, token: str, now: int) -> str:
+def begin(store: OfficeStore, token: str, now: int) -> str:
     """Signs an officer in. Returns the cookie."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     cookie, nonce = secrets.token_urlsafe(COOKIE_BYTES), os.urandom(NONCE_BYTES)
     locked = nonce + AESGCM(_derived(cookie, b"token")).encrypt(nonce, token.encode(), None)
     id, officer = _derived(cookie, b"id"), credential_hash(token)
-    store.save_session(Session(id, officer, locked, now + SESSION_MS))
+    store.save_session(OfficerSession(id, officer, locked, now + SESSION_MS))
     return cookie
 
 
-def token_of(store: Store, cookie: str, now: int) -> str | None:
+def token_of(store: OfficeStore, cookie: str, now: int) -> str | None:
     """Returns the token of who is signed in with a cookie, None if nobody is."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
@@ -45,7 +45,7 @@ def token_of(store: Store, cookie: str, now: int) -> str | None:
     return AESGCM(_derived(cookie, b"token")).decrypt(nonce, locked, None).decode()
 
 
-def end(store: Store, cookie: str) -> None:
+def end(store: OfficeStore, cookie: str) -> None:
     """Signs an officer out: the cookie, and each copy of it, is worth nothing any more."""
     if cookie:
         store.end_session(_derived(cookie, b"id"))

@@ -19,7 +19,7 @@ from ballot.report.shares import has_no_figures, in_votes, members_sentence
 from ballot.report.tables import Table, pairwise_table, round_tables, tally_table
 
 
-class Question(msgspec.Struct, frozen=True):
+class MinutesQuestion(msgspec.Struct, frozen=True):
     """A question with its result in words and figures."""
 
     title: str
@@ -37,14 +37,14 @@ def question(
     counted: Result,
     status: sentences.Status,
     eligible: int | None = None,
-) -> Question:
+) -> MinutesQuestion:
     """Returns what the minutes say of a question. `eligible` is the number who could vote."""
     definition = with_usual_answers(definition)
     result = continuing(in_votes(definition, counted))
     names = candidate_names(definition.contest)
     votes = None if result.method == "motion" or not result.tally else tally_table(result, names)
     others = (votes, pairwise_table(result, names))
-    return Question(
+    return MinutesQuestion(
         title=definition.title,
         headline=headline_with_reason(definition, result, status, eligible),
         outcome=sentences.outcome(definition, result),
@@ -60,7 +60,7 @@ def question(
 
 def minutes(
     title: str,
-    questions: Sequence[Question],
+    questions: Sequence[MinutesQuestion],
     history: Sequence[Line],
     *,
     eligible: str = "",

@@ -44,7 +44,7 @@ class Cell(msgspec.Struct, frozen=True):
 NOTHING = Cell("\N{EN DASH}", "out")
 
 
-class Row(msgspec.Struct, frozen=True):
+class TableRow(msgspec.Struct, frozen=True):
     """The figures of one candidate, or of all others."""
 
     name: str
@@ -57,7 +57,7 @@ class Table(msgspec.Struct, frozen=True):
 
     caption: str
     heads: tuple[str, ...]
-    rows: tuple[Row, ...]
+    rows: tuple[TableRow, ...]
     note: str = ""
 
 
@@ -101,7 +101,7 @@ def summary_table(result: Result, names: Mapping[str, Name]) -> Table:
         elif id in final.eliminated:
             became = _out(final.round)
         cells = (Cell(exact(first)), Cell(exact(final.tally[id])), became)
-        rows.append(Row(names[id].full, names[id].party, cells))
+        rows.append(TableRow(names[id].full, names[id].party, cells))
     heads = (say("Candidate"), say("First choices"), say("Last votes"), say("Round"))
     caption = say("All {n} candidates", n=len(rows))
     return Table(caption, heads, tuple(rows))
@@ -111,11 +111,11 @@ def _round_table(
     result: Result, rounds: Sequence[Round], order: Sequence[str], names: Mapping[str, Name]
 ) -> Table:
     here = [id for id in order if any(id in r.tally for r in rounds)]
-    rows = [Row(names[id].full, names[id].party, tuple(_cells(id, rounds))) for id in here]
+    rows = [TableRow(names[id].full, names[id].party, tuple(_cells(id, rounds))) for id in here]
     star = result.method == "star"
     exhausted = tuple(Cell(exact(r.exhausted)) for r in rounds)
     nobody = say("No preference") if star else say("No remaining choice")
-    rows.append(Row(nobody, "", exhausted))
+    rows.append(TableRow(nobody, "", exhausted))
     first, last = rounds[0].round, rounds[-1].round
     heads = tuple(round_name(r.round) for r in rounds)
     if star:
@@ -158,7 +158,7 @@ def precinct_table(
         cells = [Cell(exact(n), "most" if n and n == most else "") for n in votes]
         if rest:
             cells.append(Cell(exact(sum(tally.get(id, 0) for id in rest))))
-        rows.append(Row(precinct, "", tuple(cells)))
+        rows.append(TableRow(precinct, "", tuple(cells)))
     others = (say_count(len(rest), "{n} other", "{n} others"),) if rest else ()
     if result.rounds:
         caption = say("First choices in each precinct")
@@ -178,7 +178,7 @@ def tally_table(result: Result, names: Mapping[str, Name]) -> Table | None:
     for id in standing(result):
         votes = Cell(exact(result.tally[id]), "won" if id in result.winners else "")
         share = Cell(percent(result.tally[id], cast))
-        rows.append(Row(names[id].full, names[id].party, (votes, share)))
+        rows.append(TableRow(names[id].full, names[id].party, (votes, share)))
     share_of = say("Of all ballots") if approval else say("Of all votes")
     heads = (say("Candidate"), say("Votes"), share_of)
     return Table(say("Votes of each candidate"), heads, tuple(rows))
@@ -196,7 +196,7 @@ def pairwise_table(result: Result, names: Mapping[str, Name]) -> Table | None:
             ours, theirs = result.pairwise[id].get(rival, 0), result.pairwise[rival].get(id, 0)
             mark = "most" if ours > theirs else ""
             cells.append(NOTHING if id == rival else Cell(exact(ours), mark))
-        rows.append(Row(names[id].full, names[id].party, tuple(cells)))
+        rows.append(TableRow(names[id].full, names[id].party, tuple(cells)))
     return Table(
         caption=say("Voters who prefer one candidate to another"),
         heads=(say("Candidate"), *(names[id].short for id in order)),

@@ -34,7 +34,7 @@ from ballot.report.html import (
     vote_script,
     vote_style,
 )
-from ballot.web.base.cluster_view import Reader
+from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.guard import BODY_BYTES_MAX, Guard
 from ballot.web.base.lookup import SCHEMA, find
 from ballot.web.base.responses import html, message_page
@@ -61,7 +61,7 @@ from ballot.web.results.exports import Exports
 from ballot.web.results.other_sites import OtherSites
 from ballot.web.secret.opener import Opener
 from ballot.web.voting import vote_routes
-from ballot.web.voting.ballot_page import Booth
+from ballot.web.voting.ballot_page import WriterClient
 from otp.web.hosting import Application
 
 
@@ -171,7 +171,7 @@ async def _print_exception(error: Exception, scope: Any) -> None:
 
 
 def application(
-    reader: Reader,
+    reader: ClusterReader,
     *,
     sites: Mapping[str, str] = {},
     public_name: str = "",
@@ -218,7 +218,7 @@ def application(
 
 
 def pages(
-    reader: Reader,
+    reader: ClusterReader,
     routes: Sequence[HTTPRouteHandler],
     *,
     sites: Mapping[str, str],
@@ -232,7 +232,7 @@ def pages(
     counts = Counts(reader, signer, language, opener)
     others = OtherSites(reader.community, sites)
     exports = Exports(reader)
-    maps, booth = Maps(reader), Booth(reader, sites, opener)
+    maps, writer_client = Maps(reader), WriterClient(reader, sites, opener)
     histories = Histories(reader)
 
     @asynccontextmanager
@@ -254,7 +254,7 @@ def pages(
             await asyncio.wait(tasks)
             histories.close()
             await maps.close()
-            booth.close()
+            writer_client.close()
 
     return Litestar(
         routes,
@@ -262,7 +262,7 @@ def pages(
             "reader": Provide(lambda: reader, sync_to_thread=False),
             "counts": Provide(lambda: counts, sync_to_thread=False),
             "others": Provide(lambda: others, sync_to_thread=False),
-            "booth": Provide(lambda: booth, sync_to_thread=False),
+            "writer_client": Provide(lambda: writer_client, sync_to_thread=False),
             "office": Provide(lambda: office, sync_to_thread=False),
             "links": Provide(lambda: office.link_requests, sync_to_thread=False),
             "exports": Provide(lambda: exports, sync_to_thread=False),

@@ -69,9 +69,9 @@ from ballot.web.base.job_types import (
     FileTask,
     Opened,
     OpenTask,
-    Pages,
     PageTask,
-    SlipTable,
+    PaperBallotTable,
+    ResultPages,
     Task,
 )
 from ballot.web.base.signatures import SignedCount, SignedCounts, basis_of, hash_of
@@ -105,7 +105,7 @@ async def _work(task: AnyTask) -> Answer:
         from ballot.web.office.chosen_file import answer  # only this task reads tables
 
         return Content(answer(*msgspec.structs.astuple(task)).encode())
-    if isinstance(task, SlipTable):
+    if isinstance(task, PaperBallotTable):
         from ballot.office.paper_ballots import read_table
 
         try:
@@ -254,7 +254,7 @@ def _pages(
     result: Result,
     closed_at: int,
     eligible: int | None,
-) -> Pages:
+) -> ResultPages:
     """Returns the pages of a public result, in the language of the reader."""
     definition = with_usual_answers(definition)
     address = f"/api/elections/{of.key}"
@@ -273,7 +273,7 @@ def _pages(
         eligible=eligible,
     )
     names = candidate_names(definition.contest)
-    return Pages(
+    return ResultPages(
         language=current().asked,
         parts=page_parts(page, secrets.token_hex()),
         headline=headline_with_reason(definition, result, page.status, eligible),

@@ -33,7 +33,7 @@ from ballot.web.office_socket import (
     Settings,
     Start,
     Stream,
-    Votes,
+    VoteKeys,
     connect,
     open_stream,
 )
@@ -127,7 +127,7 @@ class OfficeProcess:
             while True:
                 async with asyncio.timeout(SILENT_SECONDS_MAX):
                     news = await line.read()
-                if not isinstance(news, Votes):
+                if not isinstance(news, VoteKeys):
                     return ""
                 self._votes = news.keys
                 self._ready.set()

@@ -19,17 +19,17 @@ from pathlib import Path
 from typing import cast
 
 from ballot.authorization import read_token
-from ballot.office.database import OfficeError, Store, office_file
+from ballot.office.database import OfficeError, OfficeStore, office_file
 from ballot.office.mail.smtp import mail_server
 from ballot.web.app import OFFICE_ROUTES, pages
-from ballot.web.base.cluster_view import Reader
+from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.office.context import Office
 from ballot.web.office_socket import (
     Asked,
     Head,
     Settings,
     Stream,
-    Votes,
+    VoteKeys,
     accept_streams,
     connect,
     serve_request,
@@ -47,10 +47,10 @@ NEWS_SECONDS = 1.0
 _PR_SET_PDEATHSIG = 1
 
 
-def office_of(settings: Settings, reader: Reader) -> Office:
+def office_of(settings: Settings, reader: ClusterReader) -> Office:
     """Returns what the officers of this community prepare. Without a writable folder, nothing."""
     try:
-        store = Store(office_file(Path(settings.disk_dir), settings.community))
+        store = OfficeStore(office_file(Path(settings.disk_dir), settings.community))
         token = read_token(Path(settings.token_file))
         mail = mail_server(os.environ)
         return Office(
@@ -72,7 +72,7 @@ async def serve(line: Stream, requests: socket.socket) -> None:
     settings = await line.read()
     if not isinstance(settings, Settings):
         return
-    reader = Reader(settings.community, Path(settings.sockets))
+    reader = ClusterReader(settings.community, Path(settings.sockets))
     office = office_of(settings, reader)
     site = pages(
         reader, OFFICE_ROUTES, sites=settings.sites, office=office, language=settings.language
@@ -90,7 +90,7 @@ async def serve(line: Stream, requests: socket.socket) -> None:
         tasks = (site.state.reading, site.state.office)
         with accept_streams(requests, handle):
             while not any(task.done() and task.exception() for task in tasks):
-                await line.write(Votes(_known(office)))
+                await line.write(VoteKeys(_known(office)))
                 await asyncio.sleep(NEWS_SECONDS)
 
 

@@ -75,13 +75,13 @@ class Asked(msgspec.Struct, frozen=True, tag=True):
     links: frozenset[tuple[str, str]]
 
 
-class Votes(msgspec.Struct, frozen=True, tag=True):
+class VoteKeys(msgspec.Struct, frozen=True, tag=True):
     """The keys of the votes whose members the officers' process knows. It sends this regularly."""
 
     keys: frozenset[str]
 
 
-Part: TypeAlias = Head | Start | Piece | Settings | Asked | Votes
+Part: TypeAlias = Head | Start | Piece | Settings | Asked | VoteKeys
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Part).decode

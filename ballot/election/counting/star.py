@@ -56,7 +56,7 @@ def star(definition: Definition, ballots: Mapping[Choice, int], lot_seed: bytes)
         scored.append((scores, n))
     result = empty_result(definition, categories)
     candidates = [candidate.id for candidate in definition.contest.candidates]
-    count = _Count(scored, best, lot_seed)
+    count = _StarCount(scored, best, lot_seed)
     totals = count.totals(candidates)
     first = Round(1, {**totals}, result.blank)
     if not any(totals.values()):
@@ -74,7 +74,7 @@ def star(definition: Definition, ballots: Mapping[Choice, int], lot_seed: bytes)
     return msgspec.structs.replace(result, winners=(winner,), rounds=rounds, ties=tuple(count.ties))
 
 
-class _Count:
+class _StarCount:
     """The ballots of a count, and its ties."""
 
     def __init__(self, ballots: list[tuple[Scores, int]], best: int, seed: bytes) -> None:

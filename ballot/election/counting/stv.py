@@ -45,7 +45,7 @@ DECIMALS = {"fixed-4-truncate": 4, "fixed-5-truncate": 5}
 def stv(definition: Definition, ballots: Mapping[Choice, int], lot_seed: bytes) -> Result:
     """Counts by the single transferable vote."""
     piles, categories = first_choices(definition.contest, ballots)
-    count = _Count(definition.contest, piles, lot_seed)
+    count = _StvCount(definition.contest, piles, lot_seed)
     count.exhausted = Decimal(categories["blank"] + categories["overvote"])
     count.run()
     return msgspec.structs.replace(
@@ -57,7 +57,7 @@ def stv(definition: Definition, ballots: Mapping[Choice, int], lot_seed: bytes) 
     )
 
 
-class _Count:
+class _StvCount:
     """The state of a count.
 
     `votes` has everybody in the present round. `piles` has the ballots of candidates who are not

@@ -25,7 +25,7 @@ from ballot.election.counting.schulze import schulze
 from ballot.election.counting.star import star
 from ballot.election.counting.stv import stv
 from ballot.election.counting.ties import draw_lots, with_decision
-from ballot.election.majorities import MISSED, Votes, missed
+from ballot.election.majorities import MISSED, MotionVotes, missed
 from ballot.election.messages import (
     UNCHANGED,
     VOTE,
@@ -242,9 +242,9 @@ def _by_majorities(
     """Decides a motion by the rules of `majorities`, which can count votes and members."""
     rules, answers = definition.contest.rules, motion_answers(definition.contest)
 
-    def figures(of: Result, everybody: int | None) -> Votes:
+    def figures(of: Result, everybody: int | None) -> MotionVotes:
         tally = of.tally or {}
-        return Votes(tally[answers["yes"]], tally[answers["no"]], of.ballots, everybody)
+        return MotionVotes(tally[answers["yes"]], tally[answers["no"]], of.ballots, everybody)
 
     heads = result if members is None else _with_tally(definition, members)
     all_votes = eligible if members is None else votes

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ballot.election.codes import normal_code
-from ballot.files.lists.people import People, Person
+from ballot.files.lists.people import People, PersonRow
 from ballot.files.reading import FileError, Problems
 from ballot.files.sheets.cells import key as normal
 from ballot.files.sheets.cells import without_formulas
@@ -27,7 +27,7 @@ OWN_COLUMNS = (CODE, LINK, SECOND_LINK, OLD_CODES)
 _VOTE = re.compile(r"/vote/([^#?]+)[#?]")
 
 
-class Member(msgspec.Struct, frozen=True):
+class LinkedMember(msgspec.Struct, frozen=True):
     """A member with all codes, the newest one last. A removed member has no valid code."""
 
     cells: dict[str, str]
@@ -40,7 +40,7 @@ class Links(msgspec.Struct, frozen=True):
     """The content of a links file. `headings` are those of the list of members."""
 
     headings: tuple[str, ...]
-    members: tuple[Member, ...] = ()
+    members: tuple[LinkedMember, ...] = ()
 
     @property
     def first_codes(self) -> list[str]:
@@ -97,7 +97,7 @@ def links_of(table: People, election: str) -> Links:
             if (before := seen.setdefault(normal_code(code) or "", line)) != line:
                 problems.add(line, f"has the same code as line {before}")
         given = {name: without_formulas(cells[name]) for name in headings}
-        members.append(Member(given, tuple(codes), removed=not cells[own[CODE]], line=line))
+        members.append(LinkedMember(given, tuple(codes), removed=not cells[own[CODE]], line=line))
     problems.check()
     return Links(headings, tuple(members))
 
@@ -150,13 +150,13 @@ def with_members(links: Links, people: People, by: str, new_code: Callable[[], s
             text = f"{text}, so it is not clear whether this member has a code"
             problems.add(line, f"{text}; choose a column that tells who is who with --by")
         else:
-            added.append(Member(cells, (new_code(),)))
+            added.append(LinkedMember(cells, (new_code(),)))
     problems.check()
     headings = dict.fromkeys([*links.headings, *people.headings])
     return Links(tuple(headings), (*links.members, *added))
 
 
-def not_listed(links: Links, people: People, by: str) -> list[Member]:
+def not_listed(links: Links, people: People, by: str) -> list[LinkedMember]:
     """Returns the members with a code who are not on a list."""
     people, by = _in_columns_of(links, people, by)
     listed = {_identity(person.cells, by, people.headings) for person in people.people}
@@ -177,7 +177,7 @@ def _in_columns_of(links: Links, people: People, by: str) -> tuple[People, str]:
         problem = f"the column {by!r} is missing, which tells who is who"
         raise FileError(people.file, None, f"{problem}; choose another one with --by")
     rows = tuple(
-        Person(line, {names[name]: without_formulas(cell) for name, cell in cells.items()})
+        PersonRow(line, {names[name]: without_formulas(cell) for name, cell in cells.items()})
         for line, cells in people.people
     )
     return People(people.file, tuple(names.values()), rows), by

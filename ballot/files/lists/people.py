@@ -56,7 +56,7 @@ class _TooLarge(FileError):
     """No other separator and no other sheet makes this a list that can be read."""
 
 
-class Person(NamedTuple):
+class PersonRow(NamedTuple):
     """A line of the list, with a cell for each heading."""
 
     line: int
@@ -71,7 +71,7 @@ class People(NamedTuple):
 
     file: Path
     headings: tuple[str, ...]
-    people: tuple[Person, ...]
+    people: tuple[PersonRow, ...]
     hidden: frozenset[int] | None = frozenset()
 
     def column(self, name: str) -> str | None:
@@ -193,7 +193,7 @@ def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> 
         if any(row[width:]):
             problems.add(line, f"has more cells than the headings in line {rows[titles][0]}")
         cells = [*row, *[""] * width][:width]
-        people.append(Person(line, dict(zip(headings, cells, strict=True))))
+        people.append(PersonRow(line, dict(zip(headings, cells, strict=True))))
     problems.check()
     if not people:
         raise FileError(file, None, "has headings, but no people")
@@ -206,7 +206,7 @@ def _without_headings(file: Path, rows: Sequence[tuple[int, str, list[str]]]) ->
     Each address is a person, whose name stands before it, or behind it in all of the line. Raises
     FileError with each line that has a text without an address: it could be one more person.
     """
-    problems, people = Problems(file), list[Person]()
+    problems, people = Problems(file), list[PersonRow]()
     for line, given, _ in rows:
         text = _TWICE.sub(r"<\1>", given).replace("mailto:", "")
         addresses = _ADDRESS.findall(text)
@@ -219,7 +219,7 @@ def _without_headings(file: Path, rows: Sequence[tuple[int, str, list[str]]]) ->
                 line, f"{last[:80]!r} has no mail address; if it has none, {_NAME_COLUMNS}"
             )
         for name, address in zip(names, addresses, strict=True):
-            people.append(Person(line, {EMAIL: address, NAME: name}))
+            people.append(PersonRow(line, {EMAIL: address, NAME: name}))
     problems.check()
     return People(file, (EMAIL, NAME), tuple(people))
 

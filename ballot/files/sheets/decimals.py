@@ -16,12 +16,12 @@ _THOUSANDS = re.compile(
 _NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
 
 
-class Unclear(ValueError):
+class AmbiguousNumber(ValueError):
     """Numbers such as 1.250 can mean two things. A person must say which."""
 
 
 def decimal_sign(cells: Iterable[str]) -> str:
-    """Returns which sign stands before decimals. Raises Unclear if the column does not tell."""
+    """Returns which sign stands before decimals. Raises AmbiguousNumber if no cell tells."""
     unclear = ""
     for cell in cells:
         signs = [sign for sign in cell if sign in ".,"]
@@ -36,7 +36,7 @@ def decimal_sign(cells: Iterable[str]) -> str:
         unclear = unclear or cell
     if unclear:
         whole, decimals = re.split("[.,]", unclear)
-        raise Unclear(
+        raise AmbiguousNumber(
             f"“{unclear}” can be {whole},{decimals} or {whole}.{decimals.rstrip('0') or 0}. Write "
             f"{whole}{decimals} or {whole}.{decimals}0."
         )

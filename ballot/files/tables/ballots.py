@@ -38,7 +38,7 @@ from ballot.files.reading import PROBLEMS_MAX, FileError, Problems
 from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number
 from ballot.files.sheets.decimals import decimal_sign, parts_of
 from ballot.files.tables.named_columns import split_answer
-from ballot.files.tables.questions import Told
+from ballot.files.tables.questions import ReadOptions
 from ballot.files.tables.roles import FEW, SCORES, Reading, is_fraction, whole
 
 EXPECTED: dict[BallotKind, str] = {
@@ -88,7 +88,9 @@ NOBODY = {
 class TableBallots:
     """The ballots of a table under one reading."""
 
-    def __init__(self, file: Path, reading: Reading, method: str, seats: int, told: Told) -> None:
+    def __init__(
+        self, file: Path, reading: Reading, method: str, seats: int, told: ReadOptions
+    ) -> None:
         self._file, self._reading, self._told = file, reading, told
         self._sheet, self._method, self._seats = reading.sheet, method, seats
         self._kind = KIND_OF_METHOD[method]

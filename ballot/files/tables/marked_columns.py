@@ -18,8 +18,8 @@ from ballot.files.tables.headings import (
     questions_and_names,
     says_withdrawn,
 )
-from ballot.files.tables.questions import Answer, Doubt, Numbers, Unclear
-from ballot.files.tables.roles import FEW, SCORES, Body, Reading, Table, mostly
+from ballot.files.tables.questions import Answer, Doubt, Numbers, UnreadableTable
+from ballot.files.tables.roles import FEW, SCORES, Body, Reading, SourceTable, mostly
 
 ROWS_COMPARED_MAX = 1_000
 """So many rows tell which columns belong together."""
@@ -31,10 +31,10 @@ VOTES = ("number", "mark", "no")
 """Kinds of cells that can be votes for the candidate of their column."""
 
 
-def read_marked(table: Table) -> Reading | None:
+def read_marked(table: SourceTable) -> Reading | None:
     """Returns the likeliest reading with a number or a mark for each candidate, or None.
 
-    Raises Unclear if the table has such columns, but several meanings.
+    Raises UnreadableTable if the table has such columns, but several meanings.
     """
     end = len(table.rows)
     while end > len(table.rows) - ENDS and {*VOTES}.isdisjoint(k[end - 1] for k in table.kinds):
@@ -50,7 +50,9 @@ def read_marked(table: Table) -> Reading | None:
     votes = [j for j in found if body.headings[j] and key(body.headings[j]) not in COUNT_HEADINGS]
     votes = [j for j in votes if not (meaning_of(body.headings[j]) and body.is_series(j))]
     if _is_turned(body, votes):
-        return read_marked(Table(table.sheet.turned(), table.kind, table.told, ties=table.ties))
+        return read_marked(
+            SourceTable(table.sheet.turned(), table.kind, table.told, ties=table.ties)
+        )
     pairs = questions_and_names(body.headings)
     question, several = _question(table, [pairs[j][0] for j in votes])
     totals: list[int] = []
@@ -114,7 +116,7 @@ def read_marked(table: Table) -> Reading | None:
     )
 
 
-def read_only_headings(table: Table) -> Reading | None:
+def read_only_headings(table: SourceTable) -> Reading | None:
     """Returns the reading of a table with candidates and without ballots, or None."""
     body = Body(table, 0, 1)
     others = [j for j in table.all if key(body.headings[j]) in COUNT_HEADINGS]
@@ -132,7 +134,7 @@ def read_only_headings(table: Table) -> Reading | None:
     return Reading(table.sheet, "grid", body.headings, line, line + 1, tuple(columns), tuple(names))
 
 
-def _can_have_votes(table: Table, j: int, end: int) -> bool:
+def _can_have_votes(table: SourceTable, j: int, end: int) -> bool:
     """Returns whether the cells of a column are numbers or marks, from its heading to a row."""
     kinds = table.kinds[j][:end]
     first = next((i for i, kind in enumerate(kinds) if kind in VOTES), None)
@@ -148,11 +150,11 @@ def _can_have_votes(table: Table, j: int, end: int) -> bool:
     return high * 2 <= filled and found["text"] <= filled // 4 and (filled > 1 or first > 0)
 
 
-def _check_marks(table: Table) -> None:
-    """Raises Unclear if the table has marks, and the method needs a number for each candidate."""
+def _check_marks(table: SourceTable) -> None:
+    """Raises UnreadableTable if the table has marks, and the method needs ranks or scores."""
     marked = [j for j, kinds in enumerate(table.kinds) if {"mark", "no"} & {*kinds}]
     if table.kind in "rs" and len(marked) > 1:
-        raise Unclear(_about_marked_table())
+        raise UnreadableTable(_about_marked_table())
 
 
 def _about_marked_table() -> Doubt:
@@ -165,22 +167,22 @@ def _about_marked_table() -> Doubt:
 
 
 def _check_only_ones(body: Body, columns: Sequence[int]) -> None:
-    """Raises Unclear if ballots have several numbers 1, and no other rank: these are marks."""
+    """Raises UnreadableTable if ballots have several 1s and no other rank: these are marks."""
     table = body.table
     if table.kind != "r" or table.ties or table.told.numbers or len(columns) < 2:
         return
     lines = [[number(row[j]) or 0 for j in columns] for row in body.rows]
     several = sum(sum(line) > 1 for line in lines)
     if max(map(max, lines), default=0) == 1 and several > FEW * len(lines):
-        raise Unclear(_about_marked_table(), is_sure=True)
+        raise UnreadableTable(_about_marked_table(), is_sure=True)
 
 
-def _highest_vote(table: Table) -> int:
+def _highest_vote(table: SourceTable) -> int:
     """Returns the highest number that can be a rank or a score."""
     return max(SCORES[-1], len(table.columns))
 
 
-def _first_ballot(table: Table, columns: Sequence[int]) -> int:
+def _first_ballot(table: SourceTable, columns: Sequence[int]) -> int:
     """Returns the row below the last heading: the first one with usual numbers or marks."""
     first = 1
     for i, row in enumerate(table.rows):
@@ -195,17 +197,17 @@ def _first_ballot(table: Table, columns: Sequence[int]) -> int:
     return first
 
 
-def _heading_row(table: Table, columns: Sequence[int], start: int) -> int:
+def _heading_row(table: SourceTable, columns: Sequence[int], start: int) -> int:
     """Returns the row with the names: the first full one, but not one with codes of a program.
 
-    Raises Unclear if there is none.
+    Raises UnreadableTable if there is none.
     """
     if table.told.heading:
         return table.row_of(table.told.heading)
     if start == 0 or table.told.heading == 0:
         cells = (table.rows[start][j] for j in columns)
         cell = next((cell for cell in cells if kind_of(cell) in VOTES), "")
-        raise Unclear(
+        raise UnreadableTable(
             f"the first line has the number {cell} where a heading belongs: write a line such as"
             " Candidate,Votes above it"
         )
@@ -220,16 +222,16 @@ def _heading_row(table: Table, columns: Sequence[int], start: int) -> int:
     return max(range(start), key=names)
 
 
-def _question(table: Table, questions: Sequence[str]) -> tuple[str, bool]:
-    """Returns the question that counts, and whether there are several. Raises Unclear."""
+def _question(table: SourceTable, questions: Sequence[str]) -> tuple[str, bool]:
+    """Returns the question that counts, and whether there are several. Raises UnreadableTable."""
     different = [one for one in dict.fromkeys(questions) if one]
     if not different:
         return "", False
     return chosen_question(table, different), len(different) > 1
 
 
-def chosen_question(table: Table, questions: Sequence[str]) -> str:
-    """Returns the one of several questions that a person has chosen. Raises Unclear."""
+def chosen_question(table: SourceTable, questions: Sequence[str]) -> str:
+    """Returns the one of several questions that a person has chosen. Raises UnreadableTable."""
     wanted = key(table.told.question or "")
     chosen = [one for one in questions if wanted in key(one)]
     chosen = [one for one in chosen if wanted == key(one)] or chosen
@@ -237,10 +239,10 @@ def chosen_question(table: Table, questions: Sequence[str]) -> str:
         return chosen[0]
     listed = "; ".join(repr(one[:80]) for one in questions)
     if wanted and not chosen:
-        raise Unclear(f"no heading contains {table.told.question!r}; there are {listed}")
+        raise UnreadableTable(f"no heading contains {table.told.question!r}; there are {listed}")
     text = f"the table has {len(questions)} questions, and each is a contest of its own: {listed}."
     answers = tuple(Answer(one[:80], f"question={one}") for one in chosen)
-    raise Unclear(Doubt(f"{text} Which one counts?", answers, is_sure=True), is_sure=True)
+    raise UnreadableTable(Doubt(f"{text} Which one counts?", answers, is_sure=True), is_sure=True)
 
 
 def _is_turned(body: Body, columns: Sequence[int]) -> bool:
@@ -486,7 +488,7 @@ def _is_beyond(given: Sequence[dict[int, int]], j: int) -> bool:
 
 
 def numbers_mean(
-    table: Table, lines: Sequence[Sequence[str]], *, is_export: bool = False
+    table: SourceTable, lines: Sequence[Sequence[str]], *, is_export: bool = False
 ) -> tuple[Numbers, list[Doubt], float]:
     """Returns what the numbers mean, doubts about it, and how many lines contradict.
 

@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
 from ballot.files.tables.headings import is_sum, meaning_of, words_of
 from ballot.files.tables.marked_columns import VOTES, chosen_question, numbers_mean
-from ballot.files.tables.questions import Answer, Doubt, Unclear
+from ballot.files.tables.questions import Answer, Doubt, UnreadableTable
 from ballot.files.tables.roles import (
     FEW,
     HEAD_ROWS_MAX,
     Body,
     Reading,
-    Table,
+    SourceTable,
     about_sum,
     is_no_name,
     is_year,
@@ -39,7 +39,7 @@ _NUMBERED = re.compile(r"(\d+)[.:)] ")
 # --- a line for each rank ------------------------------------------------------------------------
 
 
-def read_long(table: Table) -> Reading | None:
+def read_long(table: SourceTable) -> Reading | None:
     """Returns the reading with a line for each rank of each ballot, or None."""
     for head in range(min(HEAD_ROWS_MAX, len(table.rows) - 1)):
         if sum(map(bool, table.rows[head])) < 3:
@@ -80,7 +80,7 @@ def read_long(table: Table) -> Reading | None:
 # --- names that stand in the heading, too --------------------------------------------------------
 
 
-def read_named(table: Table) -> Reading | None:
+def read_named(table: SourceTable) -> Reading | None:
     """Returns the reading in which cells repeat the names of the heading, the best first, or None.
 
     Some lines can have a number or a mark for each candidate instead.
@@ -180,8 +180,8 @@ def _about_first_line(body: Body, reading: Reading) -> list[Doubt]:
 # --- names that only the ballots have ------------------------------------------------------------
 
 
-def read_names(table: Table, *, is_tally: bool) -> Reading | None:
-    """Returns the likeliest reading with names in the cells, or None. Raises Unclear.
+def read_names(table: SourceTable, *, is_tally: bool) -> Reading | None:
+    """Returns the likeliest reading with names in the cells, or None. Raises UnreadableTable.
 
     `is_tally`: no numbers or marks can be ballots, so they can be the votes of each candidate.
     """
@@ -190,14 +190,14 @@ def read_names(table: Table, *, is_tally: bool) -> Reading | None:
         try:
             if reading := _names_below(Body(table, head, head + 1), is_tally=is_tally):
                 found.append(reading)
-        except Unclear as error:
+        except UnreadableTable as error:
             unclear = unclear or error
     if unclear and not found:
         raise unclear
     return min(found, key=lambda one: one.cost, default=None)
 
 
-def _heads(table: Table) -> set[int]:
+def _heads(table: SourceTable) -> set[int]:
     """Returns the rows that can have the headings; -1 if there is none."""
     if table.told.heading is not None:
         return {table.row_of(table.told.heading) if table.told.heading else -1}
@@ -210,7 +210,7 @@ def _heads(table: Table) -> set[int]:
     return {-1 if _has_values(table, i) else i for i in heads if i < HEAD_ROWS_MAX}
 
 
-def _has_values(table: Table, i: int) -> bool:
+def _has_values(table: SourceTable, i: int) -> bool:
     """Returns whether a row has a number or a date where the rows below it have them, too."""
 
     def kind(cell: str) -> str:
@@ -225,7 +225,7 @@ def _has_values(table: Table, i: int) -> bool:
 
 
 def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
-    """Returns the reading with these headings, or None. Raises Unclear."""
+    """Returns the reading with these headings, or None. Raises UnreadableTable."""
     table, told, headings = body.table, body.table.told, body.headings
     texts = {j: words for j in table.all if (words := _words(body, j))}
     heading = table.lines[body.head] if body.head >= 0 else 0
@@ -400,7 +400,7 @@ def _about_more_columns(
 # --- a line for each candidate -------------------------------------------------------------------
 
 
-def has_names_beside(table: Table, marked: Reading) -> bool:
+def has_names_beside(table: SourceTable, marked: Reading) -> bool:
     """Returns whether names that are not about voters stand beside columns of numbers."""
     others = (
         j for j in table.all if j not in marked.columns and not meaning_of(marked.headings[j])
@@ -409,7 +409,7 @@ def has_names_beside(table: Table, marked: Reading) -> bool:
 
 
 def _tally(body: Body, reading: Reading, texts: dict[int, list[str]]) -> Reading | None:
-    """Returns the reading with each candidate once, beside the number of votes. Raises Unclear."""
+    """Returns the reading with a line and a number for each candidate. Raises UnreadableTable."""
     pool = [j for j in texts if not _is_about_voter(body.headings[j])] or [*texts]
     pool = [j for j in pool if len({*map(key, texts[j])}) == len(texts[j])]
     pool = [j for j in pool if len(texts[j]) * 2 > len(body.rows)][:1]
@@ -424,7 +424,9 @@ def _tally(body: Body, reading: Reading, texts: dict[int, list[str]]) -> Reading
             return None
         if len(numbers) > 1:
             answers = tuple(Answer(name, f"count={name}") for name in map(reading.label, numbers))
-            raise Unclear(Doubt("Which column has the votes?", answers, is_sure=True), is_sure=True)
+            raise UnreadableTable(
+                Doubt("Which column has the votes?", answers, is_sure=True), is_sure=True
+            )
         count = numbers[0]
     last = len(body.rows) - 1
     told, line, name = body.table.told, body.lines[last], body.rows[last][pool[0]]

@@ -14,7 +14,7 @@ from ballot.files.reading import FileError
 Numbers = Literal["ranks", "highest-best", "scores", "candidate-numbers", "marks"]
 
 
-class Told(msgspec.Struct, frozen=True):
+class ReadOptions(msgspec.Struct, frozen=True):
     """Statements of a person about a table: `ballot count --read`.
 
     Columns are named by their heading, or by their number if they have none.
@@ -51,7 +51,7 @@ TOLD = (
 """The values of `--read`."""
 
 
-def told(words: Sequence[str]) -> Told:
+def told(words: Sequence[str]) -> ReadOptions:
     """Returns what the values of `--read` say. Raises ValueError."""
     given: dict[str, Any] = {}
     for word in words:
@@ -72,7 +72,7 @@ def told(words: Sequence[str]) -> Told:
             given[field] = int(value)
         else:
             raise ValueError(f"{word[:80]!r} is not one of {TOLD}")
-    return Told(**given)
+    return ReadOptions(**given)
 
 
 def _same(reading: Any) -> Any:
@@ -108,7 +108,7 @@ class Doubt(NamedTuple):
     is_sure: bool = False
 
 
-class Unclear(ValueError):
+class UnreadableTable(ValueError):
     """The table cannot be read for this method. `doubt` asks about it, if an answer can help.
 
     `is_sure`: the table has ballots, so nothing else has to be tried.
@@ -119,7 +119,7 @@ class Unclear(ValueError):
         self.doubt, self.is_sure = (None if isinstance(what, str) else what), is_sure
 
 
-class Question(FileError):
+class AmbiguousTable(FileError):
     """A table has several meanings, with other winners. `doubt` has the question and answers."""
 
     def __init__(self, file: Path, doubt: Doubt) -> None:

@@ -21,7 +21,7 @@ from ballot.election.messages import BallotKind
 from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number
 from ballot.files.sheets.sheet import ENDS, FIRST_ROWS, Sheet
 from ballot.files.tables.headings import COUNT_HEADINGS, is_sum, meaning_of, words_of
-from ballot.files.tables.questions import Answer, Doubt, Numbers, Told, Unclear
+from ballot.files.tables.questions import Answer, Doubt, Numbers, ReadOptions, UnreadableTable
 
 HEAD_ROWS_MAX = 10
 """How many titles and other lines may stand above the ballots."""
@@ -100,13 +100,13 @@ class Reading(msgspec.Struct, frozen=True):
         return replace(self.without(j), count=j)
 
 
-class Table:
+class SourceTable:
     """The rows of a sheet that say something, each with a cell in all columns.
 
     Of a large table, it is a sample with the first and the last rows.
     """
 
-    def __init__(self, sheet: Sheet, kind: BallotKind, told: Told, *, ties: bool) -> None:
+    def __init__(self, sheet: Sheet, kind: BallotKind, told: ReadOptions, *, ties: bool) -> None:
         self.sheet, self.kind, self.told, self.ties = sheet, kind, told, ties
         filled = [
             (line, row) for line, row in zip(sheet.lines, sheet.rows, strict=True) if any(row)
@@ -129,9 +129,11 @@ class Table:
                 self.kinds[j] = ["text" if is_year(cell) else kind for cell, kind in cells]
 
     def row_of(self, line: int) -> int:
-        """Returns the row of a line that a person has named. Raises Unclear."""
+        """Returns the row of a line that a person has named. Raises UnreadableTable."""
         if line not in self.lines[:HEAD_ROWS_MAX]:
-            raise Unclear(f"line {line} is not one of the first {HEAD_ROWS_MAX} lines with cells")
+            raise UnreadableTable(
+                f"line {line} is not one of the first {HEAD_ROWS_MAX} lines with cells"
+            )
         return self.lines.index(line)
 
     def first_line(self, row: int) -> int:
@@ -146,7 +148,7 @@ class Body:
     Rows and columns are numbered from 0.
     """
 
-    def __init__(self, table: Table, head: int, start: int) -> None:
+    def __init__(self, table: SourceTable, head: int, start: int) -> None:
         self.table, self.head, self.start = table, head, start
         self.headings = tuple(self._heading(j) for j in table.all)
         self.rows = table.rows[start:]
@@ -300,7 +302,7 @@ class Body:
     ) -> tuple[int | None, list[Doubt]]:
         """Returns the column that says how many ballots a line stands for, and doubts about others.
 
-        `known` has the columns with another meaning. Raises Unclear if there are two.
+        `known` has the columns with another meaning. Raises UnreadableTable if there are two.
         """
         if self.counts:
             return min(self.counts), []
@@ -315,7 +317,7 @@ class Body:
             names = [reading.label(j) for j in sure]
             answers = tuple(Answer(name[:80], f"count={name}") for name in names)
             question = "Which column says how many ballots each line stands for?"
-            raise Unclear(Doubt(question, answers, is_sure=True), is_sure=True)
+            raise UnreadableTable(Doubt(question, answers, is_sure=True), is_sure=True)
         doubts = [about_number(reading, j) for j in found if found[j] is None]
         return (sure[0] if sure else None), doubts
 
@@ -367,7 +369,7 @@ def about_number(reading: Reading, j: int) -> Doubt:
     )
 
 
-def about_sum(line: int, told: Told) -> Doubt:
+def about_sum(line: int, told: ReadOptions) -> Doubt:
     """Asks whether a line at the end has votes, or the sum of the others."""
     return Doubt(
         f"Does line {line} have votes, or the sum?",

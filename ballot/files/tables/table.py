@@ -2,7 +2,7 @@
 
 A table can have several meanings: `roles.py` says what a column or a line can be. Here the
 likeliest reading is counted, then the others. If all have the same winners, the likeliest one is
-taken. Else a `Question` about the table is raised, never one about the winner.
+taken. Else a `AmbiguousTable` about the table is raised, never one about the winner.
 """
 
 from __future__ import annotations
@@ -35,8 +35,14 @@ from ballot.files.tables.named_columns import (
     read_named,
     read_names,
 )
-from ballot.files.tables.questions import Answer, Doubt, Question, Told, Unclear
-from ballot.files.tables.roles import HEAD_ROWS_MAX, Reading, Table, columns_named, mostly
+from ballot.files.tables.questions import (
+    AmbiguousTable,
+    Answer,
+    Doubt,
+    ReadOptions,
+    UnreadableTable,
+)
+from ballot.files.tables.roles import HEAD_ROWS_MAX, Reading, SourceTable, columns_named, mostly
 
 READINGS_MAX = 32
 """So many readings are counted, those with the fewest unlikely answers first."""
@@ -63,14 +69,18 @@ def reading_of(data: Dataset) -> Reading | None:
 
 
 def load_table(
-    file: Path, *, method: str | None = None, seats: int | None = None, told: Told | None = None
+    file: Path,
+    *,
+    method: str | None = None,
+    seats: int | None = None,
+    told: ReadOptions | None = None,
 ) -> Dataset:
-    """Reads a table. Raises FileError, or Question if others win in another reading.
+    """Reads a table. Raises FileError, or AmbiguousTable if others win in another reading.
 
     Without a `method`, several seats are filled by Scottish STV, and one seat by IRV. `told` is
     what a person has said about the table. The `reading` of the dataset says how it was read.
     """
-    seats, told = seats or 1, told or Told()
+    seats, told = seats or 1, told or ReadOptions()
     method = method or usual_method(seats)
     notes: list[str] = []
     reading = _likeliest(file, method, told, notes)
@@ -81,15 +91,15 @@ def load_table(
             raise FileError(file, None, problem)
     for doubt in reading.doubts:
         if doubt.is_sure:
-            raise Question(file, doubt)
+            raise AmbiguousTable(file, doubt)
     try:
         data = TableBallots(file, reading, method, seats, told).dataset(notes)
     except FileError:
         if found := _doubt(file, reading, None, method, seats, told):
-            raise Question(file, found) from None
+            raise AmbiguousTable(file, found) from None
         raise
     if reading.doubts and (found := _doubt(file, reading, _winners(data), method, seats, told)):
-        raise Question(file, found)
+        raise AmbiguousTable(file, found)
     if reading.shape != "grid":
         data = _check_spelling(file, data, told)
     return TableDataset(**msgspec.structs.asdict(data), reading=reading)
@@ -101,7 +111,7 @@ def _doubt(
     winners: tuple[str, ...] | None,
     method: str,
     seats: int,
-    told: Told,
+    told: ReadOptions,
 ) -> Doubt | None:
     """Returns the doubt that leads to other winners, or None.
 
@@ -117,7 +127,7 @@ def _doubt(
     return None
 
 
-def first_ballots(data: Dataset, told: Told, number: int) -> list[tuple[int, Choice]]:
+def first_ballots(data: Dataset, told: ReadOptions, number: int) -> list[tuple[int, Choice]]:
     """Returns the first ballots of a table that was read with `load_table`, with their lines."""
     contest, reading = data.definition.contest, reading_of(data)
     if reading is None:
@@ -148,7 +158,7 @@ def _winners(data: Dataset) -> tuple[str, ...]:
 # --- the sheet and its likeliest reading ---------------------------------------------------------
 
 
-def _likeliest(file: Path, method: str, told: Told, notes: list[str]) -> Reading:
+def _likeliest(file: Path, method: str, told: ReadOptions, notes: list[str]) -> Reading:
     """Returns the likeliest reading of all sheets. Raises FileError."""
     kind = KIND_OF_METHOD[method]
     sheets = [sheet for sheet in read_sheets(file, EXPECTED[kind], notes) if sheet.end]
@@ -160,18 +170,20 @@ def _likeliest(file: Path, method: str, told: Told, notes: list[str]) -> Reading
             raise FileError(file, None, problem)
     is_workbook = any(sheet.name for sheet in sheets)
     found: list[Reading] = []
-    unclear: Unclear | None = None
+    unclear: UnreadableTable | None = None
     for sheet in sheets if is_workbook else _with_best_separator(sheets, told):
         try:
-            table = Table(sheet, kind, told, ties=method == "schulze")
+            table = SourceTable(sheet, kind, told, ties=method == "schulze")
             has_lists = _has_lists(sheet) and not told.separator
             if reading := _read_lists(table) if has_lists else _read(table):
                 found.append(reading)
-        except Unclear as error:
+        except UnreadableTable as error:
             unclear = unclear or error
     if not found and unclear:
         raise (
-            Question(file, unclear.doubt) if unclear.doubt else FileError(file, None, f"{unclear}")
+            AmbiguousTable(file, unclear.doubt)
+            if unclear.doubt
+            else FileError(file, None, f"{unclear}")
         )
     if not found:
         problem = "no ballots found; expected a line with the names of all candidates, then ballots"
@@ -182,7 +194,7 @@ def _likeliest(file: Path, method: str, told: Told, notes: list[str]) -> Reading
 
 
 def _of_one_sheet(file: Path, found: Sequence[Reading]) -> Reading:
-    """Returns the reading of the only sheet with ballots. Raises Question if there are several."""
+    """Returns the reading of the only sheet with ballots. Several raise AmbiguousTable."""
     likely = [one for one in found if one.shape != "answers"] or [
         one for one in found if one.cost < COST_MAX
     ]  # else every list of words would be a sheet with ballots
@@ -190,13 +202,13 @@ def _of_one_sheet(file: Path, found: Sequence[Reading]) -> Reading:
         return likely[0] if likely else min(found, key=lambda reading: reading.cost)
     names = [reading.sheet.name for reading in likely]
     text = f"the sheets {', '.join(map(repr, names))} have ballots. Which one counts?"
-    raise Question(file, Doubt(text, tuple(Answer(name, f"sheet={name}") for name in names)))
+    raise AmbiguousTable(file, Doubt(text, tuple(Answer(name, f"sheet={name}") for name in names)))
 
 
-def _read(table: Table) -> Reading | None:
-    """Returns the likeliest reading of a table, or None. Raises Unclear."""
+def _read(table: SourceTable) -> Reading | None:
+    """Returns the likeliest reading of a table, or None. Raises UnreadableTable."""
     if mostly(re.search(r"\w=\d", row[0]) for row in table.rows):
-        raise Unclear("is in an unknown format; save the ballots as a table", is_sure=True)
+        raise UnreadableTable("is in an unknown format; save the ballots as a table", is_sure=True)
     if len(table.rows) == 1:
         return read_only_headings(table)
     if found := read_long(table) or read_named(table):
@@ -204,7 +216,7 @@ def _read(table: Table) -> Reading | None:
     marked, unclear = None, None
     try:
         marked = read_marked(table)
-    except Unclear as error:
+    except UnreadableTable as error:
         if error.is_sure:
             raise
         unclear = error
@@ -220,13 +232,13 @@ def _read(table: Table) -> Reading | None:
     return names if names and (marked is None or names.cost < COST_MAX) else marked
 
 
-def _has_only_answers(table: Table, reading: Reading) -> bool:
+def _has_only_answers(table: SourceTable, reading: Reading) -> bool:
     """Returns whether the names that a reading has found are Yes, No and Abstain."""
     cells = {key(row[j]) for row in table.rows[1:] for j in reading.columns}
     return all(cell in NOBODY or kind_of(cell) in ("mark", "no", "blank") for cell in cells)
 
 
-def _with_best_separator(sheets: list[Sheet], told: Told) -> list[Sheet]:
+def _with_best_separator(sheets: list[Sheet], told: ReadOptions) -> list[Sheet]:
     """Returns the texts whose separator gives most lines as many cells as the heading."""
     if told.separator:
         return [sheet for sheet in sheets if sheet.separator == told.separator] or sheets
@@ -250,19 +262,19 @@ def _has_lists(sheet: Sheet) -> bool:
     return not sheet.name and len(rows[0]) == 1 and any(len(row) > 1 for row in rows)
 
 
-def _read_lists(table: Table) -> Reading | None:
+def _read_lists(table: SourceTable) -> Reading | None:
     """Returns the likeliest reading of a text whose first line has no separator, or None.
 
-    That line is a title of a table, or the heading of lists. Raises Unclear.
+    That line is a title of a table, or the heading of lists. Raises UnreadableTable.
     """
     told = table.told
-    lists = Table(table.sheet.in_one_column(), table.kind, told, ties=table.ties)
+    lists = SourceTable(table.sheet.in_one_column(), table.kind, told, ties=table.ties)
     if told.heading is not None and told.heading <= lists.lines[0]:
         return _read(lists)
     titled = unclear = None
     try:
         titled = _read(table)
-    except Unclear as error:
+    except UnreadableTable as error:
         unclear = error
     in_cells = read_names(lists, is_tally=False) if table.kind != "s" else None
     if in_cells is None or told.heading is not None:
@@ -288,7 +300,7 @@ def _read_lists(table: Table) -> Reading | None:
 # --- misspelled names ----------------------------------------------------------------------------
 
 
-def _check_spelling(file: Path, data: Dataset, told: Told) -> Dataset:
+def _check_spelling(file: Path, data: Dataset, told: ReadOptions) -> Dataset:
     """Adds notes about names that are like others. Raises FileError if they change who wins."""
     choices = data.choices()
     assert isinstance(choices, Choices)

@@ -104,7 +104,7 @@ class Person(msgspec.Struct, forbid_unknown_fields=True):
     """If it wins, nobody is elected."""
 
 
-class Question(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """One question, with its candidates by id."""
 
     title: str
@@ -135,7 +135,7 @@ class Question(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return Contest("question", self.method, candidates, rules, **given)
 
 
-class ElectionFile(Question, kw_only=True):
+class ElectionFile(FileQuestion, kw_only=True):
     """The file for an election in which credentials entitle to vote."""
 
     key: str
@@ -153,7 +153,7 @@ class ElectionFile(Question, kw_only=True):
         return definition
 
 
-class PaperQuestion(Question, kw_only=True):
+class PaperQuestion(FileQuestion, kw_only=True):
     """One of the questions that members answer together."""
 
     about: str | UnsetType = UNSET

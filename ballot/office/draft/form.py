@@ -72,7 +72,7 @@ _LINK = re.compile(r"https?://\S")
 _METHOD_FIELD = re.compile(r"method([1-9][0-9]{0,3})")
 
 
-class BadPaper(ValueError):
+class BadDraft(ValueError):
     """A ballot paper is not complete or not possible; the message says what to change."""
 
 
@@ -97,7 +97,7 @@ class QuestionForm(msgspec.Struct, frozen=True, kw_only=True):
     """Whether officers decide ties, in the same way. Else a lot does, or a motion is rejected."""
 
 
-class PaperForm(msgspec.Struct, frozen=True, kw_only=True):
+class DraftForm(msgspec.Struct, frozen=True, kw_only=True):
     """The whole form. Times are local ones, as in "2027-01-31 18:00"."""
 
     title: str = ""
@@ -119,23 +119,23 @@ class PaperForm(msgspec.Struct, frozen=True, kw_only=True):
     questions: tuple[QuestionForm, ...] = (QuestionForm(),)
 
 
-def read_form(form: Mapping[str, Sequence[str]]) -> PaperForm:
+def read_form(form: Mapping[str, Sequence[str]]) -> DraftForm:
     """Returns what a browser has sent. The fields of question 2 are `title2`, `method2`, ..."""
 
     def given(name: str) -> str:
         return "".join(form.get(name, ())[:1]).replace("\r\n", "\n").strip()
 
-    fields = PaperForm.__struct_fields__[:-1]
+    fields = DraftForm.__struct_fields__[:-1]
     numbers = sorted(int(found[1]) for name in form if (found := _METHOD_FIELD.fullmatch(name)))
     questions = tuple(
         QuestionForm(**{name: given(f"{name}{n}") for name in QuestionForm.__struct_fields__})
         for n in numbers
     )
-    return PaperForm(**{name: given(name) for name in fields}, questions=questions)
+    return DraftForm(**{name: given(name) for name in fields}, questions=questions)
 
 
-def check_size(form: PaperForm) -> None:
-    """Raises BadPaper if a form is too large even for a draft."""
+def check_size(form: DraftForm) -> None:
+    """Raises BadDraft if a form is too large even for a draft."""
     parts = (_texts(form), *map(_texts, form.questions))
     size = sum(len(text) for texts in parts for text in texts.values())
     if size > PAPER_CHARS_MAX:
@@ -143,7 +143,7 @@ def check_size(form: PaperForm) -> None:
             "This ballot paper has {n} characters, and the limit is {most}. Shorten it, or move "
             "some questions to another vote."
         )
-        raise BadPaper(say(text, n=size, most=PAPER_CHARS_MAX))
+        raise BadDraft(say(text, n=size, most=PAPER_CHARS_MAX))
 
 
 def length_fault(text: str, most: int = NAME_CHARS_MAX) -> str | None:
@@ -154,29 +154,29 @@ def length_fault(text: str, most: int = NAME_CHARS_MAX) -> str | None:
     return say(fault, text=" ".join(text[:30].split()), n=len(text), most=most)
 
 
-def _texts(part: PaperForm | QuestionForm) -> dict[str, str]:
+def _texts(part: DraftForm | QuestionForm) -> dict[str, str]:
     fields = msgspec.structs.asdict(part)
     return {name: text for name, text in fields.items() if isinstance(text, str)}
 
 
-def _check_lengths(part: PaperForm | QuestionForm) -> None:
-    """Raises BadPaper for a field that is too long. Each field has a limit, also a new one."""
+def _check_lengths(part: DraftForm | QuestionForm) -> None:
+    """Raises BadDraft for a field that is too long. Each field has a limit, also a new one."""
     limits = {"about": ABOUT_CHARS_MAX, "candidates": PAPER_CHARS_MAX}
     for name, text in _texts(part).items():
         if fault := length_fault(text, limits.get(name, NAME_CHARS_MAX)):
-            raise BadPaper(fault)
+            raise BadDraft(fault)
 
 
-def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
-    """Returns the definition of each question, without its list of members. Raises BadPaper."""
+def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
+    """Returns the definition of each question, without its list of members. Raises BadDraft."""
     if not form.title:
-        raise BadPaper(say("The vote needs a title."))
+        raise BadDraft(say("The vote needs a title."))
     if len(form.questions) > QUESTIONS_MAX:
-        raise BadPaper(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
+        raise BadDraft(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
     check_size(form)
     _check_lengths(form)
     if form.shares and form.secret:
-        raise BadPaper(
+        raise BadDraft(
             say(
                 "A vote by share cannot be secret: a rare share names its owner. Take out one of "
                 "the two marks."
@@ -190,9 +190,9 @@ def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
             _check_lengths(question)
             _check_candidates(question, is_secret=bool(form.secret))
             questions.append(_question(question, title, by_share=bool(form.shares)))
-        except (BadPaper, msgspec.ValidationError) as error:
+        except (BadDraft, msgspec.ValidationError) as error:
             text = say("Question {n}: {text}", n=number, text=error) if several else str(error)
-            raise BadPaper(text) from None
+            raise BadDraft(text) from None
     if questions and (several or questions[0].about):
         questions[0].about = _joined(form.about, questions[0].about or "") or msgspec.UNSET
     elif questions:
@@ -202,7 +202,7 @@ def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
             "The words for members and the text about the first question have more than {n} "
             "characters together. Shorten one of them."
         )
-        raise BadPaper(say(text, n=ABOUT_CHARS_MAX - len(PAPER_END)))
+        raise BadDraft(say(text, n=ABOUT_CHARS_MAX - len(PAPER_END)))
     file = PaperFile(
         key=key,
         title=form.title,
@@ -215,14 +215,14 @@ def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
     try:
         hours_of(form.reminders)
     except ValueError as error:
-        raise BadPaper(say("Reminders: {reason}.", reason=error)) from None
+        raise BadDraft(say("Reminders: {reason}.", reason=error)) from None
     if form.proxies and not limit_of(form.proxies):
         text = "Votes for others: “{text}” is no number from 1."
-        raise BadPaper(say(text, text=form.proxies[:20]))
+        raise BadDraft(say(text, text=form.proxies[:20]))
     try:
         times = [time_ms(t, time_zone, only_once=True) for t in (form.opens, form.closes) if t]
         if len(times) > 1 and times[0] >= times[1]:
-            raise BadPaper(say("Voting would close before it opens."))
+            raise BadDraft(say("Voting would close before it opens."))
         found = file.definitions()
         if form.shares:
             found = {key: replace(each, roll="shares") for key, each in found.items()}
@@ -230,14 +230,14 @@ def definitions(form: PaperForm, key: str) -> dict[str, Definition]:
                 raise BadFile(fault)
         return found
     except TooLarge as error:
-        raise BadPaper(str(error)) from None
+        raise BadDraft(str(error)) from None
     except (BadFile, BadTime) as error:
         raise _impossible(error) from None
 
 
-def _impossible(reason: object) -> BadPaper:
+def _impossible(reason: object) -> BadDraft:
     """Returns the error for what the rules of elections or of times refuse."""
-    return BadPaper(say("This is not possible: {reason}.", reason=reason_text(reason)))
+    return BadDraft(say("This is not possible: {reason}.", reason=reason_text(reason)))
 
 
 def _joined(of_paper: str, of_first: str) -> str:
@@ -252,7 +252,7 @@ def texts_about(definition: Definition) -> tuple[str, str]:
     return (of_paper, of_question) if end else ("", text)
 
 
-def motion_buttons(form: PaperForm) -> dict[int, str]:
+def motion_buttons(form: DraftForm) -> dict[int, str]:
     """Returns buttons that ask yes or no, by the number of their question.
 
     They are for questions with a seat for each candidate: all of them would win.
@@ -277,7 +277,7 @@ def motion_buttons(form: PaperForm) -> dict[int, str]:
     return buttons
 
 
-def with_motions(form: PaperForm, number: int) -> PaperForm:
+def with_motions(form: DraftForm, number: int) -> DraftForm:
     """Returns a form that asks yes or no about each candidate of a question, counted from 1."""
     before, questions = form.questions[: number - 1], form.questions[number - 1 : number]
     motions = []
@@ -290,13 +290,13 @@ def with_motions(form: PaperForm, number: int) -> PaperForm:
     return msgspec.structs.replace(form, questions=(*before, *motions, *form.questions[number:]))
 
 
-def form_of(sealed: Sequence[Definition], contact: str = "") -> PaperForm:
+def form_of(sealed: Sequence[Definition], contact: str = "") -> DraftForm:
     """Returns the form that means these questions, so that a new vote can begin with them."""
     first = sealed[0]
     title = first.paper.title if first.paper and first.paper.title else first.title
     of_paper, of_first = texts_about(first)
     is_one_text = len(sealed) == 1 and not of_paper
-    return PaperForm(
+    return DraftForm(
         title=title,
         about=of_first if is_one_text else of_paper,
         contact=contact,
@@ -359,10 +359,10 @@ def _share(text: str) -> str:
 def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> PaperQuestion:
     form = replace(form, quorum=_share(form.quorum), majority=_share(form.majority))
     if form.method not in METHODS:
-        raise BadPaper(say("Choose how people vote."))
+        raise BadDraft(say("Choose how people vote."))
     candidates = _candidates(form)
     if not (form.title or title):
-        raise BadPaper(say("The question is missing."))
+        raise BadDraft(say("The question is missing."))
     if by_share:
         _check_share(form)
     rules: dict[str, Any] = {}
@@ -373,7 +373,7 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
             rules = more
     elif form.quorum or form.majority:
         text = "This way to vote has no quorum and no majority. Empty these fields."
-        raise BadPaper(say(text))
+        raise BadDraft(say(text))
     if form.tie and form.method in OFFICERS_DECIDE_TIES:  # the form hides it for others
         rules["tie"] = "officers"
     given = {name: value for name, value in rules.items() if value is not None}
@@ -390,29 +390,29 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
 
 
 def _check_candidates(form: QuestionForm, *, is_secret: bool) -> None:
-    """Raises BadPaper if a question has too many candidates."""
+    """Raises BadDraft if a question has too many candidates."""
     number = len(_lines(form.candidates)) + bool(form.none)
     if form.method == "motion":  # the form hides its candidates
         return
     if number > CANDIDATES_MAX:
         text = "There are {n} candidates, and the limit is {most}. Split the question."
-        raise BadPaper(say(text, n=number, most=CANDIDATES_MAX))
+        raise BadDraft(say(text, n=number, most=CANDIDATES_MAX))
     if is_secret and number > SECRET_CANDIDATES_MAX:
         text = (
             "There are {n} candidates, and the limit for secret ballots is {most}. Split the "
             "question."
         )
-        raise BadPaper(say(text, n=number, most=SECRET_CANDIDATES_MAX))
+        raise BadDraft(say(text, n=number, most=SECRET_CANDIDATES_MAX))
 
 
 def _check_share(form: QuestionForm) -> None:
-    """Raises BadPaper if members with different numbers of votes cannot have this question."""
+    """Raises BadDraft if members with different numbers of votes cannot have this question."""
     if form.method.startswith("stv"):
         text = "By share, members cannot rank for several seats. Choose another way to vote."
-        raise BadPaper(say(text))
+        raise BadDraft(say(text))
     if form.tie and form.method in OFFICERS_DECIDE_TIES:
         text = "By share, a lot decides ties: the history would say that two sums are equal."
-        raise BadPaper(say(text))
+        raise BadDraft(say(text))
 
 
 def _majorities(form: QuestionForm, *, by_share: bool) -> dict[str, Any]:
@@ -449,7 +449,7 @@ def _with_more(part: str) -> str:
 
 def _number(text: str, fault: str) -> int:
     if not (text.isascii() and text.isdecimal() and len(text) < 5 and int(text)):
-        raise BadPaper(say(fault, text=text[:20]))
+        raise BadDraft(say(fault, text=text[:20]))
     return int(text)
 
 
@@ -468,20 +468,20 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
     if form.method == "motion":
         return _answers(form, lines)
     if not lines:
-        raise BadPaper(say("Write the candidates, one in each line."))
+        raise BadDraft(say("Write the candidates, one in each line."))
     if len(lines) == 1:
-        raise BadPaper(say("With one candidate, ask yes or no."))
+        raise BadDraft(say("With one candidate, ask yes or no."))
     found: dict[str, Person] = {}
     names, untried = set[str](), dict[str, Iterator[str]]()
     for line in lines:
         name, link = _name_and_link(line)
         if not name:
-            raise BadPaper(say("The link {link} has no name before it.", link=line[:80]))
+            raise BadDraft(say("The link {link} has no name before it.", link=line[:80]))
         if fault := length_fault(name) or length_fault(link, ABOUT_CHARS_MAX):
-            raise BadPaper(fault)
+            raise BadDraft(fault)
         if name.casefold() in names:
             text = "“{name}” is there twice. Add what tells the two from each other."
-            raise BadPaper(say(text, name=name))
+            raise BadDraft(say(text, name=name))
         names.add(name.casefold())
         stem = _stem(name)  # the same for all names without Latin letters
         id = next(id for id in untried.setdefault(stem, _ids(stem)) if id not in found)
@@ -489,9 +489,9 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
     if form.none:
         if NOBODY.casefold() in names:
             text = "“{name}” is there twice. Take it out of the list."
-            raise BadPaper(say(text, name=NOBODY))
+            raise BadDraft(say(text, name=NOBODY))
         if form.method not in ONE_SEAT and form.seats not in ("", "1"):
-            raise BadPaper(say("“{name}” is for one seat only.", name=NOBODY))
+            raise BadDraft(say("“{name}” is for one seat only.", name=NOBODY))
         found[id_of_name(NOBODY, found)] = Person(NOBODY, none_of_the_above=True)
     return found
 
@@ -506,7 +506,7 @@ def _answers(form: QuestionForm, lines: Sequence[str]) -> dict[str, Person]:
         return {name.lower(): Person(name) for name in lines}
     names = [" ".join(name.split()) or usual for name, usual in zip(given, ANSWERS, strict=True)]
     if len({name.casefold() for name in names}) < len(names):
-        raise BadPaper(say("Two answers are the same."))
+        raise BadDraft(say("Two answers are the same."))
     return {usual.lower(): Person(name) for usual, name in zip(ANSWERS, names, strict=True)}
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from ballot.i18n.language import ENGLISH, speaking
 from ballot.office.clock import now_ms
-from ballot.office.database import Mail, OfficeError, Store
+from ballot.office.database import Mail, OfficeError, OfficeStore
 from ballot.office.mail.mail_texts import new_mails
 from ballot.office.members.member_list import ADDRESS_CHARS_MAX
 
@@ -54,7 +54,7 @@ class LinkRequests:
             self.send(asked)
 
 
-def link_requests(store: Store | None) -> LinkRequests:
+def link_requests(store: OfficeStore | None) -> LinkRequests:
     """Returns the requests in the process that has the officers' file, if there is one."""
 
     def is_known(key: str) -> bool:
@@ -70,7 +70,7 @@ def link_requests(store: Store | None) -> LinkRequests:
     return LinkRequests(is_known, send)
 
 
-def send_links(store: Store, asked: Collection[tuple[str, str]], now: int) -> None:
+def send_links(store: OfficeStore, asked: Collection[tuple[str, str]], now: int) -> None:
     """Sends links to those who have asked for them, if the store has their address."""
     for key in {key for key, _ in asked}:
         vote = store.vote(key)

@@ -22,7 +22,7 @@ from ballot.files.lists.links import personal_link
 from ballot.i18n.catalog import PLACEHOLDER
 from ballot.i18n.language import Language, address, current, language, languages, say, speaking
 from ballot.i18n.numbers import listing
-from ballot.office.database import CODE_MARK, Mail, MailKind, Member, Vote, hash_text
+from ballot.office.database import CODE_MARK, Mail, MailKind, Member, StoredVote, hash_text
 from ballot.report.names import visible
 from ballot.report.stages import ABOUT_BALLOTS, WITH_LINKS, Stage, stage_of
 
@@ -131,7 +131,7 @@ TEMPLATES: dict[MailKind, Template] = {
 """The texts that officers begin with."""
 
 
-def language_for(member: Member, vote: Vote, *, link: bool = False) -> Language:
+def language_for(member: Member, vote: StoredVote, *, link: bool = False) -> Language:
     """Returns the language of a member, or of who votes for this one if it is about the `link`."""
     code = member.proxy.language if link and member.proxy else member.language
     return language(code or vote.paper.language)
@@ -204,7 +204,7 @@ def can_get(kind: MailKind, member: Member) -> bool:
 
 def new_mails(
     kind: MailKind,
-    vote: Vote,
+    vote: StoredVote,
     members: Iterable[Member],
     now: int,
     template: Template | None = None,
@@ -253,7 +253,7 @@ def _with_links(kind: MailKind, template: Template, to: Language) -> Template:
 
 def sample_mail(
     kind: MailKind,
-    vote: Vote,
+    vote: StoredVote,
     address: str,
     now: int,
     template: Template | None = None,
@@ -271,7 +271,7 @@ def _nobody(address: str) -> Member:
 
 def filled(
     mail: Mail,
-    vote: Vote,
+    vote: StoredVote,
     members: Iterable[Member],
     sites: Sequence[str],
     *,
@@ -287,7 +287,7 @@ def filled(
 
 
 def _written(
-    mail: Mail, vote: Vote, members: list[Member], sites: Sequence[str], *, shows_codes: bool
+    mail: Mail, vote: StoredVote, members: list[Member], sites: Sequence[str], *, shows_codes: bool
 ) -> Template:
     people = [_nobody(mail.address)] if mail.kind == "sample" else members
     codes = {member.number: member.code if shows_codes else HIDDEN for member in people}
@@ -329,7 +329,7 @@ def _written(
     return Template(subjects[0] if subjects else mail.subject, "\n\n".join(texts))
 
 
-def stage_of_vote(vote: Vote) -> Stage:
+def stage_of_vote(vote: StoredVote) -> Stage:
     """Returns the stage of a sealed vote, as the site saw it last."""
     if vote.is_void:
         return stage_of("voided")
@@ -338,12 +338,12 @@ def stage_of_vote(vote: Vote) -> Stage:
     return stage_of("certified" if vote.ended_at else "closed" if vote.closed_at else "open")
 
 
-def community_of(vote: Vote) -> str:
+def community_of(vote: StoredVote) -> str:
     """Returns the community whose officers have begun a vote."""
     return vote.key.partition("/")[0].upper()
 
 
-def _of_vote(vote: Vote, sites: Sequence[str]) -> dict[str, str]:
+def _of_vote(vote: StoredVote, sites: Sequence[str]) -> dict[str, str]:
     """Returns what replaces the placeholders that are the same for all members."""
     first = next(iter(vote.sealed.values()), None)
     title = first.title if first else vote.key

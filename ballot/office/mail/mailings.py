@@ -18,9 +18,9 @@ import msgspec
 from msgspec.structs import replace
 
 from ballot.election.messages import COMMAND_ID_BYTES
-from ballot.office.actions import View
+from ballot.office.actions import VoteState
 from ballot.office.clock import HOUR_MS
-from ballot.office.database import Mail, Mailing, Member, Store, Vote, hash_text
+from ballot.office.database import Mail, Mailing, Member, OfficeStore, StoredVote, hash_text
 from ballot.office.mail.mail_texts import Template, language_for, new_mails
 from ballot.report.stages import WITH_LINKS
 
@@ -61,7 +61,9 @@ def mailing_of(id: str, kind: Kind, template: Template, language: str = "") -> M
     return Mailing(command_id, kind, template.subject, template.text, language)
 
 
-def readers(kind: Kind, vote: Vote, members: Sequence[Member], language: str) -> Sequence[Member]:
+def readers(
+    kind: Kind, vote: StoredVote, members: Sequence[Member], language: str
+) -> Sequence[Member]:
     """Returns the members who get a mail in this language, or all of them."""
     if not language:
         return members
@@ -69,7 +71,7 @@ def readers(kind: Kind, vote: Vote, members: Sequence[Member], language: str) ->
     return [each for each in members if language_for(each, vote, link=link).code == language]
 
 
-def begin(store: Store, key: str, mailing: Mailing) -> None:
+def begin(store: OfficeStore, key: str, mailing: Mailing) -> None:
     """Saves a mailing, whose mails are written when the cluster has recorded it."""
     with store.change():
         if (vote := store.vote(key)) is not None:
@@ -77,7 +79,7 @@ def begin(store: Store, key: str, mailing: Mailing) -> None:
             store.save(replace(vote, mailings=(*kept, mailing)[-MAILINGS_MAX:]))
 
 
-def write_recorded(store: Store, key: str, view: View, now: int) -> None:
+def write_recorded(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
     """Writes the mails of all mailings that the cluster has recorded meanwhile."""
     vote, recorded = store.vote(key), view.mailings
     for mailing in vote.mailings if vote is not None and recorded else ():
@@ -85,7 +87,7 @@ def write_recorded(store: Store, key: str, view: View, now: int) -> None:
             write(store, key, mailing, now)
 
 
-def write(store: Store, key: str, mailing: Mailing, now: int) -> None:
+def write(store: OfficeStore, key: str, mailing: Mailing, now: int) -> None:
     """Writes the mails of one mailing, in one transaction."""
     with store.change():  # so two officers do not send the same mails
         if (vote := store.vote(key)) is None:

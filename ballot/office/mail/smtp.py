@@ -32,8 +32,8 @@ from ballot.office.database import (
     MailState,
     Member,
     OfficeError,
-    Store,
-    Vote,
+    OfficeStore,
+    StoredVote,
     hash_text,
 )
 from ballot.office.mail.headers import address_header, text_header
@@ -195,7 +195,7 @@ def mail_server(environment: Mapping[str, str]) -> MailServer | None:
 
 
 async def send_mails(
-    store: Store,
+    store: OfficeStore,
     server: MailServer,
     sites: Sequence[str],
     *,
@@ -302,7 +302,7 @@ class _Alike:
         return again
 
 
-def members_of(store: Store, mail: Mail) -> list[Member]:
+def members_of(store: OfficeStore, mail: Mail) -> list[Member]:
     """Returns the members who get their text with a mail.
 
     Others with the same address do not if they were removed, or have a link for a new address.
@@ -319,7 +319,7 @@ def members_of(store: Store, mail: Mail) -> list[Member]:
     ]
 
 
-def _next(store: Store, pace: Pace, now: int, *, is_turn_of_others: bool) -> Mail | None:
+def _next(store: OfficeStore, pace: Pace, now: int, *, is_turn_of_others: bool) -> Mail | None:
     """Returns the mail that leaves next, perhaps after a pause."""
     first = store.next_mail(now)
     if first and is_turn_of_others and not pace.wait_ms(now, is_urgent=False):
@@ -332,7 +332,7 @@ def _pause_ms(mail: Mail) -> int:
     return min(max(2 * (mail.due - mail.at), RETRY_MS_FIRST), RETRY_MS_MAX)
 
 
-def _is_outdated(mail: Mail, vote: Vote, members: Sequence[Member]) -> bool:
+def _is_outdated(mail: Mail, vote: StoredVote, members: Sequence[Member]) -> bool:
     """Returns whether a mail has lost its purpose while it waited."""
     if mail.kind in ("sample", "request"):  # these are to officers
         return False
@@ -347,7 +347,7 @@ def _is_outdated(mail: Mail, vote: Vote, members: Sequence[Member]) -> bool:
 
 
 def _message(
-    mail: Mail, vote: Vote, members: Sequence[Member], sender: Address, sites: Sequence[str]
+    mail: Mail, vote: StoredVote, members: Sequence[Member], sender: Address, sites: Sequence[str]
 ) -> EmailMessage:
     """Returns a mail as it is sent. Raises ValueError if its address cannot be one."""
     if mail_address(mail.address) != mail.address:

@@ -18,33 +18,33 @@ from msgspec.structs import replace
 
 from ballot.client import Elections
 from ballot.i18n.language import ENGLISH, Language, say, speaking
-from ballot.office.actions import Desk, Request, View
+from ballot.office.actions import OfficerActions, Request, VoteState
 from ballot.office.clock import now_ms
-from ballot.office.database import Mail, OfficeError, Store, Vote
+from ballot.office.database import Mail, OfficeError, OfficeStore, StoredVote
 from ballot.office.request_words import request_in_words
 from ballot.report.names import visible
 
 LOOK_SECONDS = 5.0
 
 
-class Told(msgspec.Struct, frozen=True):
+class NotifiedOfficers(msgspec.Struct, frozen=True):
     """Which of the other officers get a mail about a request, and which do not."""
 
     by_mail: tuple[str, ...]
     not_yet: tuple[str, ...]
 
 
-def told(store: Store, vote: Vote, view: View, asker: str) -> Told:
+def told(store: OfficeStore, vote: StoredVote, view: VoteState, asker: str) -> NotifiedOfficers:
     """Returns who gets a mail if this officer asks for something."""
     known = _addresses(store, vote, view)
     others = [name for name in view.officers if name != asker]
-    return Told(
+    return NotifiedOfficers(
         tuple(name for name in others if name in known),
         tuple(name for name in others if name not in known),
     )
 
 
-def _addresses(store: Store, vote: Vote, view: View) -> dict[str, str]:
+def _addresses(store: OfficeStore, vote: StoredVote, view: VoteState) -> dict[str, str]:
     """Returns the mail addresses of the officers of a vote, as far as this site knows them.
 
     An officer of this community can have the name of a guest, but not the token.
@@ -58,7 +58,7 @@ def _addresses(store: Store, vote: Vote, view: View) -> dict[str, str]:
 
 
 def write_request_mails(
-    store: Store, key: str, view: View, site: str, now: int, language: Language = ENGLISH
+    store: OfficeStore, key: str, view: VoteState, site: str, now: int, language: Language = ENGLISH
 ) -> None:
     """Writes the mails that are missing, and drops those whose request has ended.
 
@@ -94,7 +94,7 @@ def _content_hash(request: Request) -> str:
 
 
 def _mail(
-    vote: Vote, id: str, request: Request, name: str, address: str, site: str, now: int
+    vote: StoredVote, id: str, request: Request, name: str, address: str, site: str, now: int
 ) -> Mail:
     action, zone = request.gist, vote.sealed[min(request.actions)].time_zone or ""
     asks = say(
@@ -135,7 +135,7 @@ def _one_line(text: str) -> str:
 
 
 async def tell_officers(
-    store: Store,
+    store: OfficeStore,
     folders: Callable[[], Sequence[str]],
     token: str,
     sites: Sequence[str],
@@ -149,9 +149,9 @@ async def tell_officers(
     if votes and (nodes := folders()):
         async with Elections(nodes, token=token) as elections:
 
-            async def tell(vote: Vote) -> None:
+            async def tell(vote: StoredVote) -> None:
                 with suppress(OfficeError):  # such as no answer: `watch_votes` reports it
-                    view = await Desk(elections, vote).look()
+                    view = await OfficerActions(elections, vote).look()
                     write_request_mails(store, vote.key, view, sites[0], now_ms(), language)
 
             outcomes = await asyncio.gather(*map(tell, votes), return_exceptions=True)

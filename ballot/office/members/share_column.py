@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ballot.files.lists.people import People, weight_columns, weight_headings
-from ballot.files.sheets.decimals import Unclear, decimal_sign, parts_of, without_spaces
+from ballot.files.sheets.decimals import AmbiguousNumber, decimal_sign, parts_of, without_spaces
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member, OfficeError
@@ -75,7 +75,7 @@ def one_share(text: str) -> int:
     found: int | str
     try:
         found = parts_of(text.strip(), decimal_sign([without_spaces(text.strip())]))
-    except Unclear as error:
+    except AmbiguousNumber as error:
         found = str(error)
     if isinstance(found, str):
         problem = "The share “{share}” is not possible: {reason}"

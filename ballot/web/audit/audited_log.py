@@ -6,7 +6,7 @@ import traceback
 from collections.abc import Sequence
 
 from ballot.actors.commands import ABSENT_MS
-from ballot.actors.counting import Count
+from ballot.actors.counting import CountedLog
 from ballot.election.audit import Auditor, BrokenRule, time_fault
 from ballot.election.messages import EpochStarted, Event, LogEvent
 from ballot.election.opening import BallotBox
@@ -25,7 +25,7 @@ class BrokenLog(Exception):
         self.broken, self.epoch = broken, epoch
 
 
-class AuditedLog(Count):
+class AuditedLog(CountedLog):
     """The state, the result and the envelopes of election `key`. `add` raises BrokenLog."""
 
     def __init__(self, key: str) -> None:

@@ -11,7 +11,7 @@ import time
 from contextlib import suppress
 
 from ballot.web.base.api_types import Broken
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import CountError, SharedWork, audited
 
 QUIET_SECONDS = 5.0
@@ -26,11 +26,11 @@ KEPT_MAX = 1_000
 class Audits:
     """Audits each state of a log at most once, in another process."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: ClusterReader) -> None:
         self._reader = reader
         self._done = SharedWork[bool](at_once=1, most=KEPT_MAX, bytes_max=KEPT_MAX, size=int)
 
-    async def broken(self, known: Known) -> Broken | None:
+    async def broken(self, known: KnownElection) -> Broken | None:
         """Returns the rule that the own copy of a log breaks, None if the site knows of none."""
         figures, now = known.figures, time.monotonic()
         state = known.key, figures.version, now // AGAIN_SECONDS
@@ -46,7 +46,7 @@ class Audits:
                     await asyncio.shield(auditing)
         return known.broken
 
-    async def _audit(self, known: Known) -> bool:
+    async def _audit(self, known: KnownElection) -> bool:
         with suppress(CountError):  # `known` gets the finding
             await audited(self._reader, known)
         return True

@@ -94,7 +94,7 @@ class PageTask(msgspec.Struct, frozen=True, tag="page"):
     eligible: int | None
 
 
-class SlipTable(msgspec.Struct, frozen=True, tag="slips"):
+class PaperBallotTable(msgspec.Struct, frozen=True, tag="slips"):
     """A table with the ballots on paper for one question, as an officer has sent it."""
 
     name: str
@@ -103,7 +103,7 @@ class SlipTable(msgspec.Struct, frozen=True, tag="slips"):
     changes: CandidateChanges
 
 
-class Pages(msgspec.Struct, frozen=True, tag="pages"):
+class ResultPages(msgspec.Struct, frozen=True, tag="pages"):
     """A result as readers get it.
 
     - language: what links to them ask for
@@ -137,7 +137,7 @@ class Counted(msgspec.Struct, frozen=True, tag="counted"):
     winners: tuple[str, ...]
     result: bytes
     digest: str
-    pages: Pages
+    pages: ResultPages
     basis: api_types.Basis | UnsetType = UNSET
     is_tied: bool = False
     table: bytes = b""
@@ -166,7 +166,7 @@ class Failed(msgspec.Struct, frozen=True, tag="failed"):
 
 
 AnyTask: TypeAlias = (
-    Task | FileTask | OpenTask | AuditTask | Comparison | ChosenFile | PageTask | SlipTable
+    Task | FileTask | OpenTask | AuditTask | Comparison | ChosenFile | PageTask | PaperBallotTable
 )
-Success: TypeAlias = Counted | Content | Opened | Audited | Pages
+Success: TypeAlias = Counted | Content | Opened | Audited | ResultPages
 Answer: TypeAlias = Success | Failed

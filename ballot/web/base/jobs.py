@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from ballot.i18n.language import current, say
 from ballot.report.names import visible
 from ballot.web.base.api_types import Broken
-from ballot.web.base.cluster_view import Known, Reader, is_own
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
 from ballot.web.base.job_types import (
     SECONDS_MAX,
     SIZE_BYTES,
@@ -111,7 +111,7 @@ class SharedWork(Generic[T]):
 
 
 async def run_nearest(
-    reader: Reader, known: Known, task: Task, *, only_own: bool = False
+    reader: ClusterReader, known: KnownElection, task: Task, *, only_own: bool = False
 ) -> Success:
     """Runs a task with the nearest copy that has the whole log. Raises CountError.
 
@@ -145,14 +145,14 @@ async def run_nearest(
     raise CountError(f"The ballots cannot be counted now: {text}.")
 
 
-def _broken(known: Known, failed: Failed) -> Broken | None:
+def _broken(known: KnownElection, failed: Failed) -> Broken | None:
     """Returns what the audit has found. The record knows the present writer better than the log."""
     if failed.broken is None or not known.record or known.record.epoch != failed.epoch:
         return failed.broken
     return replace(failed.broken, writer=known.record.writer)
 
 
-async def audited(reader: Reader, known: Known) -> Audited:
+async def audited(reader: ClusterReader, known: KnownElection) -> Audited:
     """Returns the state of an election, if the own copy passes the audit. Raises CountError."""
     task = AuditTask(reader.community, known.key, known.figures.status)
     answer = await run_nearest(reader, known, task, only_own=True)

@@ -13,7 +13,7 @@ from litestar.params import FromPath, QueryParameter
 
 from ballot.i18n.language import say
 from ballot.web.base.api_types import ElectionDetails
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.responses import NOT_CONNECTED
 
 ELECTIONS_ON_PAGE = 100
@@ -24,8 +24,8 @@ After = Annotated[str, QueryParameter(description="List the elections after this
 
 
 async def find(
-    reader: NamedDependency[Reader], facility: FromPath[str], id: FromPath[str]
-) -> Known:
+    reader: NamedDependency[ClusterReader], facility: FromPath[str], id: FromPath[str]
+) -> KnownElection:
     """Returns the election of a path. Raises NotFoundException, and ServiceUnavailableException."""
     key = f"{facility}/{id}"
     known = await reader.election(key)
@@ -39,7 +39,7 @@ async def find(
     return known
 
 
-async def questions_of(reader: Reader, facility: str, id: str) -> tuple[str, ...]:
+async def questions_of(reader: ClusterReader, facility: str, id: str) -> tuple[str, ...]:
     """Returns the keys of a paper's questions, or that of a single election.
 
     Raises NotFoundException, and ServiceUnavailableException.
@@ -49,7 +49,7 @@ async def questions_of(reader: Reader, facility: str, id: str) -> tuple[str, ...
     return ((await find(reader, facility, id)).key,)
 
 
-async def details_of(reader: Reader, known: Known) -> ElectionDetails:
+async def details_of(reader: ClusterReader, known: KnownElection) -> ElectionDetails:
     """Returns what is public of an election."""
     copy = await reader.copy_info(known)
     return ElectionDetails(known.info(), known.sealed, copy, known.figures.candidates)

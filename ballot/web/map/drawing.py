@@ -61,7 +61,7 @@ class Zone(msgspec.Struct, frozen=True):
     places: tuple[Place, ...]
 
 
-class Community(msgspec.Struct, frozen=True):
+class DataCentre(msgspec.Struct, frozen=True):
     """A data centre and its zones."""
 
     code: str
@@ -119,7 +119,7 @@ def clock(at: int) -> str:
 # ------------------------------------------------------------ nodes
 
 
-def _communities(state: MapState) -> tuple[Community, ...]:
+def _communities(state: MapState) -> tuple[DataCentre, ...]:
     nodes = sorted(state.nodes, key=lambda node: _parts(node.name))
     found = []
     for centre, inside in groupby(nodes, key=lambda node: _parts(node.name)[0]):
@@ -127,7 +127,7 @@ def _communities(state: MapState) -> tuple[Community, ...]:
         for zone, members in groupby(inside, key=lambda node: _parts(node.name)[1]):
             places = tuple(_place(state, node) for node in members)
             zones.append(Zone(zone, min(len(places), 2), places))
-        found.append(Community(centre, tuple(zones)))
+        found.append(DataCentre(centre, tuple(zones)))
     return tuple(found)
 
 
@@ -175,7 +175,7 @@ def _copies(state: MapState) -> Iterator[tuple[str, str]]:
 # ------------------------------------------------------------ lines between nodes
 
 
-def _links(state: MapState, communities: tuple[Community, ...], columns: int) -> str:
+def _links(state: MapState, communities: tuple[DataCentre, ...], columns: int) -> str:
     """Returns an SVG with a line from the writer to each follower, for this number of columns."""
     rows = [communities[i : i + columns] for i in range(0, len(communities), columns)]
     spots = dict(_spots(rows, columns))
@@ -194,7 +194,7 @@ def _links(state: MapState, communities: tuple[Community, ...], columns: int) ->
 Spot = tuple[float, float]
 
 
-def _spots(rows: list[tuple[Community, ...]], columns: int) -> Iterator[tuple[str, Spot]]:
+def _spots(rows: list[tuple[DataCentre, ...]], columns: int) -> Iterator[tuple[str, Spot]]:
     """Yields the middle of each node's symbol: x in percent of the map, y in rem."""
     top = 0.0
     for row in rows:
@@ -210,7 +210,7 @@ def _spots(rows: list[tuple[Community, ...]], columns: int) -> Iterator[tuple[st
         top += _height(row)
 
 
-def _height(row: tuple[Community, ...]) -> float:
+def _height(row: tuple[DataCentre, ...]) -> float:
     return max(community.height for community in row)
 
 

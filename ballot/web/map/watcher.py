@@ -16,7 +16,7 @@ import otp
 from ballot.client import RETRYABLE, Elections
 from ballot.election.projections import Figures
 from ballot.replication.messages import Record
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.streams import Feed
 from ballot.web.map.map_state import (
     MapLine,
@@ -57,7 +57,7 @@ class Seen(msgspec.Struct, frozen=True):
     figures: Figures | None
 
 
-class MapReader:
+class MapWatcher:
     """Keeps the state of the map, and publishes each change as the event `map`.
 
     `folders` have the sockets of the nodes on this machine. With `exact`, the numbers of ballots
@@ -227,7 +227,7 @@ def _now() -> int:
 class Watched(NamedTuple):
     """A map that `task` keeps current, until nobody has asked for it for a while."""
 
-    map: MapReader
+    map: MapWatcher
     idle: asyncio.Timeout
     task: asyncio.Task[None]
 
@@ -235,18 +235,18 @@ class Watched(NamedTuple):
 class Maps:
     """Finds the maps of elections, and watches each while people look at it."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: ClusterReader) -> None:
         self._reader = reader
         self._watched: dict[str, Watched] = {}
 
-    async def find(self, known: Known) -> MapReader:
+    async def find(self, known: KnownElection) -> MapWatcher:
         """Returns the map of an election. Its state is None if no node answers."""
         if watched := self._watched.get(known.key):
             watched.idle.reschedule(asyncio.get_running_loop().time() + IDLE_SECONDS_MAX)
             return watched.map
         exact, title = self._reader.live, known.sealed.title
         folders, feed = self._reader.folders, self._reader.feed
-        map = MapReader(folders, known.key, title, feed, exact=exact)
+        map = MapWatcher(folders, known.key, title, feed, exact=exact)
         await map.look()
         if known.key not in self._watched and len(self._watched) < WATCHED_MAX:
             idle = asyncio.timeout(IDLE_SECONDS_MAX)
@@ -263,7 +263,7 @@ class Maps:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _watch(self, map: MapReader, idle: asyncio.Timeout) -> None:
+    async def _watch(self, map: MapWatcher, idle: asyncio.Timeout) -> None:
         try:
             async with idle:
                 await map.run()
@@ -273,7 +273,7 @@ class Maps:
             del self._watched[map.key]
 
 
-def state_of(map: MapReader) -> MapState:
+def state_of(map: MapWatcher) -> MapState:
     """Returns the state of a map. Raises ServiceUnavailableException."""
     if map.state is None:
         raise ServiceUnavailableException("No node of the cluster answers now; try again.")

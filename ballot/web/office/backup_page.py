@@ -20,18 +20,18 @@ from litestar.di import NamedDependency
 
 from ballot.election.messages import Definition, credential_hash
 from ballot.i18n.language import say
-from ballot.office.actions import Desk
+from ballot.office.actions import OfficerActions
 from ballot.office.backup import Saved, backup_of, locked, unlocked
 from ballot.office.clock import now_ms
-from ballot.office.database import OfficeError, Vote
+from ballot.office.database import OfficeError, StoredVote
 from ballot.office.draft.form import form_of
 from ballot.office.member_changes import settle
 from ballot.requests import OfficeStatus
-from ballot.web.base.cluster_view import POLL_SECONDS
+from ballot.web.base.cluster_reader import POLL_SECONDS
 from ballot.web.base.forms import field, form_data
 from ballot.web.base.guard import RESTORE_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download
-from ballot.web.office.context import Office, Officer, sign_in
+from ballot.web.office.context import Office, SignedInOfficer, sign_in
 
 PATH = "/office/{facility:str}/{id:str}/backup"
 LINK_BYTES_MAX = 10_000
@@ -44,13 +44,17 @@ _LINK = re.compile(rb'name="token"\r\n(?:[^\r\n]+\r\n)*\r\n([^\r\n]*)\r\n')
 
 @get(PATH, include_in_schema=False)
 async def backup_page(
-    office: NamedDependency[Office], officer: NamedDependency[Officer], vote: NamedDependency[Vote]
+    office: NamedDependency[Office],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Asks for a passphrase, and says what to keep."""
     return _page(office, officer, vote)
 
 
-def _page(office: Office, officer: Officer, vote: Vote, problem: str = "") -> Response[Any]:
+def _page(
+    office: Office, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
+) -> Response[Any]:
     others = {name: url for name, url in office.sites.items() if name != office.community}
     return office.vote_page(
         "office_backup.html",
@@ -65,8 +69,8 @@ def _page(office: Office, officer: Officer, vote: Vote, problem: str = "") -> Re
 async def backup_file(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Returns the locked file."""
     form, store = await form_data(request), office.store
@@ -180,7 +184,7 @@ async def _restore(office: Office, saved: Saved, token: str) -> None:
     """
     store, key = office.store, saved.vote.key
     sealed = await _sealed(office, key)
-    vote = Vote(
+    vote = StoredVote(
         key=key,
         paper=form_of([*sealed.values()], saved.vote.contact),
         sealed=sealed,
@@ -189,7 +193,7 @@ async def _restore(office: Office, saved: Saved, token: str) -> None:
         is_home=key.partition("/")[0].casefold() == office.community.casefold(),
     )
     async with office.elections(token) as elections:
-        view = await Desk(elections, vote).look(saved.members)
+        view = await OfficerActions(elections, vote).look(saved.members)
     officers = view.officer_list
     if credential_hash(token) not in {officer.token for officer in officers}:
         raise OfficeError(say("This link is not that of an officer of this vote."))

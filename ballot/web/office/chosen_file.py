@@ -16,7 +16,7 @@ import msgspec
 from ballot.files.dataset import Dataset, counted
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
-from ballot.files.tables.questions import Doubt, Question, Told, command, told
+from ballot.files.tables.questions import AmbiguousTable, Doubt, ReadOptions, command, told
 from ballot.files.tables.roles import Reading
 from ballot.files.tables.table import first_ballots, reading_of
 from ballot.i18n.language import later, say
@@ -89,7 +89,7 @@ def answer(name: str, content: bytes, method: str, seats: int | None, read: Sequ
 
 def _load(
     path: Path, method: str, seats: int | None, read: Sequence[str]
-) -> tuple[Dataset, Told, Doubt | None]:
+) -> tuple[Dataset, ReadOptions, Doubt | None]:
     """Reads the file, with the likeliest answer to each question. Returns the first question, too.
 
     Raises FileError, and ValueError for what `--read` does not know.
@@ -99,7 +99,7 @@ def _load(
         how = told(read)
         try:
             data = load_election(path, method=method or None, seats=seats, told=how)
-        except Question as question:
+        except AmbiguousTable as question:
             first = first or question.doubt
             likeliest = question.doubt.answers[0]
             method = likeliest.method or method
@@ -123,7 +123,7 @@ def _result(data: Dataset, name: str) -> str:
 # --- how the table was read ----------------------------------------------------------------------
 
 
-def _first(data: Dataset, how: Told) -> list[str]:
+def _first(data: Dataset, how: ReadOptions) -> list[str]:
     """Returns the first ballots in words."""
     contest = data.definition.contest
     found = first_ballots(data, how, BALLOTS_SHOWN)

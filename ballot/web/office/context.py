@@ -23,21 +23,21 @@ from ballot.office.actions import (
     NO_ANSWER,
     NO_OFFICER,
     NUMBER_CHARS_MAX,
-    Desk,
     Missing,
     NoOfficer,
-    View,
+    OfficerActions,
+    VoteState,
 )
 from ballot.office.background import run_office
 from ballot.office.clock import now_ms
-from ballot.office.database import OfficeError, Store, Vote
+from ballot.office.database import OfficeError, OfficeStore, StoredVote
 from ballot.office.mail.link_again import link_requests
 from ballot.office.mail.smtp import MailServer
-from ballot.office.member_changes import Changes
+from ballot.office.member_changes import MemberChanges
 from ballot.office.paper_ballots import EnteredBoxes
 from ballot.office.sealing import check_versions
 from ballot.report.html import Site, fill
-from ballot.web.base.cluster_view import Reader
+from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.responses import NO_CACHE, go, html
 from ballot.web.secret.key_file import has_all_keys
 
@@ -60,10 +60,10 @@ class Office:
 
     def __init__(
         self,
-        reader: Reader,
+        reader: ClusterReader,
         sites: Mapping[str, str],
         *,
-        store: Store | None = None,
+        store: OfficeStore | None = None,
         token: str = "",
         mail: MailServer | None = None,
         problem: str = "",
@@ -87,7 +87,7 @@ class Office:
         self.is_https = urlsplit(sites.get(self.community, "")).scheme == "https"
 
     @property
-    def store(self) -> Store:
+    def store(self) -> OfficeStore:
         """The file with officers and members. Raises OfficeError if this site has none."""
         if self._store is None:
             raise OfficeError(self._problem or say("This site has no pages for officers."))
@@ -114,7 +114,7 @@ class Office:
         """Returns a client with the token of an officer, or of the cluster. Close it."""
         return Elections(self.reader.folders, token=token, sites=self.sites.values())
 
-    def vote(self, key: str) -> Vote:
+    def vote(self, key: str) -> StoredVote:
         """Reads a vote again that `vote_for` has given out. Raises NotFoundException."""
         vote = self.store.vote(key)
         if vote is None:
@@ -122,7 +122,7 @@ class Office:
             raise NotFoundException(say(text, community=self.community, key=key))
         return vote
 
-    async def vote_for(self, officer: Officer, key: str) -> Vote:
+    async def vote_for(self, officer: SignedInOfficer, key: str) -> StoredVote:
         """Returns a vote if this is one of its officers now. No route gets a vote in another way.
 
         Each question of a sealed vote is asked. Raises NotFoundException, and OfficeError, also if
@@ -140,9 +140,9 @@ class Office:
                 raise NoOfficer(say(NO_OFFICER)) from None
         return self.vote(key)  # as it is after the wait
 
-    def changes(self, elections: Elections, vote: Vote) -> Changes:
+    def changes(self, elections: Elections, vote: StoredVote) -> MemberChanges:
         """Returns what changes the members of a sealed vote, for the officer of `elections`."""
-        return Changes(self.store, Desk(elections, vote, self.can_read), vote)
+        return MemberChanges(self.store, OfficerActions(elections, vote, self.can_read), vote)
 
     async def can_read(self, kind: str) -> bool:
         """Returns whether all nodes and sites that answer know a kind of event."""
@@ -153,15 +153,15 @@ class Office:
                 return False
         return True
 
-    async def ask(self, officer: Officer, vote: Vote) -> View:
+    async def ask(self, officer: SignedInOfficer, vote: StoredVote) -> VoteState:
         """Returns the state of a sealed vote. Raises OfficeError if its officers are others now."""
         if not self.reader.folders:  # no node runs on this machine
             raise OfficeError(say(NO_ANSWER))
         async with self.elections(officer.token) as elections:
-            return await Desk(elections, vote).look()
+            return await OfficerActions(elections, vote).look()
 
     async def report_download(
-        self, officer: Officer, vote: Vote, members: int, *, locked: bool = False
+        self, officer: SignedInOfficer, vote: StoredVote, members: int, *, locked: bool = False
     ) -> None:
         """Records that an officer gets the links of members. Raises OfficeError.
 
@@ -171,12 +171,18 @@ class Office:
         if locked and await self.can_read(BackupMade.kind):
             fields["locked"] = True
         async with self.elections(officer.token) as elections:
-            desk = Desk(elections, vote)
-            seen = (await desk.look()).seen
-            await desk.act(ReportDownload, new_id().hex(), seen, **fields)
+            actions = OfficerActions(elections, vote)
+            seen = (await actions.look()).seen
+            await actions.act(ReportDownload, new_id().hex(), seen, **fields)
 
     def vote_page(
-        self, template: str, officer: Officer, vote: Vote, *, status: int = 200, **values: object
+        self,
+        template: str,
+        officer: SignedInOfficer,
+        vote: StoredVote,
+        *,
+        status: int = 200,
+        **values: object,
     ) -> Response[str]:
         """Returns a page about one vote."""
         values = {"title": vote.paper.title or vote.key, **values}
@@ -188,21 +194,21 @@ class Office:
         return html(text, status, NO_CACHE)
 
 
-class Officer(msgspec.Struct, frozen=True):
-    """The officer who has sent a request. A guest sees `only` some votes: see `Vote.guests`."""
+class SignedInOfficer(msgspec.Struct, frozen=True):
+    """The sender of a request. A guest sees `only` some votes: see `StoredVote.guests`."""
 
     name: str
     token: str
     only: tuple[str, ...] | None = None
 
-    def sees(self, vote: Vote) -> bool:
+    def sees(self, vote: StoredVote) -> bool:
         """Returns whether a vote is one of this officer, or of the officer's community."""
         if self.only is not None:
             return vote.key in self.only
         hashed = credential_hash(self.token)
         return not vote.guests or hashed in {guest.token for guest in vote.guests}
 
-    def was_sealed_in(self, vote: Vote) -> bool:
+    def was_sealed_in(self, vote: StoredVote) -> bool:
         """Returns whether the sealed questions name this officer, who can have a newer link now."""
         return all(
             self.name in {each.name for each in question.officers or ()}
@@ -210,7 +216,9 @@ class Officer(msgspec.Struct, frozen=True):
         )
 
 
-async def signed_in(request: Request[Any, Any, Any], office: NamedDependency[Office]) -> Officer:
+async def signed_in(
+    request: Request[Any, Any, Any], office: NamedDependency[Office]
+) -> SignedInOfficer:
     """Returns who has sent a request. Raises NotSignedIn, and OfficeError."""
     cookie = request.cookies.get(office.cookie, "")
     token = sessions.token_of(office.store, cookie, now_ms())
@@ -220,19 +228,19 @@ async def signed_in(request: Request[Any, Any, Any], office: NamedDependency[Off
     return officer
 
 
-async def officer_of(office: Office, token: str) -> Officer | None:
+async def officer_of(office: Office, token: str) -> SignedInOfficer | None:
     """Returns whose token this is, None if nobody has it now.
 
     The elections say who their officers are. Raises OfficeError if they do not answer.
     """
     if (name := office.store.officer(token)) is not None:
-        return Officer(name, token)
+        return SignedInOfficer(name, token)
     hashed = credential_hash(token)
     votes = [v for v in office.store.votes() if hashed in {guest.token for guest in v.guests}]
 
-    async def name_in(vote: Vote) -> str | OfficeError | None:
+    async def name_in(vote: StoredVote) -> str | OfficeError | None:
         try:
-            view = await Desk(cluster, vote).look()
+            view = await OfficerActions(cluster, vote).look()
         except OfficeError as error:
             return error
         return next((each.name for each in view.officer_list if each.token == hashed), None)
@@ -241,7 +249,7 @@ async def officer_of(office: Office, token: str) -> Officer | None:
         found = await asyncio.gather(*map(name_in, votes))
     names = {v.key: name for v, name in zip(votes, found, strict=True) if isinstance(name, str)}
     if names:
-        return Officer(next(iter(names.values())), token, tuple(names))
+        return SignedInOfficer(next(iter(names.values())), token, tuple(names))
     for problem in found:
         if isinstance(problem, OfficeError):
             raise problem
@@ -250,15 +258,15 @@ async def officer_of(office: Office, token: str) -> Officer | None:
 
 async def signed_in_vote(
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],  # nobody else learns which votes there are
+    officer: NamedDependency[SignedInOfficer],  # nobody else learns which votes there are
     facility: FromPath[str],
     id: FromPath[str],
-) -> Vote:
+) -> StoredVote:
     """Returns the vote of a path. Raises what `admitted` and `signed_in` raise."""
     return await admitted(office, officer, f"{facility}/{id}")
 
 
-async def admitted(office: Office, officer: Officer, key: str) -> Vote:
+async def admitted(office: Office, officer: SignedInOfficer, key: str) -> StoredVote:
     """Returns a vote for one of its officers. Raises NotAdmitted, and NotFoundException."""
     try:
         return await office.vote_for(officer, key)

@@ -28,7 +28,7 @@ from ballot.web.base.guard import UPLOAD_BYTES_MAX, Guard
 from ballot.web.base.job_types import ChosenFile, Content
 from ballot.web.base.jobs import run
 from ballot.web.base.responses import NO_CACHE, html
-from ballot.web.office.context import Officer
+from ballot.web.office.context import SignedInOfficer
 from otp.web.hosting import Application
 
 PATH = "/office/count"
@@ -46,7 +46,11 @@ _places = asyncio.Semaphore(1)
 
 
 def _page(
-    community: str, officer: Officer | None, answer: str = "", method: str = "", seats: str = ""
+    community: str,
+    officer: SignedInOfficer | None,
+    answer: str = "",
+    method: str = "",
+    seats: str = "",
 ) -> Response[Any]:
     page = fill(
         "count.html",
@@ -63,7 +67,7 @@ def _page(
 
 @get(PATH, include_in_schema=False)
 async def count_page(
-    request: Request[Any, Any, Any], officer: NamedDependency[Officer | None]
+    request: Request[Any, Any, Any], officer: NamedDependency[SignedInOfficer | None]
 ) -> Response[Any]:
     """The page before somebody has chosen a file."""
     return _page(request.app.state.community, officer)
@@ -71,7 +75,7 @@ async def count_page(
 
 @post(PATH, include_in_schema=False, status_code=200, request_max_body_size=UPLOAD_BYTES_MAX)
 async def count_file(
-    request: Request[Any, Any, Any], officer: NamedDependency[Officer | None]
+    request: Request[Any, Any, Any], officer: NamedDependency[SignedInOfficer | None]
 ) -> Response[Any]:
     """Counts the file, or asks about it."""
     sent = await request.form()

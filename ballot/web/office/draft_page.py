@@ -14,13 +14,13 @@ from ballot.election.messages import UNCHANGED, Paper
 from ballot.election.projections import Figures
 from ballot.i18n.language import language, languages, say, use
 from ballot.i18n.machine_zone import machine_zone
-from ballot.office.database import OfficeError, Vote
+from ballot.office.database import OfficeError, StoredVote
 from ballot.office.draft.election_file import QUESTIONS_MAX
 from ballot.office.draft.form import (
     METHODS,
     TOO_MANY_QUESTIONS,
-    BadPaper,
-    PaperForm,
+    BadDraft,
+    DraftForm,
     QuestionForm,
     check_size,
     definitions,
@@ -31,15 +31,14 @@ from ballot.office.draft.form import (
 from ballot.replication.messages import Record
 from ballot.report.names import ANSWERS, NOBODY
 from ballot.requests import VoterStatus
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import field, form_data
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
-from ballot.web.office.context import Office, Officer, revision_of
+from ballot.web.office.context import Office, SignedInOfficer, revision_of
 from ballot.web.office.home import steps
 from ballot.web.voting import voter_texts as texts
-from ballot.web.voting.ballot_page import Booth
-from ballot.web.voting.ballot_page import Vote as BallotPage
+from ballot.web.voting.ballot_page import BallotPage, WriterClient
 
 PATH = "/office/{facility:str}/{id:str}"
 NOWHERE = Record(0, "", (), "pending", None, 0, "")
@@ -53,7 +52,7 @@ def _zones() -> list[str]:
 
 
 def _page(
-    office: Office, officer: Officer, vote: Vote, paper: PaperForm, problem: str = ""
+    office: Office, officer: SignedInOfficer, vote: StoredVote, paper: DraftForm, problem: str = ""
 ) -> Response[Any]:
     is_full = len(paper.questions) >= QUESTIONS_MAX
     return office.vote_page(
@@ -79,7 +78,9 @@ def _page(
 
 @get(f"{PATH}/paper", include_in_schema=False)
 async def paper_page(
-    office: NamedDependency[Office], officer: NamedDependency[Officer], vote: NamedDependency[Vote]
+    office: NamedDependency[Office],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """The form of the ballot paper."""
     return go(f"/office/{vote.key}") if vote.sealed else _page(office, officer, vote, vote.paper)
@@ -94,8 +95,8 @@ async def paper_page(
 async def paper_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Saves the ballot paper, also an incomplete one, and adds, changes or removes questions."""
     form = await form_data(request)
@@ -124,11 +125,11 @@ async def paper_form(
             paper_by=officer.name,
         )
         if action == "add" and is_full:
-            raise BadPaper(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
+            raise BadDraft(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
         if action not in ("save", "preview"):  # so the back button finds the page, not the form
             return go(f"/office/{vote.key}/paper{changed}")
         definitions(paper, vote.key)
-    except (BadPaper, OfficeError) as error:
+    except (BadDraft, OfficeError) as error:
         return _page(office, officer, vote, paper, str(error))
     if action == "preview":
         return go(f"/office/{vote.key}/preview")
@@ -156,21 +157,21 @@ class _Preview(BallotPage):
 async def preview_page(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    booth: NamedDependency[Booth],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    writer_client: NamedDependency[WriterClient],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """The ballot as members will see it, and its second step, "Is this your ballot?"."""
     form = await form_data(request) if request.method == "POST" else {}
     try:
         found = vote.sealed or definitions(vote.paper, vote.key)
-    except BadPaper as error:
+    except BadDraft as error:
         return _page(office, officer, vote, vote.paper, str(error))
     wanted = request.query_params.get("lang", "")
     use(languages().get(wanted) or language(vote.paper.language))
     paper = Paper(vote.key, tuple(found), 0, b"", vote.paper.title)
     questions = [
-        Known(
+        KnownElection(
             key,
             NOWHERE,
             msgspec.structs.replace(definition, paper=paper, secrecy=vote.secrecy),
@@ -182,7 +183,7 @@ async def preview_page(
         )
         for key, definition in found.items()
     ]
-    preview = _Preview(vote.key, questions, booth, form)
+    preview = _Preview(vote.key, questions, writer_client, form)
     preview.has_all_keys = office.has_all_keys
     return await preview.answer("check" if field(form, "action") == "check" else "")
 

@@ -20,15 +20,15 @@ from litestar import Request, Response, get, post
 from litestar.di import NamedDependency
 from litestar.exceptions import NotFoundException
 
-from ballot.election.messages import Officer as OfficerEntry
+from ballot.election.messages import Officer
 from ballot.i18n.language import current, later, say, say_count
 from ballot.office.actions import (
     ORDER,
 )
-from ballot.office.database import Member, OfficeError, Vote
+from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.draft.form import (
-    BadPaper,
-    PaperForm,
+    BadDraft,
+    DraftForm,
     QuestionForm,
     definitions,
     id_of_name,
@@ -37,10 +37,17 @@ from ballot.office.draft.form import (
 from ballot.office.members.member_list import mail_address
 from ballot.office.request_words import request_in_words
 from ballot.office.sealing import may_seal
-from ballot.web.base.cluster_view import Reader
+from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.forms import field, form_data
 from ballot.web.base.responses import go
-from ballot.web.office.context import NotSignedIn, Office, Officer, officer_of, sign_in, signed_in
+from ballot.web.office.context import (
+    NotSignedIn,
+    Office,
+    SignedInOfficer,
+    officer_of,
+    sign_in,
+    signed_in,
+)
 from ballot.web.results.counts import Counts
 
 ASKED_SECONDS_MAX = 2.0
@@ -76,7 +83,7 @@ async def office_home(
     return await _home(office, officer)
 
 
-async def _home(office: Office, officer: Officer, problem: str = "") -> Response[Any]:
+async def _home(office: Office, officer: SignedInOfficer, problem: str = "") -> Response[Any]:
     rows = []
     votes = [vote for vote in office.store.votes() if officer.sees(vote)]
     asked = await asyncio.gather(*(_asked(office, officer, vote) for vote in votes))
@@ -101,7 +108,7 @@ async def _home(office: Office, officer: Officer, problem: str = "") -> Response
     )
 
 
-def _sealed_status(reader: Reader, vote: Vote) -> str:
+def _sealed_status(reader: ClusterReader, vote: StoredVote) -> str:
     """Returns the status of the question that is behind the others."""
     found = [known for known in map(reader.known, vote.sealed) if known and known.definition]
     if len(found) < len(vote.sealed):
@@ -109,11 +116,11 @@ def _sealed_status(reader: Reader, vote: Vote) -> str:
     return min(found, key=lambda known: ORDER.index(known.figures.status)).stage().status
 
 
-def _draft_status(vote: Vote, officer: str, officers: tuple[OfficerEntry, ...]) -> str:
+def _draft_status(vote: StoredVote, officer: str, officers: tuple[Officer, ...]) -> str:
     """Returns what a vote needs that is not sealed yet, as one officer sees it."""
     try:
         definitions(vote.paper, vote.key)
-    except BadPaper:
+    except BadDraft:
         return PREPARED
     if not vote.members_by:
         return PREPARED
@@ -122,7 +129,7 @@ def _draft_status(vote: Vote, officer: str, officers: tuple[OfficerEntry, ...]) 
     return later("Ready to be sealed")
 
 
-async def _asked(office: Office, officer: Officer, vote: Vote) -> str:
+async def _asked(office: Office, officer: SignedInOfficer, vote: StoredVote) -> str:
     """Says what other officers ask this one, or nothing. Waits only shortly for the writers."""
     if not vote.sealed or vote.ended_at or not office.reader.folders:
         return ""
@@ -178,7 +185,7 @@ async def office_form(
         return await _home(office, officer, say("Give the vote a title."))
     reads = current().code  # probably, the members read the same as this officer
     is_usual = reads == (office.language or "en")
-    paper = PaperForm(title=title, secret="1", language=office.language if is_usual else reads)
+    paper = DraftForm(title=title, secret="1", language=office.language if is_usual else reads)
     try:
         copied = await office.vote_for(officer, field(form, "copy"))
     except NotFoundException:
@@ -203,7 +210,7 @@ async def office_form(
                 )
                 return await _home(office, officer, problem)
             paper = msgspec.structs.replace(paper, questions=questions)
-    vote = Vote(
+    vote = StoredVote(
         key=_new_key(office, title), paper=paper, contact=paper.contact, paper_by=officer.name
     )
     if copied is not None and field(form, "members"):
@@ -217,7 +224,7 @@ async def office_form(
     return go(f"/office/{vote.key}/paper")
 
 
-async def _run_off(office: Office, counts: Counts, vote: Vote) -> tuple[QuestionForm, ...]:
+async def _run_off(office: Office, counts: Counts, vote: StoredVote) -> tuple[QuestionForm, ...]:
     """Returns the questions in which candidates were tied for a seat, with only these."""
     found = []
     for key in vote.sealed:

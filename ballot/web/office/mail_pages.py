@@ -16,9 +16,9 @@ from litestar.params import FromQuery
 from ballot.client import new_id
 from ballot.election.messages import MailsSent, SendMails
 from ballot.i18n.language import language, languages, later, say, say_count
-from ballot.office.actions import Desk, View
+from ballot.office.actions import OfficerActions, VoteState
 from ballot.office.clock import now_ms
-from ballot.office.database import Mail, MailState, Member, OfficeError, Vote
+from ballot.office.database import Mail, MailState, Member, OfficeError, StoredVote
 from ballot.office.mail import mailings
 from ballot.office.mail.mail_texts import (
     Template,
@@ -41,7 +41,7 @@ from ballot.report.stages import stage_of
 from ballot.web.base.forms import Form, field, form_data
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
-from ballot.web.office.context import Office, Officer, admitted
+from ballot.web.office.context import Office, SignedInOfficer, admitted
 
 PATH = "/office/{facility:str}/{id:str}/mail"
 SHOWN_MAX = 300
@@ -60,12 +60,12 @@ STATES: dict[MailState, str] = {
 }
 
 
-def _kinds(view: View) -> dict[Kind, str]:
+def _kinds(view: VoteState) -> dict[Kind, str]:
     """Returns what officers can send in this stage of the vote."""
     return {kind: say(text) for kind, text in KINDS.items() if kind in stage_of(view.status).mails}
 
 
-def _kind(office: Office, vote: Vote, view: View, wanted: str) -> Kind:
+def _kind(office: Office, vote: StoredVote, view: VoteState, wanted: str) -> Kind:
     """Returns what an officer wants to send, or else probably wants to send now."""
     for kind in KINDS:
         if wanted == kind:
@@ -76,9 +76,9 @@ def _kind(office: Office, vote: Vote, view: View, wanted: str) -> Kind:
 
 def _page(
     office: Office,
-    officer: Officer,
-    vote: Vote,
-    view: View,
+    officer: SignedInOfficer,
+    vote: StoredVote,
+    view: VoteState,
     kind: Kind,
     template: Template,
     to: str = "",
@@ -123,7 +123,7 @@ def _known(code: str) -> str:
     return code if code in languages() else ""
 
 
-def _spoken(vote: Vote, members: Sequence[Member]) -> dict[str, str]:
+def _spoken(vote: StoredVote, members: Sequence[Member]) -> dict[str, str]:
     """Returns the languages of the members by their code, if there are several."""
     found = {each.code: each.name for each in (language_for(m, vote) for m in members)}
     return dict(sorted(found.items())) if len(found) > 1 else {}
@@ -143,8 +143,8 @@ def _needed(office: Office, more: int = 0) -> str:
 @get(PATH, include_in_schema=False)
 async def mail_page(
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
     kind: FromQuery[str] = "",
     to: FromQuery[str] = "",
 ) -> Response[Any]:
@@ -162,8 +162,8 @@ async def mail_page(
 async def mail_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Sends a sample to the officer, or the mail to everybody who should get it."""
     form = await form_data(request)
@@ -183,9 +183,9 @@ async def mail_form(
 
 async def _send(
     office: Office,
-    officer: Officer,
-    vote: Vote,
-    view: View,
+    officer: SignedInOfficer,
+    vote: StoredVote,
+    view: VoteState,
     kind: Kind,
     template: Template,
     to: str,
@@ -226,8 +226,8 @@ async def _send(
         if not is_request:
             mailings.begin(store, vote.key, mailing)
         async with office.elections(officer.token) as elections:
-            desk = Desk(elections, vote, office.can_read)
-            await desk.act(
+            actions = OfficerActions(elections, vote, office.can_read)
+            await actions.act(
                 SendMails,
                 mailing.id,
                 field(form, "seen"),
@@ -238,7 +238,7 @@ async def _send(
             )
             if is_request:
                 mailings.begin(store, vote.key, mailing)
-            view = await desk.look()
+            view = await actions.look()
         if mailing.id in view.request_ids:
             must = say("Another officer must agree, since the text is yours.")
             then = say_count(number, "Then {n} mail will leave.", "Then {n} mails will leave.")
@@ -252,7 +252,7 @@ async def _send(
     return done
 
 
-async def _can_record(office: Office, view: View, *, needed: bool) -> bool:
+async def _can_record(office: Office, view: VoteState, *, needed: bool) -> bool:
     """Returns whether all nodes and sites can read who has sent what. Raises OfficeError if needed.
 
     Until all communities have this version, the usual texts leave without a word in the history.
@@ -272,7 +272,7 @@ async def _can_record(office: Office, view: View, *, needed: bool) -> bool:
 # ------------------------------------------------------------ the outbox
 
 
-class Shown(msgspec.Struct, frozen=True):
+class OutboxRow(msgspec.Struct, frozen=True):
     """A mail on the page of the outbox."""
 
     address: str
@@ -284,7 +284,7 @@ class Shown(msgspec.Struct, frozen=True):
 
 
 async def _outbox(
-    office: Office, officer: Officer, key: str, *, shows_codes: bool = False
+    office: Office, officer: SignedInOfficer, key: str, *, shows_codes: bool = False
 ) -> Response[Any]:
     store = office.store
     votes = {v.key: v for v in store.votes() if officer.sees(v) and key in ("", v.key)}
@@ -307,7 +307,7 @@ async def _outbox(
     )
 
 
-async def _problem(office: Office, officer: Officer, vote: Vote) -> str:
+async def _problem(office: Office, officer: SignedInOfficer, vote: StoredVote) -> str:
     """Says why an officer cannot see the mails of a vote now."""
     try:
         await office.vote_for(officer, vote.key)
@@ -318,11 +318,13 @@ async def _problem(office: Office, officer: Officer, vote: Vote) -> str:
     return ""
 
 
-def _shown(office: Office, votes: Mapping[str, Vote], mail: Mail, *, shows_codes: bool) -> Shown:
+def _shown(
+    office: Office, votes: Mapping[str, StoredVote], mail: Mail, *, shows_codes: bool
+) -> OutboxRow:
     members = members_of(office.store, mail)
     written = filled(mail, votes[mail.key], members, office.urls, shows_codes=shows_codes)
     elsewhere = say("This mail left from the site of another community.")
-    return Shown(
+    return OutboxRow(
         address=mail.address,
         subject=written.subject,
         text=written.text if mail.text else elsewhere,
@@ -334,7 +336,9 @@ def _shown(office: Office, votes: Mapping[str, Vote], mail: Mail, *, shows_codes
 
 @get("/office/outbox", include_in_schema=False)
 async def outbox(
-    office: NamedDependency[Office], officer: NamedDependency[Officer], key: FromQuery[str] = ""
+    office: NamedDependency[Office],
+    officer: NamedDependency[SignedInOfficer],
+    key: FromQuery[str] = "",
 ) -> Response[Any]:
     """All mails of this site, the newest first. Codes are hidden: who has one can vote with it."""
     return await _outbox(office, officer, key)
@@ -344,7 +348,7 @@ async def outbox(
 async def outbox_with_links(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
+    officer: NamedDependency[SignedInOfficer],
 ) -> Response[Any]:
     """The mails of one vote with their links. Its history says who has got them."""
     vote = await admitted(office, officer, field(await form_data(request), "key"))

@@ -20,15 +20,15 @@ from ballot.client import new_id
 from ballot.election.messages import InvalidateBallot, ValidateBallot
 from ballot.files.lists.links import personal_link
 from ballot.files.sheets.cells import without_formulas
-from ballot.files.sheets.decimals import Unclear
+from ballot.files.sheets.decimals import AmbiguousNumber
 from ballot.files.sheets.xlsx import MEDIA_TYPE, workbook
 from ballot.i18n.language import languages, say, speaking
 from ballot.i18n.numbers import exact
-from ballot.office.actions import LOOK_AGAIN, View, mark
-from ballot.office.database import Member, NewOwner, OfficeError, Store, Vote
+from ballot.office.actions import LOOK_AGAIN, VoteState, mark
+from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import limit_of
 from ballot.office.mail.mail_texts import can_get, language_for
-from ballot.office.member_changes import Changes, Click
+from ballot.office.member_changes import Click, MemberChanges
 from ballot.office.members.proxies import by_proxy, refreshed
 from ballot.office.members.share_column import one_share
 from ballot.office.members.share_column import total as total_of
@@ -39,9 +39,9 @@ from ballot.report.stages import STAGES
 from ballot.web.base.forms import Form, field, form_data
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download, go
-from ballot.web.office.context import Office, Officer, revision_of
+from ballot.web.office.context import Office, SignedInOfficer, revision_of
 from ballot.web.office.home import steps
-from ballot.web.office.new_list import Shares, answered_text, read_list
+from ballot.web.office.new_list import ShareColumn, answered_text, read_list
 
 PATH = "/office/{facility:str}/{id:str}"
 ROWS_MAX = 200
@@ -51,7 +51,7 @@ WIDTHS = (28, 32, 24, 60, 60)
 _NUMBER = re.compile(r"member(\d{1,9})")
 
 
-class Row(msgspec.Struct, frozen=True):
+class MemberRow(msgspec.Struct, frozen=True):
     """A member on the page. `mark` says which ballots the page shows."""
 
     number: int
@@ -63,14 +63,14 @@ class Row(msgspec.Struct, frozen=True):
     problem: str = ""
 
 
-class Pages(msgspec.Struct, frozen=True):
+class Pagination(msgspec.Struct, frozen=True):
     """The pages of a long list, of which one is shown. They count from 1."""
 
     shown: int
     last: int
 
     @classmethod
-    def of(cls, rows: int, wanted: int) -> Pages:
+    def of(cls, rows: int, wanted: int) -> Pagination:
         """Returns the page of so many rows that is nearest to the wanted one."""
         last = max(1, -(-rows // ROWS_MAX))
         return cls(min(max(1, wanted), last), last)
@@ -86,8 +86,8 @@ class Pages(msgspec.Struct, frozen=True):
 
 def _list_page(
     office: Office,
-    officer: Officer,
-    vote: Vote,
+    officer: SignedInOfficer,
+    vote: StoredVote,
     problem: str = "",
     notes: Sequence[str] = (),
     new: Sequence[Member] = (),
@@ -100,7 +100,7 @@ def _list_page(
     `text` has pasted lines that the officer can correct.
     """
     members = new or office.store.members(vote.key)
-    pages = Pages.of(len(members), page)
+    pages = Pagination.of(len(members), page)
     return office.vote_page(
         "office_list.html",
         officer,
@@ -133,8 +133,8 @@ def _name(language: str) -> str:
 
 async def _members_page(
     office: Office,
-    officer: Officer,
-    vote: Vote,
+    officer: SignedInOfficer,
+    vote: StoredVote,
     find: str = "",
     problem: str = "",
     form: Form | None = None,
@@ -153,9 +153,9 @@ async def _members_page(
         if not wanted or wanted in search_text(member)
     ]
     found.sort(key=lambda each: not each[1])  # those with a problem come first
-    pages = Pages.of(len(found), page)
+    pages = Pagination.of(len(found), page)
     rows = [
-        Row(
+        MemberRow(
             member.number,
             member.name,
             member.email,
@@ -187,7 +187,7 @@ async def _members_page(
     )
 
 
-def _state(member: Member, view: View) -> str:
+def _state(member: Member, view: VoteState) -> str:
     if member.request in view.request_ids:
         return say("Waits for an officer")
     if not member.code:
@@ -208,8 +208,8 @@ def search_text(member: Member) -> str:
 @get(f"{PATH}/members", include_in_schema=False)
 async def members_page(
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
     page: FromQuery[int] = 1,
     read: FromQuery[str] = "",
 ) -> Response[Any]:
@@ -230,8 +230,8 @@ async def members_page(
 async def members_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Takes a new list before sealing; after it, changes single members."""
     if vote.sealed:
@@ -255,7 +255,7 @@ async def members_form(
         shares = None
         if vote.paper.shares:
             column = "" if "asked" in sent else str(sent.get("share_column") or "").strip()
-            shares = Shares(column, str(sent.get("decimal") or "")[:1])
+            shares = ShareColumn(column, str(sent.get("decimal") or "")[:1])
         new = await asyncio.to_thread(read_list, content, name, notes, most, shares)
         notes = [*dict.fromkeys([*notes, *new.shared])]  # an answer brings those of the question
         revision = revision_of(str(sent.get("revision")))
@@ -276,10 +276,10 @@ async def members_form(
         with office.store.change():
             changed = office.store.edit(vote.key, revision, members_by=officer.name)
             office.store.replace_members(vote.key, new.members)
-    except (OfficeError, Unclear) as error:
+    except (OfficeError, AmbiguousNumber) as error:
         pasted = "" if "asked" in sent else str(sent.get("text") or "")
         problem = str(error)
-        if isinstance(error, Unclear):
+        if isinstance(error, AmbiguousNumber):
             text = "{reason} Or choose below which sign stands before decimals."
             problem = say(text, reason=problem)
         return _list_page(office, officer, vote, problem, text=pasted)
@@ -287,7 +287,7 @@ async def members_form(
     return _list_page(office, officer, changed, notes=notes, new=new.members, lines=new.lines)
 
 
-async def _change(store: Store, changes: Changes, vote: Vote, form: Form) -> None:
+async def _change(store: OfficeStore, changes: MemberChanges, vote: StoredVote, form: Form) -> None:
     """Carries out a button of the page after sealing. Raises OfficeError."""
     chosen = [match for name in form if (match := _NUMBER.fullmatch(name))]
     marks = {int(match[1]): field(form, match[0]) for match in chosen}
@@ -308,10 +308,10 @@ async def _change(store: Store, changes: Changes, vote: Vote, form: Form) -> Non
                     "list.csv",
                     notes,
                     limit_of(vote.paper.proxies),
-                    Shares() if vote.paper.shares else None,
+                    ShareColumn() if vote.paper.shares else None,
                     store.members(vote.key),
                 )
-            except Unclear as error:
+            except AmbiguousNumber as error:
                 text = "This list cannot be read. {reason}"
                 raise OfficeError(say(text, reason=error)) from None
             if doubt := new.doubt(""):
@@ -340,8 +340,8 @@ async def _change(store: Store, changes: Changes, vote: Vote, form: Form) -> Non
 async def links(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """The links as a table or as letters. The history says who has got them."""
     form = await form_data(request)
@@ -388,7 +388,7 @@ def _table(members: Sequence[Member], urls: Mapping[int, Sequence[str]]) -> list
 
 
 def _letters(
-    office: Office, vote: Vote, members: Sequence[Member], urls: Mapping[int, Sequence[str]]
+    office: Office, vote: StoredVote, members: Sequence[Member], urls: Mapping[int, Sequence[str]]
 ) -> Response[Any]:
     import segno
 

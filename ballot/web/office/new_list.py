@@ -32,7 +32,7 @@ MEMBERS_MAX = 100_000
 """For so many, the officers' process has the memory, and a backup can be restored."""
 
 
-class Doubt(msgspec.Struct, frozen=True):
+class DoubtfulRows(msgspec.Struct, frozen=True):
     """Some rows of a list that may be no members."""
 
     about: Literal["hidden", "total"]
@@ -53,16 +53,16 @@ class NewList(msgspec.Struct, frozen=True):
     shared: Sequence[str]
     notes: Sequence[str]
 
-    def doubt(self, asked: str = "") -> Doubt | None:
+    def doubt(self, asked: str = "") -> DoubtfulRows | None:
         """Returns what to ask next. `asked` says what the last question was about."""
         if number := len(self.hidden):
             question = say_count(
                 number, "{n} hidden row: leave it out?", "{n} hidden rows: leave them out?"
             )
-            return Doubt("hidden", question, self.hidden)
+            return DoubtfulRows("hidden", question, self.hidden)
         if asked != "total" and (found := totals(self.members)):
             text = "“{name}” does not look like a name. Is it the total below the list?"
-            return Doubt("total", say(text, name=found[0].name), found)
+            return DoubtfulRows("total", say(text, name=found[0].name), found)
         return None
 
     def text(self) -> str:
@@ -85,7 +85,7 @@ class NewList(msgspec.Struct, frozen=True):
         return text.getvalue()
 
 
-class Shares(msgspec.Struct, frozen=True):
+class ShareColumn(msgspec.Struct, frozen=True):
     """The place of the shares in a list, for `member_shares.with_shares`."""
 
     column: str = ""
@@ -97,7 +97,7 @@ def read_list(
     name: str,
     notes: list[str],
     proxies_max: int = 0,
-    shares: Shares | None = None,
+    shares: ShareColumn | None = None,
     present: Sequence[Member] = (),
 ) -> NewList:
     """Reads a list. Raises OfficeError with a line for each wrong one, and Unclear.

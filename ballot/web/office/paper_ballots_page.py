@@ -17,10 +17,10 @@ from ballot.election.paper_ballots import Kind, are_missing, needed
 from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing
-from ballot.office.actions import NOT_CLOSED, Desk, View, mark
+from ballot.office.actions import NOT_CLOSED, OfficerActions, VoteState, mark
 from ballot.office.clock import now_ms
-from ballot.office.database import Member, OfficeError, Vote
-from ballot.office.member_changes import Changes, Click
+from ballot.office.database import Member, OfficeError, StoredVote
+from ballot.office.member_changes import Click, MemberChanges
 from ballot.office.paper_ballots import (
     OTHERS,
     Ballots,
@@ -31,10 +31,10 @@ from ballot.office.paper_ballots import (
 )
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
-from ballot.web.base.job_types import Content, Failed, SlipTable
+from ballot.web.base.job_types import Content, Failed, PaperBallotTable
 from ballot.web.base.jobs import run
 from ballot.web.base.responses import go
-from ballot.web.office.context import Office, Officer
+from ballot.web.office.context import Office, SignedInOfficer
 from ballot.web.office.members_page import search_text
 
 PATH = "/office/{facility:str}/{id:str}/slips"
@@ -46,7 +46,7 @@ NEEDS: dict[Kind, str] = {
 }
 
 
-class Row(msgspec.Struct, frozen=True):
+class PaperVoterRow(msgspec.Struct, frozen=True):
     """A member on the page. `value` goes back to the site if this one votes on paper."""
 
     name: str
@@ -56,7 +56,7 @@ class Row(msgspec.Struct, frozen=True):
     is_again: bool
 
 
-class Question(msgspec.Struct, frozen=True):
+class BoxQuestion(msgspec.Struct, frozen=True):
     """A question whose ballots are entered. `totals` are the fields for numbers of ballots.
 
     `needs_table`: they do not say what is on all ballots.
@@ -68,7 +68,7 @@ class Question(msgspec.Struct, frozen=True):
     needs_table: bool
 
 
-def _state(view: View, member: Member) -> str:
+def _state(view: VoteState, member: Member) -> str:
     on_paper = view.on_paper(member.code)
     if on_paper == {True}:
         return say("Votes on paper")
@@ -79,7 +79,7 @@ def _state(view: View, member: Member) -> str:
     return say("Has voted in a browser") if view.has_ballot(member.code) else ""
 
 
-def _rows(view: View, members: Sequence[Member], find: str, again: str) -> list[Row]:
+def _rows(view: VoteState, members: Sequence[Member], find: str, again: str) -> list[PaperVoterRow]:
     """Returns the members that a search finds. `again` is the id of a click without an answer."""
     wanted, rows = find.casefold(), []
     for member in members:
@@ -93,11 +93,11 @@ def _rows(view: View, members: Sequence[Member], find: str, again: str) -> list[
             by = member.email
             if member.proxy:
                 by = say("{name} votes for this member", name=member.proxy.name)
-            rows.append(Row(member.name, by, state, value, is_again))
+            rows.append(PaperVoterRow(member.name, by, state, value, is_again))
     return rows
 
 
-def _questions(vote: Vote, view: View) -> list[Question]:
+def _questions(vote: StoredVote, view: VoteState) -> list[BoxQuestion]:
     """Returns the questions whose ballots on paper are missing."""
     found = []
     for number, (key, sealed) in enumerate(vote.sealed.items(), start=1):
@@ -108,11 +108,11 @@ def _questions(vote: Vote, view: View) -> list[Question]:
         has_totals = takes_totals(sealed.contest)
         names = [(id, name.full) for id, name in candidate_names(contest).items() if has_totals]
         others = [(id, say(text)) for id, text in OTHERS.items()]
-        found.append(Question(number, sealed.title, (*names, *others), not has_totals))
+        found.append(BoxQuestion(number, sealed.title, (*names, *others), not has_totals))
     return found
 
 
-def advice(vote: Vote, view: View, members: Sequence[Member]) -> str:
+def advice(vote: StoredVote, view: VoteState, members: Sequence[Member]) -> str:
     """Says which kind of ballot a secret vote needs next, or nothing."""
     if vote.secrecy == "named":
         return ""
@@ -138,8 +138,8 @@ def advice(vote: Vote, view: View, members: Sequence[Member]) -> str:
 
 async def _page(
     office: Office,
-    officer: Officer,
-    vote: Vote,
+    officer: SignedInOfficer,
+    vote: StoredVote,
     *,
     find: str = "",
     problem: str = "",
@@ -177,7 +177,9 @@ async def _page(
 
 @get(PATH, include_in_schema=False)
 async def slips_page(
-    office: NamedDependency[Office], officer: NamedDependency[Officer], vote: NamedDependency[Vote]
+    office: NamedDependency[Office],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Shows who votes on paper, and the place to enter the box."""
     if not vote.sealed:
@@ -189,8 +191,8 @@ async def slips_page(
 async def slips_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Marks a member who votes on paper, or enters what was in the box."""
     sent = await request.form()
@@ -211,7 +213,7 @@ async def slips_form(
     return await _page(office, officer, vote, find=find, problem=problem, again=again, typed=form)
 
 
-async def _mark(changes: Changes, form: Mapping[str, str]) -> str:
+async def _mark(changes: MemberChanges, form: Mapping[str, str]) -> str:
     """Marks one member. Returns the name. Raises OfficeError."""
     number, shown, id = (*form["member"].split(), "", "", "")[:3]
     if not (number.isascii() and number.isdecimal() and len(number) < 10):
@@ -223,9 +225,9 @@ async def _mark(changes: Changes, form: Mapping[str, str]) -> str:
 
 async def _count(
     office: Office,
-    officer: Officer,
+    officer: SignedInOfficer,
     elections: Elections,
-    vote: Vote,
+    vote: StoredVote,
     form: Mapping[str, str],
     sent: FormMultiDict,
 ) -> None:
@@ -254,7 +256,7 @@ async def _count(
         ballots[key] = from_totals(sealed, totals)
         if isinstance(file, UploadFile) and file.filename:
             candidates = view.questions[key].candidates
-            table = SlipTable(file.filename, await file.read(), sealed, candidates)
+            table = PaperBallotTable(file.filename, await file.read(), sealed, candidates)
             ballots[key] += await _read(table)
         elif question.needs_table and sum(number for number, _ in ballots[key]) < box:
             text = "Choose a table with the ballots of “{title}”."
@@ -272,7 +274,7 @@ async def _count(
                 raise OfficeError(f"{say(NEEDS[kind])} {more}")
     if not view.waits(CountSlips):  # a writer can record the box, and never answer
         office.boxes.enter(vote.key, officer.name, ballots)
-    await Desk(elections, vote, office.can_read).act(
+    await OfficerActions(elections, vote, office.can_read).act(
         CountSlips,
         form.get("id", ""),
         form.get("seen", ""),
@@ -284,7 +286,7 @@ async def _count(
     office.boxes.enter(vote.key, officer.name, ballots)
 
 
-async def _read(table: SlipTable) -> Ballots:
+async def _read(table: PaperBallotTable) -> Ballots:
     """Reads a table in a process of its own, since it can need much memory. Raises OfficeError."""
     answer = await run(table)
     if isinstance(answer, Content):

@@ -34,40 +34,47 @@ from ballot.election.messages import (
     ElectionClosed,
     ExtendElection,
     InvalidateElection,
+    Officer,
     OpenElection,
     SkipCommunity,
     TieDecision,
     ValidateElection,
     WithdrawCandidate,
 )
-from ballot.election.messages import Officer as OfficerEntry
 from ballot.election.quorum import quorum_number
 from ballot.i18n.language import current, say, say_count
 from ballot.i18n.local_time import BadTime, time_ms
 from ballot.i18n.machine_zone import machine_zone
 from ballot.i18n.numbers import listing
-from ballot.office.actions import LOOK_AGAIN, NOT_CLOSED, Desk, Missing, NoOfficer, View
+from ballot.office.actions import (
+    LOOK_AGAIN,
+    NOT_CLOSED,
+    Missing,
+    NoOfficer,
+    OfficerActions,
+    VoteState,
+)
 from ballot.office.clock import now_ms
 from ballot.office.communities import holders
-from ballot.office.database import Member, OfficeError, Vote
-from ballot.office.draft.form import BadPaper, definitions, motion_buttons
+from ballot.office.database import Member, OfficeError, StoredVote
+from ballot.office.draft.form import BadDraft, definitions, motion_buttons
 from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
 from ballot.office.mail.to_officers import told
 from ballot.office.members.proxies import sentences
 from ballot.office.members.share_column import total
 from ballot.office.sealing import check_paper, create, freeze, may_seal
 from ballot.report.conditions import conditions
-from ballot.report.minutes import Question, minutes, question
+from ballot.report.minutes import MinutesQuestion, minutes, question
 from ballot.report.names import candidate_names, question_titles, visible, with_usual_answers
 from ballot.report.notes import reason_text
 from ballot.report.sentences import answer, method_sentences, result_status
 from ballot.report.shares import members_sentence
 from ballot.report.stages import AFTER_CLOSE
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import Form, field, form_data
 from ballot.web.base.jobs import CountError
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download, go
-from ballot.web.office.context import Office, Officer, revision_of
+from ballot.web.office.context import Office, SignedInOfficer, revision_of
 from ballot.web.office.home import steps
 from ballot.web.office.vote_trouble import broken_rules, changed_key, envelope_news
 from ballot.web.office.waiting_requests import Waiting, as_shown, box_line, waiting_requests
@@ -101,13 +108,15 @@ COMMANDS: dict[str, type[Command]] = {
 # ------------------------------------------------------------ before sealing
 
 
-async def _draft(office: Office, officer: Officer, vote: Vote, problem: str = "") -> Response[Any]:
+async def _draft(
+    office: Office, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
+) -> Response[Any]:
     members, officers = office.store.members(vote.key), office.store.officers()
     plain = say_count(len(members), "{n} member", "{n} members")
     found, missing, warnings = list[Definition](), "", list[str]()
     try:
         found = [*definitions(vote.paper, vote.key).values()]
-    except BadPaper as error:
+    except BadDraft as error:
         missing = str(error)
     if found:
         warnings = doubts(found, len(members), int(time.time() * 1000))
@@ -140,7 +149,7 @@ async def _draft(office: Office, officer: Officer, vote: Vote, problem: str = ""
     )
 
 
-async def _namesakes(office: Office, officer: Officer, vote: Vote) -> list[Namesake]:
+async def _namesakes(office: Office, officer: SignedInOfficer, vote: StoredVote) -> list[Namesake]:
     """Returns the other votes of this community with the same title. Void ones are repeated."""
     title, community = vote.paper.title, vote.key.partition("/")[0]
     found = [
@@ -163,7 +172,7 @@ async def _namesakes(office: Office, officer: Officer, vote: Vote) -> list[Names
     return found
 
 
-async def _seal(office: Office, officer: Officer, vote: Vote, revision: int) -> None:
+async def _seal(office: Office, officer: SignedInOfficer, vote: StoredVote, revision: int) -> None:
     """Seals a vote, or continues after an interruption. Raises OfficeError."""
     async with office.elections(office.token) as cluster, office.elections(officer.token) as own:
         if not vote.sealed:
@@ -177,7 +186,7 @@ async def _seal(office: Office, officer: Officer, vote: Vote, revision: int) -> 
 
 
 async def _sealed(
-    office: Office, counts: Counts, officer: Officer, vote: Vote, problem: str = ""
+    office: Office, counts: Counts, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
 ) -> Response[Any]:
     async with office.elections(officer.token) as elections:
         view, members = await office.changes(elections, vote).look()
@@ -232,7 +241,11 @@ async def _sealed(
 
 
 def _waiting(
-    office: Office, officer: Officer, vote: Vote, view: View, members: Sequence[Member]
+    office: Office,
+    officer: SignedInOfficer,
+    vote: StoredVote,
+    view: VoteState,
+    members: Sequence[Member],
 ) -> list[Waiting]:
     """Returns the requests as the page shows them. `_answer` compares forms with the same."""
     named = {k: with_names(each, view.questions[k].candidates) for k, each in vote.sealed.items()}
@@ -249,7 +262,9 @@ def _waiting(
     )
 
 
-def _entered_box(office: Office, officer: Officer, vote: Vote, view: View) -> list[str]:
+def _entered_box(
+    office: Office, officer: SignedInOfficer, vote: StoredVote, view: VoteState
+) -> list[str]:
     """Returns the numbers of the box that this officer has entered, unless it was declined."""
     waits = any(
         isinstance(each.gist, CountSlips) and each.gist.actor == officer.name
@@ -266,7 +281,7 @@ def _when(at: int | UnsetType, zone: str) -> str:
     return current().when(at, zone) if at else ""
 
 
-def _told(office: Office, vote: Vote, view: View, officer: Officer) -> str:
+def _told(office: Office, vote: StoredVote, view: VoteState, officer: SignedInOfficer) -> str:
     """Says which other officers learn of a request, and whom this one must tell."""
     found, said = told(office.store, vote, view, officer.name), []
     if office.mail is None and (others := sorted(found.by_mail + found.not_yet)):
@@ -306,7 +321,7 @@ class OpenTie(msgspec.Struct, frozen=True):
     how: str = ""
 
 
-async def _ties(office: Office, counts: Counts, vote: Vote, view: View) -> list[OpenTie]:
+async def _ties(office: Office, counts: Counts, vote: StoredVote, view: VoteState) -> list[OpenTie]:
     """Returns the ties about which officers can decide, also anew, until the result is final."""
     found = []
     for key, sealed in vote.sealed.items():
@@ -329,7 +344,7 @@ async def _ties(office: Office, counts: Counts, vote: Vote, view: View) -> list[
     return found
 
 
-def _candidates(vote: Vote, view: View) -> list[tuple[str, list[tuple[str, str]]]]:
+def _candidates(vote: StoredVote, view: VoteState) -> list[tuple[str, list[tuple[str, str]]]]:
     """Returns the title of each question, with a value for forms and the name of each candidate."""
     found = []
     for key, sealed in vote.sealed.items():
@@ -341,7 +356,7 @@ def _candidates(vote: Vote, view: View) -> list[tuple[str, list[tuple[str, str]]
     return found
 
 
-def _quorums(vote: Vote, eligible: int, voted: int) -> list[str]:
+def _quorums(vote: StoredVote, eligible: int, voted: int) -> list[str]:
     """Returns how many ballots each question with a quorum needs, and whether they are there."""
     found = []
     for definition in vote.sealed.values():
@@ -356,10 +371,10 @@ def _quorums(vote: Vote, eligible: int, voted: int) -> list[str]:
     return found
 
 
-async def _away(office: Office, vote: Vote) -> list[str]:
+async def _away(office: Office, vote: StoredVote) -> list[str]:
     """Returns the communities whose copies of some question do not answer."""
 
-    async def of_question(known: Known) -> set[str]:
+    async def of_question(known: KnownElection) -> set[str]:
         nodes = known.record.members
         copies = await asyncio.gather(*(office.reader.copy(known.key, node) for node in nodes))
         here = {parse_node(n).data_centre for n, copy in zip(nodes, copies, strict=True) if copy}
@@ -373,7 +388,7 @@ async def _away(office: Office, vote: Vote) -> list[str]:
 
 
 async def _show(
-    office: Office, counts: Counts, officer: Officer, vote: Vote, problem: str = ""
+    office: Office, counts: Counts, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
 ) -> Response[Any]:
     """Returns the page of a vote, with a problem if there is one."""
     if not vote.sealed:
@@ -398,8 +413,8 @@ async def _show(
 async def vote_page(
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
     read: FromQuery[str] = "",
 ) -> Response[Any]:
     """The state of the vote, and the next step. `read`: the revision of the list just checked."""
@@ -413,8 +428,8 @@ async def vote_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
-    officer: NamedDependency[Officer],
-    vote: NamedDependency[Vote],
+    officer: NamedDependency[SignedInOfficer],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Carries out what a button says."""
     form = await form_data(request)
@@ -430,15 +445,15 @@ async def vote_form(
                 await _answer(office, officer, elections, vote, form)
         else:
             async with office.elections(officer.token) as elections:
-                desk = Desk(elections, vote, office.can_read)
-                await _act(desk, vote, action, form, office.store.officers())
+                actions = OfficerActions(elections, vote, office.can_read)
+                await _act(actions, vote, action, form, office.store.officers())
     except OfficeError as error:
         return await _show(office, counts, officer, office.vote(vote.key), str(error))
     return go(f"/office/{vote.key}")
 
 
 async def _answer(
-    office: Office, officer: Officer, elections: Elections, vote: Vote, form: Form
+    office: Office, officer: SignedInOfficer, elections: Elections, vote: StoredVote, form: Form
 ) -> None:
     """Agrees to what the page has shown of a request, or declines it. Raises OfficeError."""
     view, members = await office.changes(elections, vote).look()
@@ -447,17 +462,17 @@ async def _answer(
     found = as_shown(waiting, field(form, "id"), field(form, "shown"), agrees=agrees)
     if not found:
         raise OfficeError(say(LOOK_AGAIN))
-    desk, seen = Desk(elections, vote), field(form, "seen")
+    actions, seen = OfficerActions(elections, vote), field(form, "seen")
     if not agrees:
-        await desk.decline([each.request for each in found], seen)
+        await actions.decline([each.request for each in found], seen)
     elif found[0].problem:
         raise OfficeError(found[0].problem)
     else:
-        await desk.confirm(found[0].request, seen)
+        await actions.confirm(found[0].request, seen)
 
 
 async def _act(
-    desk: Desk, vote: Vote, action: str, form: Form, known: Sequence[OfficerEntry]
+    actions: OfficerActions, vote: StoredVote, action: str, form: Form, known: Sequence[Officer]
 ) -> None:
     """Sends the command of a button. `known` are all officers of the site. Raises OfficeError."""
     id, seen = field(form, "id"), field(form, "seen")
@@ -473,35 +488,37 @@ async def _act(
             ) from None
         if closes <= time.time() * 1000:
             raise OfficeError(say("This closing time is in the past."))
-        await desk.act(ExtendElection, id, seen, closes=closes, reason=field(form, "reason"))
+        await actions.act(ExtendElection, id, seen, closes=closes, reason=field(form, "reason"))
     elif action == "officers":
-        present = (await desk.look()).any_officers
+        present = (await actions.look()).any_officers
         # Who has got a new link is newer here. But guests are not known here, only their namesakes.
         newest = (*known, *present) if vote.guests else (*present, *known)
         by_name = {each.name: each for each in newest}
         chosen = sorted({*form.get("officer", ())} & {*by_name})
         officers = tuple(by_name[name] for name in chosen)
-        await desk.act(ChangeOfficers, id, seen, officers=officers, reason=field(form, "reason"))
+        await actions.act(ChangeOfficers, id, seen, officers=officers, reason=field(form, "reason"))
     elif community := field(form, "skip"):
-        await desk.act(SkipCommunity, id, seen, community=community, reason=field(form, "reason"))
+        await actions.act(
+            SkipCommunity, id, seen, community=community, reason=field(form, "reason")
+        )
     elif action in ("withdraw", "correct"):
-        await _change_candidate(desk, action, form)
+        await _change_candidate(actions, action, form)
     elif action == "tie":
         key, tied = field(form, "question"), tuple(form.get("tied", ()))
         decision = TieDecision(tied, tuple(form.get("winner", ())), field(form, "how"))
-        await desk.act(
+        await actions.act(
             DecideTie, id, seen, only=(key,), decision=decision, reason=field(form, "reason")
         )
     elif action in COMMANDS:
-        view = await desk.look()
+        view = await actions.look()
         if id not in view.request_ids and view.waits(COMMANDS[action]):
             raise OfficeError(say("An officer has asked for this already."))
-        await desk.act(COMMANDS[action], id, seen, reason=field(form, "reason"))
+        await actions.act(COMMANDS[action], id, seen, reason=field(form, "reason"))
     else:
         raise HTTPException(say("This is no button of this page."), status_code=400)
 
 
-async def _change_candidate(desk: Desk, action: str, form: Form) -> None:
+async def _change_candidate(actions: OfficerActions, action: str, form: Form) -> None:
     """Takes out a candidate, or corrects a name. Raises OfficeError."""
     key, _, candidate = field(form, "candidate").partition(" ")
     name = " ".join(field(form, "name").split())
@@ -511,7 +528,7 @@ async def _change_candidate(desk: Desk, action: str, form: Form) -> None:
         text = "Write the correct name." if action == "correct" else "Take out the new name first."
         raise OfficeError(say(text))
     more: dict[str, Any] = {"name": name} if action == "correct" else {}
-    await desk.act(
+    await actions.act(
         CorrectName if action == "correct" else WithdrawCandidate,
         field(form, "id"),
         field(form, "seen"),
@@ -527,7 +544,9 @@ async def _change_candidate(desk: Desk, action: str, form: Form) -> None:
 
 @get(f"{PATH}/minutes", include_in_schema=False)
 async def minutes_file(
-    office: NamedDependency[Office], counts: NamedDependency[Counts], vote: NamedDependency[Vote]
+    office: NamedDependency[Office],
+    counts: NamedDependency[Counts],
+    vote: NamedDependency[StoredVote],
 ) -> Response[Any]:
     """Returns the result, rules and history of all questions as one HTML file."""
     answers = await asyncio.gather(*(_question(office, counts, key) for key in vote.sealed))
@@ -551,7 +570,7 @@ async def export_file(
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
     exports: NamedDependency[Exports],
-    vote: NamedDependency[Vote],
+    vote: NamedDependency[StoredVote],
     number: FromPath[int],
 ) -> Response[Any]:
     """Returns a question for `ballot verify`, also of a vote by share, where others get none."""
@@ -566,7 +585,7 @@ async def export_file(
     return download(content, f"{key}.zip", "application/zip", NO_CACHE)
 
 
-async def _question(office: Office, counts: Counts, key: str) -> tuple[Question, int]:
+async def _question(office: Office, counts: Counts, key: str) -> tuple[MinutesQuestion, int]:
     """Returns the result of a question, and how many members could vote."""
     known = await office.reader.election(key)
     if known is None or not known.closed or known.figures.status == "voided":

@@ -9,14 +9,14 @@ from ballot.actors.commands import ABSENT_MS
 from ballot.election.opening import present_step, waits_for_key
 from ballot.election.state import Status
 from ballot.i18n.language import say
-from ballot.office.actions import View
+from ballot.office.actions import VoteState
 from ballot.office.clock import now_ms
 from ballot.office.communities import other_key, public_key
-from ballot.office.database import Vote
+from ballot.office.database import StoredVote
 from ballot.report.names import question_titles
 from ballot.report.opening_news import News, opening_news
 from ballot.report.sentences import answer
-from ballot.web.base.cluster_view import opening_of
+from ballot.web.base.cluster_reader import opening_of
 from ballot.web.base.jobs import broken_text
 from ballot.web.office.context import Office
 from ballot.web.results.counts import Counts
@@ -25,7 +25,7 @@ KEY_SECONDS_MAX = 1.0
 """How long the page waits for the key of a site. One that is slower is taken to have its own."""
 
 
-async def broken_rules(office: Office, counts: Counts, vote: Vote) -> list[str]:
+async def broken_rules(office: Office, counts: Counts, vote: StoredVote) -> list[str]:
     """Says of each question whose log has failed the audit which rule it breaks."""
     questions = [k for k in map(office.reader.known, vote.sealed) if k and k.definition]
     found = await asyncio.gather(*(counts.broken(each, will_count=False) for each in questions))
@@ -37,7 +37,7 @@ async def broken_rules(office: Office, counts: Counts, vote: Vote) -> list[str]:
     ]
 
 
-async def changed_key(office: Office, vote: Vote, view: View) -> str:
+async def changed_key(office: Office, vote: StoredVote, view: VoteState) -> str:
     """Says which community cannot do its part in a secret vote, because it was set up anew."""
     if vote.secrecy != "secret" or view.status not in ("sealed", "open", "opening"):
         return ""
@@ -58,7 +58,7 @@ async def changed_key(office: Office, vote: Vote, view: View) -> str:
     return f"{problem} {what_now}" if problem else ""
 
 
-async def envelope_news(office: Office, view: View) -> News | None:
+async def envelope_news(office: Office, view: VoteState) -> News | None:
     """Returns what the communities do for the envelopes, if some question waits for that."""
     asked = (_news(office, key, each.status) for key, each in view.questions.items())
     found = [each for each in await asyncio.gather(*asked) if each is not None]

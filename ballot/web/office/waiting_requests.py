@@ -26,26 +26,26 @@ from ballot.election.messages import (
     Definition,
     ExtendElection,
     InvalidateBallot,
+    Officer,
     RemoveVoters,
     SendMails,
     ValidateBallot,
     WithdrawCandidate,
 )
-from ballot.election.messages import Officer as OfficerEntry
 from ballot.election.paper_ballots import box_number
 from ballot.election.scores import choice_to_scores
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.waiting import ends_with
 from ballot.i18n.language import ENGLISH, current, say, say_count, speaking
 from ballot.i18n.numbers import listing, number
-from ballot.office.actions import Request, View
+from ballot.office.actions import Request, VoteState
 from ballot.office.database import Mailing, Member
 from ballot.office.paper_ballots import OTHERS, Ballots
 from ballot.office.request_words import NOTHING, names_of, request_in_words, whole_names
 from ballot.report.names import question_titles, visible, with_usual_answers
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
-from ballot.web.office.context import Officer
+from ballot.web.office.context import SignedInOfficer
 from ballot.web.voting.ballot_form import TOO_MANY
 
 Hashes: TypeAlias = Callable[[Iterable[str]], Sequence[bytes]]
@@ -90,15 +90,15 @@ class Details(msgspec.Struct):
 
 
 def waiting_requests(
-    view: View,
+    view: VoteState,
     members: Sequence[Member],
-    officer: Officer,
+    officer: SignedInOfficer,
     zone: str,
     now: int = 0,
     hashes: Hashes = code_hashes,
     sealed: Mapping[str, Definition] = NOTHING,
     *,
-    officers: Sequence[OfficerEntry] = (),
+    officers: Sequence[Officer] = (),
     mailings: Sequence[Mailing] = (),
 ) -> list[Waiting]:
     """Returns what waits for another officer, as this one sees it at a time in ms.
@@ -161,11 +161,11 @@ class _Words:
 
     def __init__(
         self,
-        view: View,
+        view: VoteState,
         members: Sequence[Member],
         hashes: Hashes,
         sealed: Mapping[str, Definition],
-        officers: Sequence[OfficerEntry],
+        officers: Sequence[Officer],
         mailings: Sequence[Mailing],
     ) -> None:
         self._view, self._members, self._hashes = view, members, hashes

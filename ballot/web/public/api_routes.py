@@ -33,7 +33,7 @@ from ballot.web.base.api_types import (
     FigureNames,
     Problem,
 )
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import LogIsBroken
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE, After, details_of, questions_of
 from ballot.web.base.responses import NOT_CONNECTED, download
@@ -84,7 +84,7 @@ async def api_community(signer: NamedDependency[Signer]) -> Community:
 
 
 @get("/api/elections", summary="All elections", responses=problems(503))
-async def api_elections(reader: NamedDependency[Reader], after: After = "") -> ElectionList:
+async def api_elections(reader: NamedDependency[ClusterReader], after: After = "") -> ElectionList:
     """Returns at most 100 elections; `next` continues the list."""
     if not (reader.connected or reader.elections()):
         raise ServiceUnavailableException(NOT_CONNECTED)
@@ -96,7 +96,9 @@ async def api_elections(reader: NamedDependency[Reader], after: After = "") -> E
 
 @get(ELECTION, summary="One election", responses=problems(404, 503))
 async def api_election(
-    reader: NamedDependency[Reader], counts: NamedDependency[Counts], known: NamedDependency[Known]
+    reader: NamedDependency[ClusterReader],
+    counts: NamedDependency[Counts],
+    known: NamedDependency[KnownElection],
 ) -> ElectionDetails:
     """Returns its status, its candidates and rules, and how current this site is."""
     details, broken = await asyncio.gather(details_of(reader, known), counts.broken(known))
@@ -108,7 +110,7 @@ async def api_election(
 
 @get(f"{ELECTION}/results", summary="The result of an election", responses=problems(404, 409, 503))
 async def api_results(
-    counts: NamedDependency[Counts], known: NamedDependency[Known]
+    counts: NamedDependency[Counts], known: NamedDependency[KnownElection]
 ) -> Response[ElectionResult]:
     """Returns the count of this community. Before the close, the status is 409.
 
@@ -131,7 +133,7 @@ async def api_results(
     responses=problems(403, 404, 409, 503),
 )
 async def api_results_csv(
-    counts: NamedDependency[Counts], known: NamedDependency[Known]
+    counts: NamedDependency[Counts], known: NamedDependency[KnownElection]
 ) -> Response[str]:
     """Returns a line for each candidate, and a column for each round."""
     result = await all_figures_of(counts, known)
@@ -148,7 +150,7 @@ async def api_export(
     counts: NamedDependency[Counts],
     others: NamedDependency[OtherSites],
     exports: NamedDependency[Exports],
-    known: NamedDependency[Known],
+    known: NamedDependency[KnownElection],
 ) -> Response[bytes]:
     """Returns a file for `ballot verify`, which counts again and checks the signatures."""
     result = await all_figures_of(counts, known)
@@ -169,7 +171,7 @@ async def api_export(
 async def api_ballots_csv(
     counts: NamedDependency[Counts],
     exports: NamedDependency[Exports],
-    known: NamedDependency[Known],
+    known: NamedDependency[KnownElection],
 ) -> Response[str]:
     """Returns how many votes each choice has, without codes, order or time."""
     content = await exports.file(known, await all_figures_of(counts, known), "ballots.csv")
@@ -185,7 +187,7 @@ async def api_ballots_csv(
 async def api_ballots_blt(
     counts: NamedDependency[Counts],
     exports: NamedDependency[Exports],
-    known: NamedDependency[Known],
+    known: NamedDependency[KnownElection],
 ) -> Response[str]:
     """Returns the common format of programs that count ranked ballots."""
     definition = closed(known).sealed
@@ -202,13 +204,13 @@ async def api_ballots_blt(
     f"{ELECTION}/figures", summary="The figures that plug-ins compute", responses=problems(404, 503)
 )
 async def api_figures(
-    reader: NamedDependency[Reader], known: NamedDependency[Known]
+    reader: NamedDependency[ClusterReader], known: NamedDependency[KnownElection]
 ) -> FigureNames:
     """Returns their names."""
     return FigureNames(known.key, tuple(await _names(reader, known)))
 
 
-async def _names(reader: Reader, known: Known) -> list[str]:
+async def _names(reader: ClusterReader, known: KnownElection) -> list[str]:
     answer = await reader.project(known, "")
     if answer is None:
         raise ServiceUnavailableException("No copy of this election answers now; try again.")
@@ -221,7 +223,9 @@ async def _names(reader: Reader, known: Known) -> list[str]:
     responses=problems(403, 404, 409, 503),
 )
 async def api_figure(
-    reader: NamedDependency[Reader], known: NamedDependency[Known], name: FromPath[str]
+    reader: NamedDependency[ClusterReader],
+    known: NamedDependency[KnownElection],
+    name: FromPath[str],
 ) -> Figure:
     """Returns its value. If the plug-in has stopped, only the version and the kind of error."""
     if known.sealed.by_share:
@@ -244,7 +248,7 @@ async def api_figure(
 
 
 @get(f"{ELECTION}/map", summary="The copies of an election", responses=problems(404, 503))
-async def api_map(maps: NamedDependency[Maps], known: NamedDependency[Known]) -> MapState:
+async def api_map(maps: NamedDependency[Maps], known: NamedDependency[KnownElection]) -> MapState:
     """Returns all nodes, and which of them have copies. Numbers are null while voting is open."""
     return state_of(await maps.find(known))
 
@@ -253,7 +257,7 @@ async def api_map(maps: NamedDependency[Maps], known: NamedDependency[Known]) ->
     f"{ELECTION}/history", summary="What has happened to an election", responses=problems(404, 503)
 )
 async def api_history(
-    reader: NamedDependency[Reader],
+    reader: NamedDependency[ClusterReader],
     histories: NamedDependency[Histories],
     facility: FromPath[str],
     id: FromPath[str],
@@ -277,7 +281,7 @@ async def api_history(
 )
 async def api_follow(
     request: Request[Any, Any, Any],
-    reader: NamedDependency[Reader],
+    reader: NamedDependency[ClusterReader],
     histories: NamedDependency[Histories],
     facility: FromPath[str],
     id: FromPath[str],
@@ -301,7 +305,9 @@ async def api_follow(
     responses=problems(503),
 )
 async def api_events(
-    request: Request[Any, Any, Any], reader: NamedDependency[Reader], after: FromQuery[str] = ""
+    request: Request[Any, Any, Any],
+    reader: NamedDependency[ClusterReader],
+    after: FromQuery[str] = "",
 ) -> EventStream:
     """Sends the event `election` for each change, with the same content as in the list.
 

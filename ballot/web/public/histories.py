@@ -16,7 +16,7 @@ from ballot.election.messages import Definition
 from ballot.report.history import Line, history_lines, merged_lines, sentence
 from ballot.report.names import question_titles
 from ballot.web.base.api_types import HistoryChange
-from ballot.web.base.cluster_view import POLL_SECONDS, Reader
+from ballot.web.base.cluster_reader import POLL_SECONDS, ClusterReader
 from ballot.web.base.streams import EventStream, TooManyReaders, event
 
 TOPICS_MAX = 200
@@ -34,7 +34,9 @@ def _in_order(changes: Mapping[str, Sequence[Change]]) -> list[tuple[str, Change
     return sorted(found, key=lambda each: each[1].at)  # equal times keep their order
 
 
-async def vote_history(reader: Reader, sealed: Mapping[str, Definition]) -> list[Line] | None:
+async def vote_history(
+    reader: ClusterReader, sealed: Mapping[str, Definition]
+) -> list[Line] | None:
     """Returns the history of a whole vote for people, or None if that of a question is missing."""
     found = await asyncio.gather(*map(reader.history, sealed))
     if not all(found):
@@ -49,7 +51,7 @@ async def vote_history(reader: Reader, sealed: Mapping[str, Definition]) -> list
 class Topic:
     """The changes of an election, or of all questions of a paper."""
 
-    def __init__(self, key: str, questions: Sequence[str], reader: Reader) -> None:
+    def __init__(self, key: str, questions: Sequence[str], reader: ClusterReader) -> None:
         self.key, self.questions = key, tuple(questions)
         self._reader = reader
         self._changes: dict[str, list[Change]] = {question: [] for question in questions}
@@ -145,7 +147,7 @@ def _is_late(changes: Sequence[Change], known: Sequence[Change]) -> bool:
 class Histories:
     """Reads the elections that somebody follows, until nobody does."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: ClusterReader) -> None:
         self._reader = reader
         self._topics: dict[str, Topic] = {}
         self._tasks = set[asyncio.Task[None]]()

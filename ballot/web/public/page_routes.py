@@ -20,7 +20,7 @@ from ballot.report.history import Line, history_lines
 from ballot.report.html import Site, fill, language_links
 from ballot.report.result_page import history_part, sites_part
 from ballot.report.stages import STAGES, Group
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.guard import LOOPBACK
 from ballot.web.base.jobs import broken_text
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE, SCHEMA, After, details_of, find, questions_of
@@ -40,7 +40,7 @@ from ballot.web.results.other_sites import OtherSites
 
 @get("/", include_in_schema=False)
 async def home(
-    reader: NamedDependency[Reader],
+    reader: NamedDependency[ClusterReader],
     counts: NamedDependency[Counts],
     others: NamedDependency[OtherSites],
     after: After = "",
@@ -59,7 +59,7 @@ async def home(
     return html(page)
 
 
-def _place(known: Known) -> tuple[int, float, str]:
+def _place(known: KnownElection) -> tuple[int, float, str]:
     """Sorts a list: open elections that close soon, the latest results, what opens next."""
     closes, group = known.figures.closes, get_args(Group).index(known.stage().group)
     time = -closes if known.closed else closes or float("inf")
@@ -67,7 +67,7 @@ def _place(known: Known) -> tuple[int, float, str]:
 
 
 def _listed(
-    counts: Counts, shown: Sequence[Known], communities: Collection[str] = ()
+    counts: Counts, shown: Sequence[KnownElection], communities: Collection[str] = ()
 ) -> list[Listed]:
     """Returns elections as a list shows them. Those without a result are counted soon.
 
@@ -83,7 +83,7 @@ def _listed(
     return found
 
 
-def _of(known: Known, communities: Collection[str]) -> tuple[str, ...]:
+def _of(known: KnownElection, communities: Collection[str]) -> tuple[str, ...]:
     """Returns what tells an election from others with the same title."""
     sealed, figures = known.sealed, known.figures
     title = sealed.paper.title if sealed.paper else ""
@@ -104,7 +104,7 @@ def _of(known: Known, communities: Collection[str]) -> tuple[str, ...]:
 
 @get("/elections/{facility:str}/{id:str}", include_in_schema=False)
 async def election(
-    reader: NamedDependency[Reader],
+    reader: NamedDependency[ClusterReader],
     counts: NamedDependency[Counts],
     others: NamedDependency[OtherSites],
     facility: FromPath[str],
@@ -148,7 +148,7 @@ async def election(
     return html(page)
 
 
-def _time_of(known: Known) -> str:
+def _time_of(known: KnownElection) -> str:
     """Says when voting opens or closes, before it has closed."""
     sealed, stage = known.sealed, known.stage()
     if stage.is_open:
@@ -159,7 +159,9 @@ def _time_of(known: Known) -> str:
 
 @get("/elections/{facility:str}/{id:str}/map", include_in_schema=False)
 async def election_map(
-    reader: NamedDependency[Reader], maps: NamedDependency[Maps], known: NamedDependency[Known]
+    reader: NamedDependency[ClusterReader],
+    maps: NamedDependency[Maps],
+    known: NamedDependency[KnownElection],
 ) -> Response[str]:
     """The map: the copies of an election, and what happens to them."""
     site = Site(reader.community, reader.feed.last_id, known.key)
@@ -178,7 +180,7 @@ class Framed(msgspec.Struct, frozen=True):
 
 @get("/elections/{facility:str}/{id:str}/frame", include_in_schema=False)
 async def frame(
-    reader: NamedDependency[Reader],
+    reader: NamedDependency[ClusterReader],
     counts: NamedDependency[Counts],
     facility: FromPath[str],
     id: FromPath[str],
@@ -193,7 +195,7 @@ async def frame(
     return html(fill("frame.html", questions=shown, url=url, community=reader.community))
 
 
-async def _framed(reader: Reader, counts: Counts, key: str) -> Framed:
+async def _framed(reader: ClusterReader, counts: Counts, key: str) -> Framed:
     known = await find(reader, *key.split("/"))
     title, stage = known.sealed.title, known.stage()
     try:
@@ -207,7 +209,7 @@ async def _framed(reader: Reader, counts: Counts, key: str) -> Framed:
 @get("/api", include_in_schema=False)
 async def about_api(
     request: Request[Any, Any, Any],
-    reader: NamedDependency[Reader],
+    reader: NamedDependency[ClusterReader],
     others: NamedDependency[OtherSites],
 ) -> Response[str]:
     """Explains the API to people, with commands for this site and one of its elections."""

@@ -23,8 +23,8 @@ from ballot.report.shares import ONLY_OFFICERS
 from ballot.report.stages import AFTER_CLOSE, STAGES
 from ballot.web.audit.findings import Audits
 from ballot.web.base.api_types import Basis, Broken, Count, ElectionResult
-from ballot.web.base.cluster_view import Known, Reader, is_own
-from ballot.web.base.job_types import Counted, Pages, PageTask, Task
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
+from ballot.web.base.job_types import Counted, PageTask, ResultPages, Task
 from ballot.web.base.jobs import CountError, SharedWork, run, run_nearest
 from ballot.web.base.signatures import SignedCount, Signer
 from ballot.web.secret.key_file import KeyFileError
@@ -64,7 +64,7 @@ class Published(msgspec.Struct, frozen=True):
     status: Status
     answer: bytes
     digest: str
-    pages: Pages
+    pages: ResultPages
     basis: Basis | UnsetType = UNSET
     table: bytes = b""
     figures: bytes = b""
@@ -79,7 +79,7 @@ class Published(msgspec.Struct, frozen=True):
         return msgspec.json.decode(self.answer, type=ElectionResult).result
 
 
-class _Kept(msgspec.Struct, frozen=True):
+class _KeptResult(msgspec.Struct, frozen=True):
     """A result. `ballots` and `status` are what the site had read when it began to count."""
 
     result: Published
@@ -116,22 +116,22 @@ class Counts:
     """
 
     def __init__(
-        self, reader: Reader, signer: Signer, code: str = "", opener: Opener | None = None
+        self, reader: ClusterReader, signer: Signer, code: str = "", opener: Opener | None = None
     ) -> None:
         """`code` is that of the language of the site. `opener` knows when envelopes were opened."""
         self._opener = opener
         self._reader, self._signer, self._language = reader, signer, language(code)
-        self._pages = SharedWork[Pages](
-            at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=Pages.size
+        self._pages = SharedWork[ResultPages](
+            at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=ResultPages.size
         )
-        self._counts = SharedWork[_Kept](
-            at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=_Kept.size
+        self._counts = SharedWork[_KeptResult](
+            at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=_KeptResult.size
         )
         self._audits = Audits(reader)
         self._won: dict[str, _Won] = {}
         self._ahead: asyncio.Task[None] | None = None
 
-    async def result(self, known: Known) -> Published:
+    async def result(self, known: KnownElection) -> Published:
         """Returns the result of a closed election. Raises CountError."""
         kept = self._counts.result(_round(known))
         if kept is not None and known.broken is None and await self._is_current(known, kept):
@@ -145,7 +145,7 @@ class Counts:
                 return kept.result  # such as that before an officer declared it final
             raise StillCounting from None
 
-    async def pages(self, known: Known, published: Published) -> Pages:
+    async def pages(self, known: KnownElection, published: Published) -> ResultPages:
         """Returns the pages of a result in the language of the reader.
 
         If that takes too long, they are in the language of the site, and the next reader gets them.
@@ -164,13 +164,13 @@ class Counts:
         except (CountError, TimeoutError):
             return published.pages
 
-    def winners(self, known: Known) -> tuple[str, ...] | None:
+    def winners(self, known: KnownElection) -> tuple[str, ...] | None:
         """Returns who has won, or None if the present ballots are not counted yet."""
         won = self._won.get(known.key)
         is_current = won is not None and won.ballots == _ballots(known) and known.broken is None
         return won.winners if won and is_current else None
 
-    def headline(self, known: Known) -> str:
+    def headline(self, known: KnownElection) -> str:
         """Returns who has won, and why, or an empty text if the ballots are not counted yet.
 
         In other languages than that of the site, only small results have their reason.
@@ -186,14 +186,14 @@ class Counts:
         result = msgspec.json.decode(won.result, type=Result)
         return headline_with_reason(shown, result, words, won.eligible)
 
-    def is_counted(self, known: Known) -> bool:
+    def is_counted(self, known: KnownElection) -> bool:
         """Returns whether there is a result with the present ballots. If not, it is counted now."""
         if not known.has_result:
             return False
         self.count_ahead([known])
         return self.winners(known) is not None
 
-    async def broken(self, known: Known, *, will_count: bool = True) -> Broken | None:
+    async def broken(self, known: KnownElection, *, will_count: bool = True) -> Broken | None:
         """Returns the rule that the log of an election breaks, None if the site knows of none.
 
         A count audits the log anyway. So a process that `will_count` begins with that.
@@ -203,7 +203,7 @@ class Counts:
             return known.broken
         return await self._audits.broken(known)
 
-    def count_ahead(self, elections: Iterable[Known]) -> None:
+    def count_ahead(self, elections: Iterable[KnownElection]) -> None:
         """Counts closed elections without winners in the background, one after the other.
 
         It does nothing while it still counts for an earlier call.
@@ -213,7 +213,7 @@ class Counts:
             missing.sort(key=lambda known: known.key in self._won)  # those that failed come last
             self._ahead = asyncio.create_task(self._count_all(missing[:AHEAD_MAX]))
 
-    async def _count_all(self, elections: Sequence[Known]) -> None:
+    async def _count_all(self, elections: Sequence[KnownElection]) -> None:
         for known in elections:
             ballots = _ballots(known)
             try:
@@ -221,11 +221,11 @@ class Counts:
             except CountError:
                 self._won[known.key] = _Won(ballots, None)
 
-    def _start(self, known: Known) -> asyncio.Task[_Kept]:
+    def _start(self, known: KnownElection) -> asyncio.Task[_KeptResult]:
         """Returns the count that runs for this election, or starts one. Raises CountError."""
         return self._counts.start(_round(known), lambda: self._count(known))
 
-    async def _is_current(self, known: Known, kept: _Kept) -> bool:
+    async def _is_current(self, known: KnownElection, kept: _KeptResult) -> bool:
         if kept.status != known.figures.status:
             return False  # the page speaks of a final result, and so does the signature
         if kept.ballots != _ballots(known) or time.monotonic() >= kept.signs_at:
@@ -240,7 +240,7 @@ class Counts:
     def _is_own(self, node: str) -> bool:
         return is_own(node, self._reader.community)
 
-    def _has_new_key(self, known: Known) -> bool:
+    def _has_new_key(self, known: KnownElection) -> bool:
         """Returns whether a secret vote has another key for this community, which was set up anew.
 
         `ballot verify` would take its signature for a forged one.
@@ -248,14 +248,14 @@ class Counts:
         own = self._signer.community
         return bool(other_key(known.sealed, {own.name: own.public_key or ""}))
 
-    def _seconds_to_wait(self, known: Known, counted: Counted) -> float:
+    def _seconds_to_wait(self, known: KnownElection, counted: Counted) -> float:
         """Returns how long the day has still to last after which a community was left out."""
         if self._opener is not None:
             with suppress(KeyFileError):  # without the file, it has not seen the day begin
                 return self._opener.seconds_to_wait(known.key, counted.opening)
         return 0.0
 
-    async def _count(self, known: Known) -> _Kept:
+    async def _count(self, known: KnownElection) -> _KeptResult:
         """Counts in a task of its own, and signs a count of the own copy. Raises CountError."""
         ballots = _ballots(known)
         task = Task(self._reader.community, known.key, known.figures.status)
@@ -290,26 +290,26 @@ class Counts:
             counted.figures,
             counted.eligible,
         )
-        return _Kept(
+        return _KeptResult(
             result, time.monotonic(), ballots, task.status, time.monotonic() + (wait or inf)
         )
 
 
-async def _translated(known: Known, published: Published) -> Pages:
+async def _translated(known: KnownElection, published: Published) -> ResultPages:
     """Makes the pages of a result in the language of the reader. Raises CountError."""
     task = PageTask(known.present, published.answer, known.figures.closed_at, published.eligible)
     made = await run(task)
-    if not isinstance(made, Pages):
+    if not isinstance(made, ResultPages):
         raise CountError(say("This page could not be made; try again in a minute."))
     return made
 
 
-def _round(known: Known) -> tuple[str, int]:
+def _round(known: KnownElection) -> tuple[str, int]:
     """Returns what tells a vote from the void one that it repeats."""
     return known.key, known.figures.round
 
 
-def _ballots(known: Known) -> tuple[int, ...]:
+def _ballots(known: KnownElection) -> tuple[int, ...]:
     """Returns numbers that differ if an election can have other winners than before."""
     figures = known.figures
     return (
@@ -327,7 +327,7 @@ class NoResult(HTTPException):
     status_code = 409
 
 
-def closed(known: Known) -> Known:
+def closed(known: KnownElection) -> KnownElection:
     """Returns an election that has a public result. Raises NoResult for others."""
     if known.figures.status == "voided":
         raise NoResult(STAGES["void"].public)
@@ -338,7 +338,7 @@ def closed(known: Known) -> Known:
     return known
 
 
-async def all_figures_of(counts: Counts, known: Known) -> Published:
+async def all_figures_of(counts: Counts, known: KnownElection) -> Published:
     """Returns a result with all its figures. Raises what `result_of` raises, and
     PermissionDeniedException for a vote by share."""
     if known.sealed.by_share:
@@ -346,6 +346,6 @@ async def all_figures_of(counts: Counts, known: Known) -> Published:
     return await result_of(counts, known)
 
 
-async def result_of(counts: Counts, known: Known) -> Published:
+async def result_of(counts: Counts, known: KnownElection) -> Published:
     """Returns the result of an election. Raises NoResult and CountError."""
     return await counts.result(closed(known))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.job_types import BallotFile, Content, FileTask
 from ballot.web.base.jobs import SharedWork, run_nearest
 from ballot.web.base.signatures import SignedCount, signatures_fit
@@ -21,7 +21,7 @@ AT_ONCE_MAX = 1
 class Exports:
     """Makes a file when somebody asks for it, once for all who wait, and again after a change."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: ClusterReader) -> None:
         self._reader = reader
         self._files = SharedWork[bytes](
             at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=len
@@ -29,7 +29,7 @@ class Exports:
 
     async def file(
         self,
-        known: Known,
+        known: KnownElection,
         result: Published,
         file: BallotFile,
         counts: Mapping[str, SignedCount | str] = {},
@@ -51,7 +51,7 @@ class Exports:
         )
         return await asyncio.shield(self._files.start(wanted, lambda: self._make(known, task)))
 
-    async def _make(self, known: Known, task: FileTask) -> bytes:
+    async def _make(self, known: KnownElection, task: FileTask) -> bytes:
         made = await run_nearest(self._reader, known, task)
         assert isinstance(made, Content)
         return made.content

@@ -56,7 +56,7 @@ class OtherCount(SignedCount, frozen=True):
     digest: str | None = None
 
 
-class _Kept(msgspec.Struct, frozen=True):
+class _KeptCount(msgspec.Struct, frozen=True):
     answer: OtherCount | str
     at: float
 
@@ -67,7 +67,7 @@ class OtherSites:
     def __init__(self, community: str, sites: Mapping[str, str]) -> None:
         self._community = community
         self.addresses = dict(sites)
-        self._kept: dict[tuple[str, str], _Kept] = {}
+        self._kept: dict[tuple[str, str], _KeptCount] = {}
         self._asking: dict[tuple[str, str], asyncio.Task[OtherCount | str]] = {}
         self._differences = SharedWork[str](
             at_once=1, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=len
@@ -100,7 +100,7 @@ class OtherSites:
         if isinstance(answer, OtherCount) and (answer.key, answer.count.community) != (key, name):
             answer = OTHER_KEY
         self._kept.pop((name, key), None)
-        self._kept[name, key] = _Kept(answer, time.monotonic())
+        self._kept[name, key] = _KeptCount(answer, time.monotonic())
         if len(self._kept) > KEPT_MAX:
             del self._kept[next(iter(self._kept))]
         return answer

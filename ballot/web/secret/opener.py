@@ -55,7 +55,7 @@ from ballot.election.opening import (
 from ballot.election.state import Opening, StepState
 from ballot.i18n.language import later, say
 from ballot.office.communities import other_key
-from ballot.web.base.cluster_view import Known, Reader, is_own, opening_of
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own, opening_of
 from ballot.web.base.job_types import Audited, Opened, OpenTask
 from ballot.web.base.jobs import CountError, LogIsBroken, audited, broken_text, run_nearest
 from ballot.web.base.signatures import Signer
@@ -100,7 +100,7 @@ class Opener:
     """Does the work of one community, and knows which elections take no ballots here."""
 
     def __init__(
-        self, reader: Reader, signer: Signer, file: KeyFile, sites: Mapping[str, str]
+        self, reader: ClusterReader, signer: Signer, file: KeyFile, sites: Mapping[str, str]
     ) -> None:
         """`sites` are the addresses of the sites of all communities, by name."""
         self._reader, self._signer, self._file = reader, signer, file
@@ -145,7 +145,7 @@ class Opener:
         """Whether other communities keep their keys in the same folder, as in `ballot cluster`."""
         return has_all_keys(self._file.file.parent)
 
-    def refusal(self, known: Known) -> str:
+    def refusal(self, known: KnownElection) -> str:
         """Returns why a question takes no ballots here, or nothing. It reads no log.
 
         The caller must check the signatures under the keys with `keys_of`. One of them is that of
@@ -161,7 +161,7 @@ class Opener:
         """Returns how long it is too early to go on without a community. Raises KeyFileError."""
         return 0.0 if opening is None else seconds_to_wait(self._file, key, opening)
 
-    def _doubt(self, known: Known) -> str:
+    def _doubt(self, known: KnownElection) -> str:
         """Returns why the site takes no part in a vote. Once it has, it needs no other site."""
         if self._checked.get(known.key) is known.sealed:
             return ""
@@ -190,7 +190,7 @@ class Opener:
 
     # ------------------------------------------------------------ the keys of the communities
 
-    def _is_unchecked(self, known: Known) -> bool:
+    def _is_unchecked(self, known: KnownElection) -> bool:
         """Returns whether the site needs the keys of the others for an election."""
         if known.figures.status == "open":  # only if it has lost its file
             return bool(self._doubt(known)) or self._checked.get(known.key) is not known.sealed
@@ -218,7 +218,7 @@ class Opener:
 
     # ------------------------------------------------------------ one election
 
-    async def _look(self, elections: Elections, known: Known) -> None:
+    async def _look(self, elections: Elections, known: KnownElection) -> None:
         """Does what comes next for an election. The next look repeats what has failed."""
         key, status = known.key, known.figures.status
         if status not in ("sealed", "opening"):
@@ -244,7 +244,7 @@ class Opener:
         except Exception:  # a fault of one election must not stop the others
             self._say(key, traceback.format_exc())
 
-    async def _audited(self, known: Known, shown: Opening | None) -> Audited | None:
+    async def _audited(self, known: KnownElection, shown: Opening | None) -> Audited | None:
         """Returns the state after an audit, which stands for a moment while the same is `shown`.
 
         Raises CountError, and returns None if it has done that a moment ago.
@@ -259,7 +259,7 @@ class Opener:
                 self._audits[known.key] = shown, time.monotonic(), state
         return state
 
-    def _is_next(self, known: Known, opening: Opening, name: Step) -> bool:
+    def _is_next(self, known: KnownElection, opening: Opening, name: Step) -> bool:
         """Returns whether the exchange of keys waits for this community, and it can take part."""
         if self._is_unchecked(known) and not self._has_all_public_keys:
             return False
@@ -270,11 +270,11 @@ class Opener:
             return bool(step.letter) and not step.public
         return bool(step.public) or step.letter != public_part(self._letter(known))
 
-    def _letter(self, known: Known) -> EllipticCurvePrivateKey:
+    def _letter(self, known: KnownElection) -> EllipticCurvePrivateKey:
         return load_key(self._file.first(known.key, "letter", new_key))
 
     async def _exchange_key(
-        self, elections: Elections, known: Known, shown: Opening, name: Step
+        self, elections: Elections, known: KnownElection, shown: Opening, name: Step
     ) -> None:
         """Asks for the key of the own envelopes, makes it, or confirms it."""
         state = await self._audited(known, shown)
@@ -311,7 +311,9 @@ class Opener:
                 raise MessageError(f"{first} has sent another key than it says")
             await send(ConfirmKey, KeyConfirmed.kind, name, public=step.public)
 
-    async def _open(self, elections: Elections, known: Known, shown: Opening, name: Step) -> None:
+    async def _open(
+        self, elections: Elections, known: KnownElection, shown: Opening, name: Step
+    ) -> None:
         """Opens the own envelopes, reports what is inside, and records the list."""
         key, step = known.key, shown.step(name)
         note_steps(self._file, key, shown)
@@ -345,7 +347,9 @@ class Opener:
             if self._name == first or time.monotonic() - since >= PARTNER_SECONDS:
                 await self._record(elections, known, shown, name, found)
 
-    async def _report(self, elections: Elections, known: Known, name: Step, report: Report) -> None:
+    async def _report(
+        self, elections: Elections, known: KnownElection, name: Step, report: Report
+    ) -> None:
         """Sends a report. It names its ballots, unless a node or site is too old for that."""
         if known.broken is not None:
             await audited(self._reader, known)  # raises: the list is older than this finding
@@ -362,7 +366,7 @@ class Opener:
             await send(report=report.findings)
 
     async def _record(
-        self, elections: Elections, known: Known, shown: Opening, name: Step, found: Opened
+        self, elections: Elections, known: KnownElection, shown: Opening, name: Step, found: Opened
     ) -> None:
         """Sends the list. The writer could have made up that the partner agrees, or is left out."""
         state = await self._audited(known, shown)
@@ -383,7 +387,7 @@ class Opener:
     async def _send(
         self,
         elections: Elections,
-        known: Known,
+        known: KnownElection,
         command: Callable[..., OfCommunity],
         kind: str,
         step: Step,
@@ -421,7 +425,7 @@ class Opener:
             for this in [each for each in self._lists if each[0] == key]:
                 del self._lists[this]
 
-    async def _is_over(self, known: Known) -> bool:
+    async def _is_over(self, known: KnownElection) -> bool:
         """Returns whether the own copy says that a vote is void, or final after a passed audit."""
         status = known.figures.status
         if status == "certified":

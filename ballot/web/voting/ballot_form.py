@@ -46,7 +46,7 @@ class FormError(Exception):
     """The ballot could not count. The message tells the voter what to change."""
 
 
-class Row(msgspec.Struct, frozen=True):
+class CandidateRow(msgspec.Struct, frozen=True):
     """A candidate on the page. `value` is its rank or score, or "1" if it is chosen."""
 
     id: str
@@ -56,7 +56,7 @@ class Row(msgspec.Struct, frozen=True):
     value: str
 
 
-class Question(msgspec.Struct, frozen=True):
+class QuestionFields(msgspec.Struct, frozen=True):
     """A question on the page. `most` is the limit of ranks or choices, or the best score.
 
     `can_abstain` says that people can abstain: then nobody needs "I do not choose". `rules` are the
@@ -69,7 +69,7 @@ class Question(msgspec.Struct, frozen=True):
     kind: Kind
     most: int
     hint: str
-    rows: tuple[Row, ...]
+    rows: tuple[CandidateRow, ...]
     can_abstain: bool
     rules: tuple[str, ...]
 
@@ -84,7 +84,7 @@ def kind_of(contest: Contest) -> Kind:
     return "one" if contest.method == "motion" or most_marks(contest) == 1 else "some"
 
 
-def question(number: int, definition: Definition, form: Form, seed: str) -> Question:
+def question(number: int, definition: Definition, form: Form, seed: str) -> QuestionFields:
     """Returns a question with the marks of a form.
 
     Each voter sees the candidates in another order, which `seed` decides; not in a motion.
@@ -93,7 +93,7 @@ def question(number: int, definition: Definition, form: Form, seed: str) -> Ques
     names = candidate_names(contest)
     chosen = form.get(f"q{number}", ())
     rows = [
-        Row(
+        CandidateRow(
             each.id,
             names[each.id],
             "" if is_link(each.about) else each.about or "",
@@ -111,7 +111,7 @@ def question(number: int, definition: Definition, form: Form, seed: str) -> Ques
         random.Random(f"{seed} {number}").shuffle(rows)
         rows += last
     most = most_marks(contest)
-    return Question(
+    return QuestionFields(
         number,
         definition.title,
         texts_about(definition)[1],

@@ -46,13 +46,20 @@ from ballot.report.names import with_usual_answers
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES, Stage
 from ballot.requests import Outcome, VoterStatus
-from ballot.web.base.cluster_view import LONG_AGO, Known, Reader, is_own, opening_of
+from ballot.web.base.cluster_reader import (
+    LONG_AGO,
+    ClusterReader,
+    KnownElection,
+    is_own,
+    opening_of,
+)
 from ballot.web.base.forms import Form
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, html
 from ballot.web.secret.opener import Opener
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import (
     FormError,
+    QuestionFields,
     fields,
     has_mark,
     kind_of,
@@ -60,7 +67,6 @@ from ballot.web.voting.ballot_form import (
     read_choice,
     summary,
 )
-from ballot.web.voting.ballot_form import Question as FormQuestion
 
 WRITER_SECONDS_MAX = 8.0
 """How long a request waits for the writers. Then the voter learns that the outcome is not known."""
@@ -72,14 +78,14 @@ VOTER = "voter"
 """The actor of commands from this page. The log has the hash of the code instead."""
 
 
-class Booth:
+class WriterClient:
     """The connection to the writers, and the addresses of the other communities.
 
     `opener` does the work of this community for secret votes, if it can.
     """
 
     def __init__(
-        self, reader: Reader, sites: Mapping[str, str], opener: Opener | None = None
+        self, reader: ClusterReader, sites: Mapping[str, str], opener: Opener | None = None
     ) -> None:
         self._reader, self.opener = reader, opener
         self._keys = dict[str, tuple[Definition, dict[Step, bytes]]]()
@@ -98,7 +104,7 @@ class Booth:
             self._elections = Elections(self._folders)
         return self._elections
 
-    async def figures(self, known: Known) -> Figures:
+    async def figures(self, known: KnownElection) -> Figures:
         """Returns what the writer says of an election, for some moments, or what the site knows."""
         at, figures = self._asked.get(known.key, (LONG_AGO, known.figures))
         if time.monotonic() - at > FRESH_SECONDS:
@@ -109,7 +115,7 @@ class Booth:
             self._asked[known.key] = (time.monotonic(), figures)
         return figures
 
-    async def envelope_keys(self, known: Known) -> tuple[dict[Step, bytes], str]:
+    async def envelope_keys(self, known: KnownElection) -> tuple[dict[Step, bytes], str]:
         """Returns the public keys of the envelopes, or the community whose part is missing."""
         definition = known.sealed
         signed_by, keys = self._keys.get(known.key, (None, {}))
@@ -122,7 +128,7 @@ class Booth:
             self._keys[known.key] = definition, keys  # they never change after that
         return keys, ""
 
-    async def present(self, known: Known, voter: bytes) -> bytes:
+    async def present(self, known: KnownElection, voter: bytes) -> bytes:
         """Returns the ballot of a voter that the copy of this community has, or nothing.
 
         Raises ServiceUnavailableException if it does not answer.
@@ -156,11 +162,11 @@ class Fate(msgspec.Struct, frozen=True):
     sure: bool = True
 
 
-class Question(msgspec.Struct):
+class BallotQuestion(msgspec.Struct):
     """A question of the paper, with its number in forms. `at` is the time of `stage.sentence`."""
 
     number: int
-    known: Known
+    known: KnownElection
     stage: Stage
     at: int = 0
 
@@ -196,7 +202,7 @@ class Question(msgspec.Struct):
         return self.stage.sentence(self.at, self.sealed.time_zone or "")
 
 
-class Shown(msgspec.Struct, frozen=True):
+class ReviewedQuestion(msgspec.Struct, frozen=True):
     """A question on the page "Is this your ballot?".
 
     With secret ballots, only the browser knows the marks. It takes one of `notes`, by their number.
@@ -223,7 +229,7 @@ def note_of(contest: Contest, marks: int, blank: str) -> str:
     return say(blank) if not marks else texts.not_ranked(left) if left else ""
 
 
-class Vote:
+class BallotPage:
     """The questions of one paper, and what a request says about them.
 
     `is_counted` returns whether the site has the result of an election.
@@ -237,14 +243,14 @@ class Vote:
     def __init__(
         self,
         key: str,
-        questions: Sequence[Known],
-        booth: Booth,
+        questions: Sequence[KnownElection],
+        writer_client: WriterClient,
         form: Form,
-        is_counted: Callable[[Known], bool] = lambda known: True,
+        is_counted: Callable[[KnownElection], bool] = lambda known: True,
     ) -> None:
-        self.key, self._booth, self._form = key, booth, form
+        self.key, self._booth, self._form = key, writer_client, form
         self.questions = [
-            Question(number, known, STAGES["absent"])
+            BallotQuestion(number, known, STAGES["absent"])
             for number, known in enumerate(questions, start=1)
         ]
         for each in self.questions:
@@ -268,7 +274,7 @@ class Vote:
         about = texts_about(self.questions[0].sealed)[0] if asked else ""
         return self._page("choose", questions=asked, about=about, error=error, present=present)
 
-    def _form_of(self, asked: Question) -> FormQuestion:
+    def _form_of(self, asked: BallotQuestion) -> QuestionFields:
         """Returns a question as a form, which says who has withdrawn."""
         found = question(asked.number, asked.present, self._form, self._seed)
         changes = sentences(asked.sealed, asked.known.figures.candidates, say)
@@ -342,27 +348,27 @@ class Vote:
 
     def _confirm(
         self,
-        asked: Sequence[Question],
+        asked: Sequence[BallotQuestion],
         choices: Sequence[Choice],
         ids: Sequence[tuple[str, str]],
         *,
         replaces: bool = False,
         again: bool = False,
     ) -> Response[str]:
-        shown, hidden = list[Shown](), [("code", self._code), ("seed", self._seed)]
+        shown, hidden = list[ReviewedQuestion](), [("code", self._code), ("seed", self._seed)]
         blank = texts.BLANK if len(asked) == 1 else texts.BLANK_HERE
         for each, choice, (id, old) in zip(asked, choices, ids, strict=True):
             number, contest = each.number, each.named.contest
             marks = summary(contest, choice)
             note = note_of(each.present.contest, len(marks), blank)
-            shown.append(Shown(number, each.sealed.title, tuple(marks), note))
+            shown.append(ReviewedQuestion(number, each.sealed.title, tuple(marks), note))
             hidden += [(f"id{number}", id), (f"replaces{number}", old)]
             hidden += fields(number, contest, choice)
         return self._page("confirm", shown=shown, hidden=hidden, replaces=replaces, again=again)
 
     # ------------------------------------------------------------ the form
 
-    def _asked(self) -> list[Question]:
+    def _asked(self) -> list[BallotQuestion]:
         """Returns the open questions of the page that has sent the form.
 
         Another one can have opened since then: its choice would be missing.
@@ -374,11 +380,11 @@ class Vote:
             if each.stage.is_open and (numbers is None or str(each.number) in numbers)
         ]
 
-    def _choices(self, asked: Sequence[Question]) -> list[Choice]:
+    def _choices(self, asked: Sequence[BallotQuestion]) -> list[Choice]:
         """Returns the choice for each question. Raises FormError."""
         return [read_choice(each.number, each.named, self._form) for each in asked]
 
-    def _ids(self, asked: Sequence[Question]) -> list[tuple[bytes, bytes]]:
+    def _ids(self, asked: Sequence[BallotQuestion]) -> list[tuple[bytes, bytes]]:
         """Returns the id of each ballot, and of the one that it replaces. Raises FormError."""
         ids = []
         for each in asked:
@@ -418,7 +424,7 @@ class Vote:
             self._share = texts.your_share(votes(share))
         return voters
 
-    async def _voter(self, question: Question, code: str) -> VoterStatus | None:
+    async def _voter(self, question: BallotQuestion, code: str) -> VoterStatus | None:
         """Asks one writer. Returns None for a wrong code."""
         try:
             answer = await self._booth.elections().voter(
@@ -433,7 +439,7 @@ class Vote:
         return answer
 
     async def _send(
-        self, code: str, question: Question, choice: Choice, ids: tuple[bytes, bytes]
+        self, code: str, question: BallotQuestion, choice: Choice, ids: tuple[bytes, bytes]
     ) -> Fate:
         id, old = ids
         command = CastBallot(
@@ -446,7 +452,7 @@ class Vote:
         return await self._fate(code, question, command)
 
     async def _fate(
-        self, code: str, question: Question, command: CastBallot | CastEnvelope
+        self, code: str, question: BallotQuestion, command: CastBallot | CastEnvelope
     ) -> Fate:
         """Sends a ballot, and returns what has become of it."""
         title, id = question.sealed.title, command.command_id
@@ -462,7 +468,7 @@ class Vote:
             return Fate(title, say(text))
         return Fate(title, await self._refused(question, code, answer))
 
-    async def _refused(self, question: Question, code: str, refused: Refused) -> str:
+    async def _refused(self, question: BallotQuestion, code: str, refused: Refused) -> str:
         if refused.reason == "not_open":
             with suppress(ServiceUnavailableException):  # only the reason is shorter then
                 if await self._voter(question, code):

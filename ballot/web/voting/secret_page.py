@@ -25,12 +25,20 @@ from ballot.election.validation import KIND_OF_METHOD
 from ballot.i18n.language import Spoken, say
 from ballot.report.html import Site, fill
 from ballot.report.names import candidate_names, visible
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import Form
 from ballot.web.base.responses import NO_CACHE, html
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import FormError, kind_of, most_marks
-from ballot.web.voting.ballot_page import VOTER, Booth, Number, Question, Shown, Vote, note_of
+from ballot.web.voting.ballot_page import (
+    VOTER,
+    BallotPage,
+    BallotQuestion,
+    Number,
+    ReviewedQuestion,
+    WriterClient,
+    note_of,
+)
 
 ARRIVES_SECONDS = 0.3
 ARRIVES_TRIES = 10
@@ -89,19 +97,19 @@ class SecretQuestion(msgspec.Struct, frozen=True):
     inner: str
 
 
-class SecretVote(Vote):
+class SecretBallotPage(BallotPage):
     """The questions of a secret vote. `keys` are those of the envelopes, by question."""
 
     def __init__(
         self,
         key: str,
-        questions: Sequence[Known],
-        booth: Booth,
+        questions: Sequence[KnownElection],
+        writer_client: WriterClient,
         form: Form,
         keys: Sequence[Mapping[Step, bytes]],
-        is_counted: Callable[[Known], bool],
+        is_counted: Callable[[KnownElection], bool],
     ) -> None:
-        super().__init__(key, questions, booth, form, is_counted)
+        super().__init__(key, questions, writer_client, form, is_counted)
         sealed = [_question(*each) for each in zip(self.questions, keys, strict=True)]
         self.secret = json.dumps(msgspec.to_builtins(sealed))  # ASCII, which stays as it is
 
@@ -139,13 +147,13 @@ class SecretVote(Vote):
             return self.choose(present=say(texts.SAME_THERE if same else texts.OTHER_THERE))
         return self._present_page([bool(each) for each in present])
 
-    async def _ballot(self, question: Question, voter: bytes) -> bytes:
+    async def _ballot(self, question: BallotQuestion, voter: bytes) -> bytes:
         """Returns the id of the ballot that counts in the own copy, or nothing."""
         found = await self._booth.present(question.known, voter)
         return b"" if found == ON_PAPER else found
 
     async def _arrived(
-        self, question: Question, voter: bytes, found: bytes, wanted: bytes
+        self, question: BallotQuestion, voter: bytes, found: bytes, wanted: bytes
     ) -> bytes:
         """Returns the same, but waits a moment if another ballot is wanted than was found."""
         for _ in range(ARRIVES_TRIES):
@@ -169,14 +177,14 @@ class SecretVote(Vote):
         ]
         return self._ask(asked, hidden, replaces=any(present))
 
-    def shown(self, asked: Sequence[Question]) -> list[Shown]:
+    def shown(self, asked: Sequence[BallotQuestion]) -> list[ReviewedQuestion]:
         """Returns the questions, for a browser that fills in the marks."""
         blank = texts.BLANK if len(asked) == 1 else texts.BLANK_HERE
         found = []
         for each in asked:
             contest = each.present.contest
             notes = [note_of(contest, n, blank) for n in range(len(contest.candidates) + 1)]
-            found.append(Shown(each.number, each.sealed.title, notes=json.dumps(notes)))
+            found.append(ReviewedQuestion(each.number, each.sealed.title, notes=json.dumps(notes)))
         return found
 
     def look(self) -> Response[str]:
@@ -196,7 +204,7 @@ class SecretVote(Vote):
 
     def _ask(
         self,
-        asked: Sequence[Question],
+        asked: Sequence[BallotQuestion],
         hidden: Sequence[tuple[str, str]],
         *,
         replaces: bool = False,
@@ -227,7 +235,7 @@ class SecretVote(Vote):
         ]
         return self._page("done", outcomes=fates, counts=all(fate.counts for fate in fates))
 
-    def _command(self, question: Question, voter: bytes) -> CastEnvelope:
+    def _command(self, question: BallotQuestion, voter: bytes) -> CastEnvelope:
         number, known = question.number, question.known
         id, replaces = self._bytes("id", number), self._bytes("replaces", number)
         envelope = self._bytes("envelope", number)
@@ -250,7 +258,7 @@ class SecretVote(Vote):
             raise FormError(say(texts.SEND_AGAIN)) from None
 
 
-def _question(question: Question, keys: Mapping[Step, bytes]) -> SecretQuestion:
+def _question(question: BallotQuestion, keys: Mapping[Step, bytes]) -> SecretQuestion:
     title, sealed, contest = (
         visible(question.sealed.title),
         question.sealed.contest,

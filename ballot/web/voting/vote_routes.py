@@ -18,24 +18,24 @@ from ballot.i18n.language import say
 from ballot.office.mail.link_again import LinkRequests
 from ballot.report.html import Site, fill
 from ballot.report.stages import STAGES
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.forms import Form, form_data
 from ballot.web.base.responses import NOT_CONNECTED, html, message_page
 from ballot.web.results.counts import Counts
 from ballot.web.secret.key_file import KeyFileError
 from ballot.web.secret.opener import CANNOT_CHECK
 from ballot.web.voting import voter_texts as texts
-from ballot.web.voting.ballot_page import Booth, Vote
-from ballot.web.voting.secret_page import SecretVote
+from ballot.web.voting.ballot_page import BallotPage, WriterClient
+from ballot.web.voting.secret_page import SecretBallotPage
 
 
 async def find_vote(
-    reader: Reader,
-    booth: Booth,
+    reader: ClusterReader,
+    writer_client: WriterClient,
     key: str,
     form: Form,
-    is_counted: Callable[[Known], bool] = lambda known: True,
-) -> Vote | str:
+    is_counted: Callable[[KnownElection], bool] = lambda known: True,
+) -> BallotPage | str:
     """Returns the questions of a paper, or why nobody can vote on them now."""
     paper = await reader.find_paper(key)
     keys = paper.questions if paper is not None else (key,)
@@ -50,46 +50,46 @@ async def find_vote(
     if len(found) < len(keys):
         return say(STAGES["absent"].untimed)
     if any(known.sealed.secrecy == "secret" for known in found):
-        return await _secret_vote(key, found, booth, form, is_counted)
-    return Vote(key, found, booth, form, is_counted)
+        return await _secret_vote(key, found, writer_client, form, is_counted)
+    return BallotPage(key, found, writer_client, form, is_counted)
 
 
 async def _secret_vote(
     key: str,
-    questions: list[Known],
-    booth: Booth,
+    questions: list[KnownElection],
+    writer_client: WriterClient,
     form: Form,
-    is_counted: Callable[[Known], bool],
-) -> Vote | str:
+    is_counted: Callable[[KnownElection], bool],
+) -> BallotPage | str:
     """Returns a vote with the keys of its envelopes, or why this site takes no ballots."""
-    found = await asyncio.gather(*(_keys(booth, known) for known in questions))
+    found = await asyncio.gather(*(_keys(writer_client, known) for known in questions))
     if problem := next((each for each in found if isinstance(each, str)), ""):
         return problem
     keys = [each for each in found if not isinstance(each, str)]
-    return SecretVote(key, questions, booth, form, keys, is_counted)
+    return SecretBallotPage(key, questions, writer_client, form, keys, is_counted)
 
 
-async def _keys(booth: Booth, known: Known) -> dict[Step, bytes] | str:
+async def _keys(writer_client: WriterClient, known: KnownElection) -> dict[Step, bytes] | str:
     """Returns the keys for which a browser may seal a ballot, or why there are none."""
     if known.figures.status not in ("sealed", "open"):
         return dict.fromkeys(STEPS, b"")  # the page only shows the number of a ballot
     asked = known.sealed
-    keys, missing = await booth.envelope_keys(known)
+    keys, missing = await writer_client.envelope_keys(known)
     if known.sealed is not asked:  # the own copy has just answered for the first time
         raise ServiceUnavailableException(NOT_CONNECTED)
     if missing and known.broken is None:
         return texts.waits_for_key(missing)
-    problem = _refusal(booth, known)
+    problem = _refusal(writer_client, known)
     if not (problem or keys):
         problem = say("The communities have not signed the keys of this vote.")
     return f"{problem} {say(texts.NO_BALLOTS_HERE)}" if problem else keys
 
 
-def _refusal(booth: Booth, known: Known) -> str:
+def _refusal(writer_client: WriterClient, known: KnownElection) -> str:
     """Returns why this site cannot vouch for the keys of a question, or nothing."""
-    if booth.opener is not None:
+    if writer_client.opener is not None:
         with suppress(KeyFileError):  # the log of the site says why
-            return booth.opener.refusal(known)
+            return writer_client.opener.refusal(known)
     return say(CANNOT_CHECK)
 
 
@@ -101,8 +101,8 @@ def _refusal(booth: Booth, known: Known) -> str:
 )
 async def ballot_page(
     request: Request[Any, Any, Any],
-    reader: NamedDependency[Reader],
-    booth: NamedDependency[Booth],
+    reader: NamedDependency[ClusterReader],
+    writer_client: NamedDependency[WriterClient],
     links: NamedDependency[LinkRequests],
     counts: NamedDependency[Counts],
     facility: FromPath[str],
@@ -110,7 +110,7 @@ async def ballot_page(
 ) -> Response[str]:
     """The empty ballot, the same for everybody who opens a link; after a button, the next step."""
     form = await form_data(request, "ballot") if request.method == "POST" else {}
-    vote = await find_vote(reader, booth, f"{facility}/{id}", form, counts.is_counted)
+    vote = await find_vote(reader, writer_client, f"{facility}/{id}", form, counts.is_counted)
     if isinstance(vote, str):
         return _message(reader, vote)
     vote.can_send_link = links.are_possible(vote.key)
@@ -125,28 +125,28 @@ async def ballot_page(
 
 @get("/vote/{facility:str}/{id:str}/look", include_in_schema=False)
 async def look_page(
-    reader: NamedDependency[Reader],
-    booth: NamedDependency[Booth],
+    reader: NamedDependency[ClusterReader],
+    writer_client: NamedDependency[WriterClient],
     facility: FromPath[str],
     id: FromPath[str],
 ) -> Response[str]:
     """Shows members what is in their envelope. The browser seals the ballot again to find out."""
-    vote = await find_vote(reader, booth, f"{facility}/{id}", {})
-    if isinstance(vote, SecretVote):
+    vote = await find_vote(reader, writer_client, f"{facility}/{id}", {})
+    if isinstance(vote, SecretBallotPage):
         return vote.look()
     return _message(reader, vote if isinstance(vote, str) else say(texts.NO_ENVELOPE))
 
 
 @get("/secrecy", include_in_schema=False)
-async def secrecy_page(booth: NamedDependency[Booth]) -> Response[str]:
+async def secrecy_page(writer_client: NamedDependency[WriterClient]) -> Response[str]:
     """Says how ballots stay secret: what is prevented, what is only noticed, and by whom."""
-    is_one = booth.opener is not None and booth.opener.has_all_keys
+    is_one = writer_client.opener is not None and writer_client.opener.has_all_keys
     warning = say(texts.ONE_COMPUTER) if is_one else ""
-    return html(fill("secrecy.html", site=Site(booth.community), warning=warning))
+    return html(fill("secrecy.html", site=Site(writer_client.community), warning=warning))
 
 
 ROUTES = (ballot_page, look_page, secrecy_page)
 
 
-def _message(reader: Reader, text: str) -> Response[str]:
+def _message(reader: ClusterReader, text: str) -> Response[str]:
     return html(message_page(Site(reader.community), say("Vote"), text))

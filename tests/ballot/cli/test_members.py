@@ -14,8 +14,8 @@ from ballot.cli.members import _links_text, _unknown_languages, find_links
 from ballot.cli.nodes import NodeAnswer, wrong_clocks
 from ballot.cluster.embedded import ClusterError, public_urls
 from ballot.cluster.node import NodeFile, SiteOptions, site_addresses
-from ballot.files.lists.links import Links, Member
-from ballot.files.lists.people import People, Person
+from ballot.files.lists.links import LinkedMember, Links
+from ballot.files.lists.people import People, PersonRow
 from ballot.office.draft.election_file import FILE_EXAMPLE, BadFile, PaperFile, read_election_file
 
 PEOPLE = {"Ann": "Polski", "Bo": "", "Cy": "Klingon"}
@@ -102,11 +102,11 @@ def test_each_site_needs_a_host_name(pattern: str) -> None:
 
 def test_a_column_language_gives_links_in_this_language(capsys: pytest.CaptureFixture[str]) -> None:
     cells = [{"name": name, "language": code} for name, code in PEOPLE.items()]
-    members = tuple(Member(each, ("CODE",)) for each in cells)
+    members = tuple(LinkedMember(each, ("CODE",)) for each in cells)
     text = _links_text(Links(("name", "language"), members), "lake/site", ["https://x"])
     asked = [re.search(r"/vote/lake/site(.*?)#CODE", line)[1] for line in text.splitlines()[1:]]
     assert asked == ["?lang=pl", "", ""]
-    rows = tuple(Person(line, each) for line, each in enumerate(cells, start=2))
+    rows = tuple(PersonRow(line, each) for line, each in enumerate(cells, start=2))
     (problem,) = _unknown_languages(People(Path("list.csv"), ("name", "language"), rows))
     assert problem.startswith(
         "list.csv:4: “Klingon” is no language of this site. Write one of these: en, "

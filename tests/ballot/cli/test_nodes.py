@@ -8,7 +8,7 @@ from typing import cast
 import msgspec
 import pytest
 
-from ballot.cli.console import ConsoleError, Session
+from ballot.cli.console import ConsoleError, ConsoleSession
 from ballot.cli.nodes import LAG_MAX, change_nodes, why_unsafe
 from ballot.cluster.topology import embedded_members, place
 from ballot.replication.messages import Record
@@ -84,7 +84,7 @@ class Operators:
 
 def test_two_operators_change_the_nodes_at_the_same_time() -> None:
     store = Operators()
-    session = cast(Session, store)
+    session = cast(ConsoleSession, store)
 
     def drain(known: ClusterNodes) -> ClusterNodes:
         return msgspec.structs.replace(known, drained=(*known.drained, "MI-A-1"))

@@ -9,7 +9,7 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from ballot.cli.console import ConsoleError, Session
+from ballot.cli.console import ConsoleError, ConsoleSession
 from ballot.cli.recover import TRIES_MAX, _recover
 from ballot.cluster.records import BadRecord
 from ballot.cluster.topology import embedded_members, place
@@ -72,7 +72,7 @@ def test_a_record_that_cannot_be_restored_does_not_stop_the_others() -> None:
     cluster = Cluster()
     arguments = argparse.Namespace(records=True, key=None, yes=False)
     with pytest.raises(ConsoleError) as caught:
-        asyncio.run(_recover(cast(Session, cluster), arguments))
+        asyncio.run(_recover(cast(ConsoleSession, cluster), arguments))
     answer, lines = cluster.shown
     assert lines == ("restored the records of 1 elections",)
     assert [*answer] == [CALM]

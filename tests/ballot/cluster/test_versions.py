@@ -38,7 +38,7 @@ from ballot.election.messages import (
     WithdrawCandidate,
 )
 from ballot.election.validation import PRESCRIBED_RULES
-from ballot.office.database import Member, OfficeError, Store
+from ballot.office.database import Member, OfficeError, OfficeStore
 from ballot.office.sealing import check_versions, create
 from ballot.requests import CommandBatch, GetNodeInfo, NodeInfo
 from tests.ballot.office.mails import sample_vote
@@ -202,7 +202,7 @@ def test_a_sealed_vote_stays_sealed_until_the_older_node_is_upgraded(
             return []  # any other call fails
 
     _, elections = connect(monkeypatch, a=NEW, b=OLDEST)
-    store = cast_type(Store, Unchanged())
+    store = cast_type(OfficeStore, Unchanged())
     with pytest.raises(OfficeError, match="b runs an older version: upgrade it first"):
         asyncio.run(create(store, sample_vote(), elections, elections))
 

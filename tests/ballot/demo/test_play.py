@@ -17,8 +17,8 @@ from litestar.testing import TestClient
 
 from ballot.demo.play import KILLS_MAX, Game, routes
 from ballot.web.app import application
-from ballot.web.base.cluster_view import Reader
-from ballot.web.map.watcher import MapReader
+from ballot.web.base.cluster_reader import ClusterReader
+from ballot.web.map.watcher import MapWatcher
 
 ORIGIN = {"origin": "http://127.0.0.1"}
 
@@ -40,19 +40,19 @@ def kills() -> Kills:
 
 
 @pytest.fixture
-def reader(tmp_path: Path) -> Reader:
-    return Reader("MI", tmp_path, live=True)
+def reader(tmp_path: Path) -> ClusterReader:
+    return ClusterReader("MI", tmp_path, live=True)
 
 
 @pytest.fixture
-def game(kills: Kills, reader: Reader) -> Game:
-    map = MapReader([], "lake/site", "Choose a site", reader.feed, exact=True)
+def game(kills: Kills, reader: ClusterReader) -> Game:
+    map = MapWatcher([], "lake/site", "Choose a site", reader.feed, exact=True)
     map.state = state()
     return Game(cast("Killer", kills), map, "They are on your own machine.")
 
 
 @pytest.fixture
-def client(game: Game, reader: Reader) -> Any:
+def client(game: Game, reader: ClusterReader) -> Any:
     site = application(reader, routes=routes(game, reader))
     with TestClient(cast("Any", site), base_url="http://127.0.0.1") as client:
         yield client

@@ -20,8 +20,8 @@ from ballot.cli.command_line import main
 from ballot.follow import following
 from ballot.follow.folder import write_folder
 from ballot.follow.following import StateError, StateFile, follow, opened
-from ballot.follow.shell_command import Commands
-from ballot.follow.site_client import BadAddress, Sites, Unavailable
+from ballot.follow.shell_command import ShellCommand
+from ballot.follow.site_client import BadAddress, SiteClient, Unavailable
 from otp.testing import eventually
 from tests.ballot.follow.fake_site import KEY, FakeSite
 
@@ -35,7 +35,7 @@ def processes():
 
 
 def sites(*found, report=None):
-    return Sites([site.url for site in found], report=report or (lambda text: None))
+    return SiteClient([site.url for site in found], report=report or (lambda text: None))
 
 
 def test_each_change_comes_once_and_a_failure_delays_the_others(tmp_path):
@@ -112,7 +112,7 @@ def test_an_election_that_does_not_exist_yet(tmp_path):
 )
 def test_wrong_addresses(pages):
     with pytest.raises(BadAddress):
-        Sites(pages, report=print)
+        SiteClient(pages, report=print)
 
 
 def test_the_state_belongs_to_one_program_and_survives_a_full_disk(tmp_path, monkeypatch, capsys):
@@ -142,7 +142,7 @@ def test_the_state_belongs_to_one_program_and_survives_a_full_disk(tmp_path, mon
 
 def test_a_command_that_hangs_is_killed_with_all_that_it_has_started(capsysbinary):
     sleep = f"sleep {987_000_000 + os.getpid()}"  # other runs have their own
-    with Commands(f"cat; {sleep} & {sleep}", seconds_max=0.5) as commands:
+    with ShellCommand(f"cat; {sleep} & {sleep}", seconds_max=0.5) as commands:
         assert "longer than" in commands.run(b"some text")
         assert b"some text" in capsysbinary.readouterr().out
         assert sleep not in processes()

@@ -16,8 +16,8 @@ from aiosmtpd.smtp import SMTP
 from msgspec.structs import replace
 
 from ballot.election.codes import new_code
-from ballot.office.database import Member, Store, Vote
-from ballot.office.draft.form import PaperForm
+from ballot.office.database import Member, OfficeStore, StoredVote
+from ballot.office.draft.form import DraftForm
 from ballot.office.mail.smtp import MailServer, send_mails
 from tests.ballot.samples import definition
 
@@ -29,11 +29,11 @@ def sample_vote(**fields):
     sealed = replace(definition("motion", roll="codes"), title="Board", closes=START + 10**9)
     given = {
         "key": KEY,
-        "paper": PaperForm(),
+        "paper": DraftForm(),
         "sealed": {KEY: sealed},
         "contact": "board@lake.example",
     }
-    return Vote(**{**given, **fields})
+    return StoredVote(**{**given, **fields})
 
 
 def member(number, name="", **fields):
@@ -43,7 +43,7 @@ def member(number, name="", **fields):
 
 
 def store_with(folder, *members):
-    store = Store(folder / "office-CA.sqlite")
+    store = OfficeStore(folder / "office-CA.sqlite")
     store.save(sample_vote())
     store.save_members(KEY, members)
     return store
@@ -119,5 +119,5 @@ async def send_all(store, server, clock, sites=SITES):
 
 
 if __name__ == "__main__":
-    opened = Store(Path(sys.argv[1]))
+    opened = OfficeStore(Path(sys.argv[1]))
     asyncio.run(send_all(opened, server_at(int(sys.argv[2])), Clock(opened)))

@@ -19,7 +19,7 @@ from ballot.election.messages import (
     SendMails,
     WithdrawCandidate,
 )
-from ballot.office.actions import LOOK_AGAIN, Desk
+from ballot.office.actions import LOOK_AGAIN, OfficerActions
 from ballot.office.database import OfficeError
 from ballot.requests import OfficeStatus
 from tests.ballot.office.mails import KEY, START, sample_vote
@@ -51,7 +51,7 @@ def act(writer, kind, *, everybody=True, **fields):
         asked.append(event)
         return everybody
 
-    asyncio.run(Desk(writer, sample_vote(), can_read).act(kind, ID, "1", **fields))
+    asyncio.run(OfficerActions(writer, sample_vote(), can_read).act(kind, ID, "1", **fields))
     return writer.sent[-1].lasting, asked
 
 
@@ -86,15 +86,15 @@ def test_a_refusal_is_a_sentence_for_officers(reason, says):
             return Refused(reason, f"{KEY}: the election is closed")
 
     with pytest.raises(OfficeError) as error:
-        asyncio.run(Desk(Refusing(["Ann"]), sample_vote()).act(CloseElection, ID, "1"))
+        asyncio.run(OfficerActions(Refusing(["Ann"]), sample_vote()).act(CloseElection, ID, "1"))
     assert str(error.value) == says
 
 
 def test_only_one_question_gets_what_is_about_its_candidates():
     writer, keys = Writer(["Ann"]), ("lake/board-1", "lake/board-2")
     (sealed,) = sample_vote().sealed.values()
-    desk = Desk(writer, sample_vote(sealed=dict.fromkeys(keys, sealed)))
-    asyncio.run(desk.act(WithdrawCandidate, ID, "1 1", only=keys[1:], candidate="c"))
+    actions = OfficerActions(writer, sample_vote(sealed=dict.fromkeys(keys, sealed)))
+    asyncio.run(actions.act(WithdrawCandidate, ID, "1 1", only=keys[1:], candidate="c"))
     assert [each.key for each in writer.sent] == [keys[1]]
 
 

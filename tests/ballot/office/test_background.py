@@ -12,7 +12,7 @@ from ballot.election.messages import UNCHANGED, CandidateChanges, NewName, Refus
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.office import actions
 from ballot.office.background import watch_votes
-from ballot.office.draft.form import PaperForm
+from ballot.office.draft.form import DraftForm
 from ballot.office.mail.mail_texts import TEMPLATES, filled, new_mails
 from ballot.office.mail.mailings import begin, mailing_of
 from ballot.requests import OfficeStatus
@@ -83,7 +83,7 @@ def test_each_member_gets_one_mail_after_voting(paper, monkeypatch):
 def test_who_votes_on_paper_is_told_so_once_also_after_a_recovery(paper):
     """The cluster has lost the mark, and the member needs no reminder."""
     store, writers = paper
-    store.save(replace(store.vote(KEY), paper=PaperForm(reminders="1")))
+    store.save(replace(store.vote(KEY), paper=DraftForm(reminders="1")))
     store.add_mails(new_mails("invitation", store.vote(KEY), store.members(KEY), START))
     writers.closes = START + 7_200_000
     writers.on_paper = {member(1).code}

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from ballot.election.messages import Definition
 from ballot.office import backup
 from ballot.office.backup import Saved, backup_of, locked, passphrase_fault, unlocked
-from ballot.office.database import OfficeError, Vote
+from ballot.office.database import OfficeError, StoredVote
 from ballot.office.mail.mail_texts import new_mails
 from ballot.office.mail.mailings import receivers
 from tests.ballot.office.mails import KEY, START, member, sample_vote
@@ -140,7 +140,7 @@ def test_a_wrong_passphrase_and_another_file():
             unlocked(wrong, "another passphrase")
     with pytest.raises(OfficeError, match="no backup"):
         unlocked(b"PK", PHRASE)
-    assert isinstance(unlocked(file, PHRASE), Saved) and isinstance(sample_vote(), Vote)
+    assert isinstance(unlocked(file, PHRASE), Saved) and isinstance(sample_vote(), StoredVote)
 
 
 @pytest.mark.parametrize(

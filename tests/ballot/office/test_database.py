@@ -15,8 +15,8 @@ from ballot.office.database import (
     SINCE_FORMAT_2,
     TABLES,
     OfficeError,
-    Session,
-    Store,
+    OfficerSession,
+    OfficeStore,
     hash_text,
 )
 from ballot.office.mail.mail_texts import HIDDEN, filled, new_mails
@@ -72,7 +72,7 @@ def test_mails_of_format_1_leave_and_show_no_codes(tmp_path):
         complete(4, member(3, code=cid.old_codes[0])),  # before the new link
         complete(5, cid, "new link"),
     ]
-    store = Store(write_format_1(tmp_path, [ann, ben, cid], mails))
+    store = OfficeStore(write_format_1(tmp_path, [ann, ben, cid], mails))
     found = {mail.id: mail for mail in store.mails(KEY)}
     codes = [ann.code, ben.code, cid.code, *cid.old_codes]
     vote, stored = store.vote(KEY), msgspec.json.encode([*found.values()]).decode()
@@ -97,7 +97,7 @@ def test_mails_of_format_1_leave_and_show_no_codes(tmp_path):
     assert texts.count(ann.code) == 2 and texts.count(ben.code) == 4
     assert {mail.id: mail.state for mail in store.mails(KEY)}[4] == "outdated"
     store.close()
-    assert len(Store(store.file).mails(KEY)) == 5  # it opens again
+    assert len(OfficeStore(store.file).mails(KEY)) == 5  # it opens again
 
 
 @pytest.mark.parametrize("format", [1, 2])
@@ -109,14 +109,14 @@ def test_officers_of_earlier_formats_can_write_their_addresses(tmp_path, format)
             db.executescript(f"{SINCE_FORMAT_2} pragma user_version = 2;")
             db.execute("insert into sessions values (?, ?, ?, 9)", (b"id", bytes(16), b"token"))
     for _ in range(2):  # it opens again
-        store = Store(file)
+        store = OfficeStore(file)
         assert store.officers() == (Officer("Ann", bytes(16)),)
         assert [each.code for each in store.members(KEY)] == [member(1).code]
-        kept = Session(b"id", bytes(16), b"token", 9) if format == 2 else None
+        kept = OfficerSession(b"id", bytes(16), b"token", 9) if format == 2 else None
         assert store.session(b"id") == kept
         assert store._db.execute("pragma user_version").fetchone() == (FORMAT,)
         store.close()
-    store = Store(file)
+    store = OfficeStore(file)
     assert store.officer_emails() == {}
     store.set_officer_email("Ann", "ann@lake.example")
     store.set_officer(Officer("Ann", bytes([1]) * 16))  # a new link
@@ -148,7 +148,7 @@ def test_a_file_of_a_later_version_is_refused(tmp_path):
     store._db.execute(f"pragma user_version = {FORMAT + 1}")
     store.close()
     with pytest.raises(OfficeError, match="install the newer version"):
-        Store(store.file)
+        OfficeStore(store.file)
 
 
 @pytest.mark.parametrize("wrong", [{"tries": 10**18}, {"at": -1}, {"kind": "spam"}])
@@ -166,7 +166,7 @@ def test_a_mail_that_cannot_be_read_stops_no_other(tmp_path, wrong):
     inbox = Inbox()
     asyncio.run(run())
     assert inbox.addresses() == [member(1).email]
-    assert [*store.problems] == [*Store(store.file).problems] == ["Mail 1"]
+    assert [*store.problems] == [*OfficeStore(store.file).problems] == ["Mail 1"]
 
 
 def test_a_vote_and_a_member_that_cannot_be_read_are_named(tmp_path):

@@ -11,11 +11,11 @@ import pytest
 from ballot.election.codes import code_hash
 from ballot.election.messages import AddVoters, GiveSlips, Officer, RemoveVoters
 from ballot.election.paper_ballots import ON_PAPER
-from ballot.office.actions import View, mark, settled
+from ballot.office.actions import VoteState, mark, settled
 from ballot.office.clock import DAY_MS
 from ballot.office.database import Member, NewOwner, OfficeError
-from ballot.office.draft.form import PaperForm
-from ballot.office.member_changes import Changes, Click, settle
+from ballot.office.draft.form import DraftForm
+from ballot.office.member_changes import Click, MemberChanges, settle
 from ballot.requests import OfficeStatus
 from tests.ballot.office.mails import KEY, START, member, sample_vote, store_with
 
@@ -28,14 +28,14 @@ def test_a_new_link_is_valid_though_one_question_has_closed():
     old, new = member(1).code, member(2).code
     ballots = {old: {"a": None, "b": b"id"}, new: {"a": b"", "b": None}}
     who = member(1, offers={new: ""})
-    (changed,) = settled([who], View({"a": status("open"), "b": status("closed")}, ballots))
+    (changed,) = settled([who], VoteState({"a": status("open"), "b": status("closed")}, ballots))
     assert (changed.code, changed.old_codes) == (new, (old,))
-    assert settled([who], View({"a": status("open"), "b": status("open")}, ballots)) == []
+    assert settled([who], VoteState({"a": status("open"), "b": status("open")}, ballots)) == []
 
 
 def test_a_look_at_ten_thousand_members_takes_no_time():
     members = [member(number) for number in range(10_000)]
-    view = View({"a": status("open")}, {each.code: {"a": b""} for each in members})
+    view = VoteState({"a": status("open")}, {each.code: {"a": b""} for each in members})
     began = time.process_time()
     assert settled(members, view) == []
     assert time.process_time() - began < 0.5  # 4 s if each member needs work for all others
@@ -49,11 +49,11 @@ def test_a_repeated_addition_has_the_same_code(tmp_path):
             sent.append(credentials)
             raise OfficeError("no answer")
 
-    desk = Desk(member(1))
+    actions = Desk(member(1))
     for id in ("a", "b"):  # the page that says "no answer" has a new id
         new = [Member(number=1, name="Zoe", email="zoe@lake.example")]
         with pytest.raises(OfficeError, match="no answer"):
-            asyncio.run(Changes(store, desk, sample_vote()).add(Click(id, "1"), new))
+            asyncio.run(MemberChanges(store, actions, sample_vote()).add(Click(id, "1"), new))
     _, zoe = store.members(KEY)
     assert sent == [tuple(map(code_hash, zoe.offers))] * 2
 
@@ -71,11 +71,11 @@ def test_after_a_backup_nobody_gets_a_second_link(tmp_path):
     vote = sample_vote(guests=(Officer("Ann", bytes(16)),))
     same = [Member(number=1, name="", email=member(1).email)]
     with pytest.raises(OfficeError, match="newer link than your backup"):
-        asyncio.run(Changes(store, Questions(member(1)), vote).add(Click("a", "1"), same))
+        asyncio.run(MemberChanges(store, Questions(member(1)), vote).add(Click("a", "1"), same))
 
 
 class Questions:
-    """Two questions, in place of the desk: `ballots` by question and code."""
+    """Two questions, in place of the actions: `ballots` by question and code."""
 
     def __init__(self, *members):
         self.ballots = {key: {m.code: b"" for m in members} for key in "ab"}
@@ -85,7 +85,7 @@ class Questions:
     async def look(self, members=()):
         codes = [code for m in members for code in (m.code, *m.offers) if code]
         found = {code: {k: self.ballot(k, code) for k in "ab"} for code in codes}
-        return View({key: status("open") for key in "ab"}, found)
+        return VoteState({key: status("open") for key in "ab"}, found)
 
     def ballot(self, key, code):
         return self.changed[key].get(code_hash(code), self.ballots[key].get(code))
@@ -109,7 +109,7 @@ class Questions:
 def hall(tmp_path):
     store = store_with(tmp_path, member(1), member(2))
     questions = Questions(*store.members(KEY))
-    changes = Changes(store, questions, sample_vote())
+    changes = MemberChanges(store, questions, sample_vote())
 
     def click(number, **more):
         view = asyncio.run(questions.look(store.members(KEY)))
@@ -170,7 +170,7 @@ def test_a_repeated_click_completes_the_new_share_of_a_sold_flat(tmp_path):
 def test_a_declined_share_can_be_corrected(tmp_path):
     store = store_with(tmp_path, member(1))
     questions = Questions(member(1))
-    changes = Changes(store, questions, sample_vote(paper=PaperForm(shares="1")))
+    changes = MemberChanges(store, questions, sample_vote(paper=DraftForm(shares="1")))
     questions.refuses = "a"
     for share in (8_525_000, 85_250):
         kim = [Member(number=1, name="Kim", share=share)]
@@ -207,6 +207,6 @@ def test_a_late_look_changes_only_whether_a_member_votes_on_paper(tmp_path):
     store = store_with(tmp_path, member(1))
     before = store.members(KEY)
     store.save_members(KEY, [member(1, offers={"new": ""}, voted_at=5)])
-    view = View({"a": status("open")}, {member(1).code: {"a": ON_PAPER}})
+    view = VoteState({"a": status("open")}, {member(1).code: {"a": ON_PAPER}})
     (after,) = settle(store, sample_vote(), view, before)
     assert (after.slip, after.offers, after.voted_at) == (member(1).code, {"new": ""}, 5)

@@ -19,14 +19,14 @@ from ballot.replication.messages import batch, entry_after
 from ballot.web import job_process
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Broken
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.jobs import CountError, LogIsBroken
 from ballot.web.base.signatures import Signer
 from ballot.web.results.counts import Counts
 from ballot.web.secret import opener
 from ballot.web.secret.key_file import DEFINITION
 from ballot.web.voting import vote_routes
-from ballot.web.voting.ballot_page import Booth
+from ballot.web.voting.ballot_page import WriterClient
 from tests.ballot.samples import KEY
 from tests.ballot.secret import NAMES, holders, signer
 from tests.ballot.trust.world import STRANGERS, VOTERS, World
@@ -92,10 +92,10 @@ async def page_of(site, *questions):
     async def envelope_keys(known):
         return dict.fromkeys(("outer", "inner"), b"signed by the holders"), ""
 
-    booth = SimpleNamespace(opener=site, envelope_keys=envelope_keys)
+    writer_client = SimpleNamespace(opener=site, envelope_keys=envelope_keys)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(vote_routes, "SecretVote", lambda *_: "a ballot")
-        return await vote_routes._secret_vote(KEY, [*questions], booth, {}, bool)
+        return await vote_routes._secret_vote(KEY, [*questions], writer_client, {}, bool)
 
 
 @in_loop
@@ -106,7 +106,9 @@ async def test_each_question_needs_the_right_holders_and_a_site_that_has_checked
     assert await page_of(site, first) == "a ballot"
     assert "cannot check the keys" in await page_of(None, first)
     own = (*holders()[:3], m.Holder("TX", holders(("Eve",))[0].key))
-    second = Known("lake/2", first.record, replace(first.sealed, holders=own), Figures("open"))
+    second = KnownElection(
+        "lake/2", first.record, replace(first.sealed, holders=own), Figures("open")
+    )
     assert "TX has another key" in await page_of(site, first, second)
     changed = replace(first, definition=replace(first.sealed, title="Another question"))
     assert "its key for another vote" in await page_of(site, changed)
@@ -129,12 +131,12 @@ async def test_keys_that_other_holders_have_signed_do_not_stay(world):
     await world.seal()
     await world.open()
     site, known = world.sites["NY"], world.reads("NY")
-    booth = Booth(site._reader, {}, site)
-    assert len((await booth.envelope_keys(known))[0]) == 2
+    writer_client = WriterClient(site._reader, {}, site)
+    assert len((await writer_client.envelope_keys(known))[0]) == 2
     known.definition = replace(known.sealed, holders=holders(("A", "B", "C", "D")))
-    assert (await booth.envelope_keys(known))[0] == {}
+    assert (await writer_client.envelope_keys(known))[0] == {}
     known.figures = Figures("opening")
-    assert await vote_routes._keys(booth, known) == {"outer": b"", "inner": b""}
+    assert await vote_routes._keys(writer_client, known) == {"outer": b"", "inner": b""}
 
 
 @pytest.mark.parametrize("is_older", [False, True])

@@ -34,7 +34,7 @@ from ballot.report.history import history_lines
 from ballot.requests import Projected
 from ballot.web import job_process
 from ballot.web.base import jobs
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.signatures import Signer
 from ballot.web.secret import key_file, opener
 from ballot.web.secret.key_file import TABLE, KeyFile
@@ -80,7 +80,7 @@ class World:
         node = f"{self.writer}-A-1"
         self.placement = Record(1, node, tuple(f"{n}-A-1" for n in NAMES), "active", None, 1, "x")
         self.files = {name: KeysInMemory(name) for name in NAMES}
-        self.known = {name: Known(KEY, self.placement) for name in NAMES}
+        self.known = {name: KnownElection(KEY, self.placement) for name in NAMES}
         self.sites = {name: self._site(name) for name in NAMES}
 
     # ------------------------------------------------------------ the writer

@@ -22,12 +22,12 @@ from ballot.election.history import HISTORY, Change
 from ballot.election.messages import Officer, Recorded, credential_hash
 from ballot.office import sessions
 from ballot.office.clock import now_ms
-from ballot.office.database import Store, Vote
-from ballot.office.draft.form import PaperForm, QuestionForm
+from ballot.office.database import OfficeStore, StoredVote
+from ballot.office.draft.form import DraftForm, QuestionForm
 from ballot.office.paper_ballots import EnteredBoxes
 from ballot.office.sealing import freeze
 from ballot.requests import GetOffice, GetProjection
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.results.counts import Counts
 from tests.ballot.actors.memory_writer import TOKEN, MemoryWriter
 from tests.ballot.actors.test_officers import ask
@@ -146,7 +146,7 @@ def words(page):
 @cache
 def _site():
     """Returns a browser and the office of a site. All tests share them: they take half a second."""
-    reader = Reader("CA", Path("no nodes"))
+    reader = ClusterReader("CA", Path("no nodes"))
     reader.connected, reader.folders = True, ("a node",)
     office = Office(reader, dict(zip(("CA", "MI"), SITES, strict=True)), token=TOKEN)
     office.urls = [url.rstrip("/") for url in SITES]
@@ -169,7 +169,7 @@ def board_site(folder, officers=("Ann", "Bob", "Cat"), questions=QUESTIONS, *, c
         if key not in writers or (ledger := writers[key].ledger).election.definition is None:
             return None
         figures = ledger.projections.figures()
-        return Known(key, RECORD, ledger.election.definition, figures, read_at=math.inf)
+        return KnownElection(key, RECORD, ledger.election.definition, figures, read_at=math.inf)
 
     async def election(reader, key):
         return known(reader, key)
@@ -181,15 +181,17 @@ def board_site(folder, officers=("Ann", "Bob", "Cat"), questions=QUESTIONS, *, c
     async def copy(reader, key, node):
         return not writers[key].silent
 
-    store = Store(folder / "office-CA.sqlite")
+    store = OfficeStore(folder / "office-CA.sqlite")
     for name in officers:
         store.set_officer(officer(name))
-    store.save(Vote(key=KEY, paper=PaperForm(title="Board", questions=questions), backup_at=1))
+    store.save(
+        StoredVote(key=KEY, paper=DraftForm(title="Board", questions=questions), backup_at=1)
+    )
     store.save_members(KEY, [member(n, name) for n, name in enumerate(NAMES, start=1)])
     freeze(store, KEY, 0, "Ann")
     with pytest.MonkeyPatch.context() as patch:
         for function in (history, known, election, copy):
-            patch.setattr(Reader, function.__name__, function)
+            patch.setattr(ClusterReader, function.__name__, function)
         patch.setattr(Counts, "result", result)
         patch.setattr(Office, "elections", elections)
         client, office = _site()

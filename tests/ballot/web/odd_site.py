@@ -18,13 +18,13 @@ from ballot.election.state import Election
 from ballot.office import sessions
 from ballot.office.clock import now_ms
 from ballot.office.database import Mailing
-from ballot.office.draft.form import PaperForm, QuestionForm
+from ballot.office.draft.form import DraftForm, QuestionForm
 from ballot.replication.messages import Record
 from ballot.requests import OfficeStatus
 from ballot.web import job_process
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.job_types import FileTask
 from tests.ballot.office.mails import SITES, member, sample_vote, store_with
 from tests.ballot.samples import chosen, definition
@@ -119,18 +119,18 @@ def odd_site(folder):
             yield Cluster()
 
         patch.setattr(jobs, "run", count_ballots)
-        patch.setattr(Reader, "run", lambda _: asyncio.Event().wait())  # there is no cluster
-        patch.setattr(Reader, "copy", nothing)
-        patch.setattr(Reader, "history", history)
+        patch.setattr(ClusterReader, "run", lambda _: asyncio.Event().wait())  # there is no cluster
+        patch.setattr(ClusterReader, "copy", nothing)
+        patch.setattr(ClusterReader, "history", history)
         patch.setattr(Office, "elections", elections)
-        reader = Reader("CA", folder)
+        reader = ClusterReader("CA", folder)
         reader.connected, reader.folders = True, ("a node",)
         members = [replace(member(n, evil("Zoe")), wrong=n == 1) for n in (1, 2)]
         store = store_with(folder, *members)
         question = QuestionForm(
             title=evil("Title"), about=evil("About"), method="irv", candidates=f"{evil('A')}\nB\nC"
         )
-        paper = PaperForm(
+        paper = DraftForm(
             title=evil("Paper"),
             about=evil("About"),
             contact="x@lake.example",
@@ -140,7 +140,7 @@ def odd_site(folder):
         store.save_members(DRAFT, members)
         for key, status in ((OPEN, "open"), (CLOSED, "closed")):
             figures = Figures(status, casted_ballots=4)
-            reader._known[key] = Known(
+            reader._known[key] = KnownElection(
                 key, RECORD, sealed(key), figures, node="CA-A-1", read_at=math.inf
             )
             vote = sample_vote(key=key, sealed={key: sealed(key)}, paper=paper, contact=evil("me"))

@@ -18,23 +18,25 @@ from ballot.election.projections import Figures
 from ballot.election.state import Status
 from ballot.replication.messages import Record
 from ballot.web.base.api_types import CopyInfo
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 
 RECORD = Record(1, "MI-A-1", ("MI-A-1",), "active", None, 1, "x")
 SECONDS_MAX = 30.0
 
 
-def known(key: str, definition: Definition, status: Status = "closed", **figures: int) -> Known:
+def known(
+    key: str, definition: Definition, status: Status = "closed", **figures: int
+) -> KnownElection:
     """An election of a still site. If it is open, its ballot page has the same key."""
     if status == "open":
         definition = replace(definition, paper=Paper(key, (key,), 1, b"", definition.title))
-    return Known(key, RECORD, definition, Figures(status, **figures))
+    return KnownElection(key, RECORD, definition, Figures(status, **figures))
 
 
-class StillReader(Reader):
+class StillReader(ClusterReader):
     """Knows these elections, which never change."""
 
-    def __init__(self, elections: Iterable[Known], community: str = "MI") -> None:
+    def __init__(self, elections: Iterable[KnownElection], community: str = "MI") -> None:
         super().__init__(community, Path("nowhere"))
         self._known = {known.key: known for known in elections}
         self.folders, self.connected = ("a node",), True
@@ -42,18 +44,18 @@ class StillReader(Reader):
     async def run(self) -> None:
         await asyncio.Event().wait()
 
-    async def election(self, key: str) -> Known | None:
+    async def election(self, key: str) -> KnownElection | None:
         return self._known.get(key)
 
     async def history(self, key: str) -> list[Change]:
         return []
 
-    async def copy_info(self, known: Known) -> CopyInfo | None:
+    async def copy_info(self, known: KnownElection) -> CopyInfo | None:
         return CopyInfo("MI-A-1", up_to_date=True, position=9, behind=0)
 
 
 @contextmanager
-def running(reader: Reader, sites: Mapping[str, str] = {}) -> Iterator[int]:
+def running(reader: ClusterReader, sites: Mapping[str, str] = {}) -> Iterator[int]:
     """Runs the site in a thread. Returns its port."""
     from ballot.web.app import application
     from ballot.web.base.server import serving

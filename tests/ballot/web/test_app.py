@@ -10,7 +10,7 @@ import pytest
 
 from ballot.election.projections import Figures
 from ballot.replication.messages import Record
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.streams import Feed, TooManyReaders
 from otp.testing import eventually
 from tests.ballot.samples import definition
@@ -28,7 +28,7 @@ def client(tmp_path: Path) -> Iterator[TestClient[Any]]:
     testing = pytest.importorskip("litestar.testing")
     from ballot.web.app import application
 
-    site = application(Reader("MI", tmp_path))
+    site = application(ClusterReader("MI", tmp_path))
     with testing.TestClient(site, base_url="http://127.0.0.1") as client:
         yield client
 
@@ -61,9 +61,11 @@ def let_it_fail(status: str, patch: pytest.MonkeyPatch) -> None:
 
     causes = {
         "400": ValidationException("no such page"),
-        "403": Known("lake/site", NOWHERE, definition("irv", roll="shares"), Figures("closed")),
+        "403": KnownElection(
+            "lake/site", NOWHERE, definition("irv", roll="shares"), Figures("closed")
+        ),
         "404": None,  # there is no such election
-        "409": Known("lake/site", NOWHERE, definition("irv"), Figures("voided")),
+        "409": KnownElection("lake/site", NOWHERE, definition("irv"), Figures("voided")),
         "500": RuntimeError("a mistake"),
         "503": TooManyReaders(),  # for events; without a cluster, the others answer 503 anyway
     }
@@ -78,10 +80,12 @@ def let_it_fail(status: str, patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(Feed, "subscribe", find)
     if status != "503":
-        patch.setattr(Reader, "connected", property(lambda _: True, lambda *_: None), raising=False)
-        patch.setattr(Reader, "elections", find)
-        patch.setattr(Reader, "election", find_later)
-        patch.setattr(Reader, "paper", lambda *_: None)
+        patch.setattr(
+            ClusterReader, "connected", property(lambda _: True, lambda *_: None), raising=False
+        )
+        patch.setattr(ClusterReader, "elections", find)
+        patch.setattr(ClusterReader, "election", find_later)
+        patch.setattr(ClusterReader, "paper", lambda *_: None)
 
 
 def test_each_error_that_the_api_describes_is_what_the_site_answers(
@@ -129,7 +133,7 @@ def test_the_link_or_the_site_decides_the_language(
     from ballot.web.app import application
 
     with testing.TestClient(
-        application(Reader("MI", tmp_path), language=site), base_url="http://127.0.0.1"
+        application(ClusterReader("MI", tmp_path), language=site), base_url="http://127.0.0.1"
     ) as client:
         headers = {"accept-language": "fr"}
         assert f"<h1>{text}</h1>" in client.get(f"/secrecy{query}", headers=headers).text
@@ -143,7 +147,7 @@ def test_a_wrong_request_has_the_fields_that_the_framework_describes(client, mon
     def refuse(self):
         raise HTTPException("no such page", status_code=400)
 
-    monkeypatch.setattr(Reader, "elections", refuse)
+    monkeypatch.setattr(ClusterReader, "elections", refuse)
     answer = client.get("/api/elections")
     assert answer.json() == {"error": "no such page", "status_code": 400, "detail": "no such page"}
 
@@ -151,10 +155,10 @@ def test_a_wrong_request_has_the_fields_that_the_framework_describes(client, mon
 def test_a_fault_of_the_site_is_an_error_without_details(
     client: TestClient[Any], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def fail(self: Reader) -> None:
+    def fail(self: ClusterReader) -> None:
         raise RuntimeError("a mistake")
 
-    monkeypatch.setattr(Reader, "elections", fail)
+    monkeypatch.setattr(ClusterReader, "elections", fail)
     answer = client.get("/api/elections")
     assert answer.status_code == 500
     assert answer.json() == {"error": "This site has a fault; its log says more."}
@@ -164,14 +168,14 @@ def test_a_fault_of_the_site_is_an_error_without_details(
 def test_a_site_that_reads_no_more_changes_is_restarted(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async def fail(self: Reader) -> None:
+    async def fail(self: ClusterReader) -> None:
         raise RuntimeError("a mistake")
 
-    monkeypatch.setattr(Reader, "run", fail)
+    monkeypatch.setattr(ClusterReader, "run", fail)
     testing = pytest.importorskip("litestar.testing")
     from ballot.web.app import application
 
-    site = application(Reader("MI", tmp_path))
+    site = application(ClusterReader("MI", tmp_path))
     with testing.TestClient(site, base_url="http://127.0.0.1") as client:
         eventually(lambda: client.get("/health").status_code == 503)
     assert "RuntimeError: a mistake" in capsys.readouterr().err

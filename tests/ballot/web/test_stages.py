@@ -25,10 +25,10 @@ pytest.importorskip("litestar")
 
 from ballot.report.html import Site
 from ballot.web.base.api_types import Broken
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.public.election_pages import Listed, elections_page
 from ballot.web.public.page_routes import _time_of
-from ballot.web.voting.ballot_page import Booth, Vote
+from ballot.web.voting.ballot_page import BallotPage, WriterClient
 from tests.ballot.web.sites import RECORD
 
 OPENS, CLOSES, LATER, CLOSED = (START + hours * 3_600_000 for hours in (1, 2, 3, 4))
@@ -90,12 +90,12 @@ LISTS: dict[Name, tuple[str, str]] = {
 }
 
 
-def known(stage: Name) -> Known:
+def known(stage: Name) -> KnownElection:
     times = {"opens": OPENS, "closes": CLOSES, "time_zone": "UTC"}
     paper = Paper("lake/board", ("lake/board",), 1, b"")
     sealed = replace(definition("motion", roll="codes"), paper=paper, **times)
     broken = Broken("voters_removed", "a rule", "CA-A-1") if stage == "broken" else None
-    return Known("lake/board", RECORD, sealed, STATUS[stage], broken=broken)
+    return KnownElection("lake/board", RECORD, sealed, STATUS[stage], broken=broken)
 
 
 def page(stage: Name, present: bytes = b"", **form: str) -> str:
@@ -106,9 +106,11 @@ def page(stage: Name, present: bytes = b"", **form: str) -> str:
         return VoterStatus(asked.figures.status, present, asked.figures.closes)
 
     elections = SimpleNamespace(voter=voter)
-    booth: Any = SimpleNamespace(elections=lambda: elections, community="MI", pages=lambda key: {})
+    writer_client: Any = SimpleNamespace(
+        elections=lambda: elections, community="MI", pages=lambda key: {}
+    )
     fields = {name: [value] for name, value in form.items()}
-    vote = Vote(asked.key, [asked], booth, fields, lambda known: stage != "counting")
+    vote = BallotPage(asked.key, [asked], writer_client, fields, lambda known: stage != "counting")
     answer = asyncio.run(vote.answer(form.get("action", "")))
     return re.sub(r"<(style|script)>.*?</\1>", "", answer.content, flags=re.S)
 
@@ -154,13 +156,13 @@ def test_lists_name_the_stage(stage: Name) -> None:
 def test_a_page_shows_the_ballot_as_soon_as_the_writer_has_opened_voting() -> None:
     """The site hears of it later, and members wait for the page."""
     asked, opened = known("sealed"), Outcome(Figures("open", closes=CLOSES))
-    booth = Booth(SimpleNamespace(community="MI"), {})  # type: ignore[arg-type]
+    writer_client = WriterClient(SimpleNamespace(community="MI"), {})  # type: ignore[arg-type]
 
     async def outcome(key: str, *, timeout: float) -> Outcome:
         return opened
 
-    booth.elections = lambda: SimpleNamespace(outcome=outcome)  # type: ignore[method-assign, assignment]
-    vote = Vote(asked.key, [asked], booth, {})
+    writer_client.elections = lambda: SimpleNamespace(outcome=outcome)  # type: ignore[method-assign, assignment]
+    vote = BallotPage(asked.key, [asked], writer_client, {})
     asyncio.run(vote.look_again())
     assert 'value="check"' in vote.choose().content
 

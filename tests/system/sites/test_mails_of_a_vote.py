@@ -23,7 +23,7 @@ from ballot.election.messages import (
     roll_hash,
 )
 from ballot.office import background
-from ballot.office.database import Store
+from ballot.office.database import OfficeStore
 from ballot.office.mail import smtp
 from otp.testing import eventually
 from tests.ballot.office.mails import SITES, Inbox, member, sample_vote, serving
@@ -40,7 +40,7 @@ def test_a_ballot_gets_a_mail_and_the_end_of_the_vote_is_seen(cluster, tmp_path,
     hashes = tuple(code_hash(each.code) for each in members)
     paper = Paper(key, (key,), len(hashes), roll_hash(hashes))
     sealed = replace(definition("motion", roll="codes"), paper=paper)
-    store = Store(tmp_path / "office-CA.sqlite")
+    store = OfficeStore(tmp_path / "office-CA.sqlite")
     store.save(sample_vote(key=key, sealed={key: sealed}))
     store.save_members(key, members)
     folders = [cluster.socket_dir(node) for node in cluster.nodes]
@@ -65,7 +65,7 @@ def test_a_ballot_gets_a_mail_and_the_end_of_the_vote_is_seen(cluster, tmp_path,
             await asyncio.to_thread(eventually, lambda: inbox.mails)
             await must(CloseElection)
             await must(InvalidateElection)
-            seen = Store(store.file)  # a connection for the other thread
+            seen = OfficeStore(store.file)  # a connection for the other thread
             await asyncio.to_thread(eventually, lambda: seen.vote(key).ended_at)
             running.cancel()
             with pytest.raises(asyncio.CancelledError):

@@ -16,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from ballot.office.clock import now_ms
-from ballot.office.database import Store, office_file
+from ballot.office.database import OfficeStore, office_file
 from ballot.office.mail.mail_texts import TEMPLATES
 from ballot.web.voting import voter_texts as texts
 from otp.testing import eventually
@@ -80,7 +80,7 @@ class Provider(Inbox):
         return answer
 
 
-async def deliver(store: Store, sites: list[str]) -> Provider:
+async def deliver(store: OfficeStore, sites: list[str]) -> Provider:
     """Sends all mails within some hours, which pass at once. The server is away for one of them."""
     provider, clock = Provider(), Clock(store, step=20)
     clock.ms, provider.clock = now_ms(), clock
@@ -165,7 +165,7 @@ def test_each_member_votes_or_the_officers_know_why_not(
     read_the_list(ann, path, tmp_path / "members.xlsx")
     invite(ann, path)
 
-    with closing(Store(office_file(cluster.run_dir, SITE))) as store:
+    with closing(OfficeStore(office_file(cluster.run_dir, SITE))) as store:
         sites = [cluster.sites.urls[name] for name in (SITE, OTHER_SITE)]
         provider = asyncio.run(deliver(store, sites))
     assert len(provider.mails) == len(MEMBERS) - len(WITHOUT_MAIL) - len(UNKNOWN)

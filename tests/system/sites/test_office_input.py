@@ -6,7 +6,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from ballot.office.database import Store, office_file
+from ballot.office.database import OfficeStore, office_file
 from ballot.office.sealing import freeze
 from otp.testing import eventually
 from tests.system.elections.shared_cluster import SHARED, SharedCluster
@@ -162,7 +162,7 @@ def test_sealing_continues_after_a_kill(cluster: SharedCluster) -> None:
     ann, ben = (Browser(cluster, "TX", officer(cluster, name)) for name in ("Ann", "Ben"))
     path = ann.new_vote("Interrupted")
     ann.send(f"{path}/members", {"revision": "1"}, file=b"name\nZoe\n")
-    store = Store(office_file(cluster.run_dir, "TX"))
+    store = OfficeStore(office_file(cluster.run_dir, "TX"))
     freeze(store, path.removeprefix("/office/"), int(ben.revision(path)), "Ben")
     store.close()
     assert "Sealing was interrupted" in ann.send(path).text
@@ -174,7 +174,7 @@ def test_sealing_continues_after_a_kill(cluster: SharedCluster) -> None:
 def test_a_full_disk_loses_nothing(cluster: SharedCluster) -> None:
     ann = Browser(cluster, "TX", officer(cluster, "Ann"))
     path = ann.new_vote("Full")
-    store = Store(office_file(cluster.run_dir, "TX"))
+    store = OfficeStore(office_file(cluster.run_dir, "TX"))
     with store.change():  # another program has locked the file for longer than the site waits
         answer = ann.send(f"{path}/members", {"revision": "1"}, file=b"name\nZoe\n")
         assert "nothing was saved" in answer.text

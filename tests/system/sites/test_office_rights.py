@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from ballot.office import backup
-from ballot.office.database import Store, office_file
+from ballot.office.database import OfficeStore, office_file
 from ballot.web.voting import voter_texts as texts
 from otp.testing import eventually
 from tests.system.elections.shared_cluster import SHARED, SharedCluster, ballot
@@ -53,14 +53,14 @@ class Board:
 
     def codes(self, path: str) -> list[str]:
         """The codes of the members, which only their mails show."""
-        store = Store(office_file(self.cluster.run_dir, "MI"))
+        store = OfficeStore(office_file(self.cluster.run_dir, "MI"))
         members = store.members(path.removeprefix("/office/"))
         store.close()
         return [member.code for member in members]
 
     def backup(self, path: str, **changes: Any) -> bytes:
         """Locks a backup of a vote, as its officers can, with any content."""
-        store = Store(office_file(self.cluster.run_dir, "MI"))
+        store = OfficeStore(office_file(self.cluster.run_dir, "MI"))
         key = path.removeprefix("/office/")
         vote = store.vote(key)
         assert vote is not None

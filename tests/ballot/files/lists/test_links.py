@@ -23,7 +23,7 @@ from ballot.files.lists.links import (
     with_members,
     without_members,
 )
-from ballot.files.lists.people import People, Person, read_people
+from ballot.files.lists.people import People, PersonRow, read_people
 from ballot.files.reading import FileError
 from ballot.files.sheets.cells import without_formulas
 from tests.ballot.samples import accept, command, definition
@@ -135,7 +135,7 @@ def test_nobody_gets_a_second_code_by_a_changed_line(tmp_path: Path) -> None:
 def test_repeated_removals_give_nobody_a_second_code(data: st.DataObject) -> None:
     """The cluster may forget the last commands (`ballot recover`). Then all are sent again."""
     new = codes()
-    listed = tuple(Person(n, {"name": name}) for n, name in enumerate("abc"))
+    listed = tuple(PersonRow(n, {"name": name}) for n, name in enumerate("abc"))
     links = with_members(Links(("name",)), People(Path(), ("name",), listed), "name", new)
     for _ in range(data.draw(st.integers(0, 5))):
         who = data.draw(st.sampled_from([m for m in links.members if not m.removed] or [None]))

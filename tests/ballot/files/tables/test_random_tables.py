@@ -8,7 +8,7 @@ import pytest
 
 from ballot.election.counting.tally import count
 from ballot.files.load import load_election
-from ballot.files.tables.questions import Question
+from ballot.files.tables.questions import AmbiguousTable
 from tests.ballot.files.tables.random_tables import random_table
 
 
@@ -22,7 +22,7 @@ def test_no_random_table_names_a_wrong_winner(tmp_path, seeds):
         found["plain"] += table.is_plain
         try:
             data = load_election(file, method=table.method)
-        except Question:
+        except AmbiguousTable:
             found["asked about a plain one"] += table.is_plain
             continue
         winners = count(data.definition, data.choices()).winners

@@ -8,7 +8,7 @@ from ballot.election.counting.tally import count
 from ballot.files.dataset import counted
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
-from ballot.files.tables.questions import Question, told
+from ballot.files.tables.questions import AmbiguousTable, told
 from ballot.files.tables.table import first_ballots
 from tests.ballot.files.tables.random_tables import random_table
 
@@ -35,7 +35,7 @@ def winners(data):
 
 
 def asked(load, *given):
-    with pytest.raises(Question) as caught:
+    with pytest.raises(AmbiguousTable) as caught:
         load(*given)
     return caught.value.doubt
 
@@ -158,7 +158,7 @@ def test_each_answer_leads_to_a_result_or_the_next_question(tmp_path, method):
         file.write_text(text)
         try:
             load_election(file, method=method)
-        except Question as question:
+        except AmbiguousTable as question:
             left = [(question.doubt, method, ())]
         except FileError:
             continue  # no ballots for this method
@@ -171,7 +171,7 @@ def test_each_answer_leads_to_a_result_or_the_next_question(tmp_path, method):
                 now, words = answer.method or method_then, (*read, *filter(None, [answer.read]))
                 try:
                     load_election(file, method=now, told=told(words))
-                except Question as question:
+                except AmbiguousTable as question:
                     left.append((question.doubt, now, words))
                 answered += 1
     assert answered
@@ -210,7 +210,7 @@ def test_numbers_of_votes_with_three_decimals_or_mixed_signs(load):
 
 
 def test_a_column_that_can_be_shares_is_asked_about(load):
-    with pytest.raises(Question, match="Does 'Shares' say"):
+    with pytest.raises(AmbiguousTable, match="Does 'Shares' say"):
         load("Choice,Shares/Ann,85.25/Ben,40/Ben,10", "plurality")
     data = load("Choice,Shares/Ann,85.25/Ben,40/Ben,10", "plurality", "count=Shares")
     assert "'Shares' says how many votes each has" in data.read
@@ -238,7 +238,7 @@ def test_a_column_that_can_be_shares_is_asked_about(load):
 def test_bad_input_is_one_clear_error(load, text, method, says):
     with pytest.raises(FileError) as caught:
         load(text, method)
-    assert says in str(caught.value) and not isinstance(caught.value, Question)
+    assert says in str(caught.value) and not isinstance(caught.value, AmbiguousTable)
 
 
 @pytest.mark.parametrize("method", ["approval", "plurality", "star"])

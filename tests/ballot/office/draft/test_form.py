@@ -9,8 +9,8 @@ import pytest
 from ballot.election.quorum import share
 from ballot.office.draft.form import (
     METHODS,
-    BadPaper,
-    PaperForm,
+    BadDraft,
+    DraftForm,
     QuestionForm,
     definitions,
     form_of,
@@ -27,7 +27,7 @@ BOARD = QuestionForm(
     candidates="Ann Lee https://ann.example/me\n\n Bo  Ruiz \nÅsa Ek\n李",
 )
 MOTION = QuestionForm(title="A new boat?", quorum="25%", majority="2/3")
-PAPER = PaperForm(title="General meeting", time_zone="Europe/Berlin", questions=(BOARD, MOTION))
+PAPER = DraftForm(title="General meeting", time_zone="Europe/Berlin", questions=(BOARD, MOTION))
 
 
 def test_a_paper_with_two_questions() -> None:
@@ -45,7 +45,7 @@ def test_a_paper_with_two_questions() -> None:
 
 
 def test_one_question_has_the_title_of_the_vote() -> None:
-    one = PaperForm(title="A new boat?", questions=(QuestionForm(),))
+    one = DraftForm(title="A new boat?", questions=(QuestionForm(),))
     (definition,) = definitions(one, "lake/boat").values()
     assert definition.title == "A new boat?"
 
@@ -65,7 +65,7 @@ def test_a_copy_of_a_vote_has_each_text_in_its_place(
     of_paper: str, of_questions: list[str], copied: tuple[str, list[str]] | None
 ) -> None:
     questions = tuple(QuestionForm(title=f"A {about}?", about=about) for about in of_questions)
-    form = PaperForm(title="2027", about=of_paper, questions=questions)
+    form = DraftForm(title="2027", about=of_paper, questions=questions)
     copy = form_of([*definitions(form, "lake/boat").values()])
     texts = copy.about, [each.about for each in copy.questions]
     assert texts == (copied or (of_paper, of_questions))
@@ -74,7 +74,7 @@ def test_a_copy_of_a_vote_has_each_text_in_its_place(
 @pytest.mark.parametrize("method", METHODS)
 def test_each_method_is_possible(method: str) -> None:
     question = QuestionForm(method=method, candidates="" if method == "motion" else "Ann\nBo")
-    (definition,) = definitions(PaperForm(title="T", questions=(question,)), "lake/1").values()
+    (definition,) = definitions(DraftForm(title="T", questions=(question,)), "lake/1").values()
     assert definition.contest.method == method
 
 
@@ -84,7 +84,7 @@ def with_nobody(name: str, **fields: str) -> QuestionForm:
 
 def test_members_can_want_nobody() -> None:
     chair = QuestionForm(method="irv", candidates="Ann\nBo", none="1")
-    (sealed,) = definitions(PaperForm(title="T", questions=(chair,)), "lake/1").values()
+    (sealed,) = definitions(DraftForm(title="T", questions=(chair,)), "lake/1").values()
     *people, nobody = sealed.contest.candidates
     assert (nobody.name, nobody.none_of_the_above) == ("None of these", True)
     assert not any(each.none_of_the_above for each in people)
@@ -136,9 +136,9 @@ def test_the_form_comes_back_as_it_was_sent() -> None:
     ],
 )
 def test_wrong_papers(change: dict[str, Any], problem: str) -> None:
-    fields = {name: getattr(PAPER, name) for name in PaperForm.__struct_fields__}
-    with pytest.raises(BadPaper, match=problem):
-        definitions(PaperForm(**{**fields, **change}), "lake/1")
+    fields = {name: getattr(PAPER, name) for name in DraftForm.__struct_fields__}
+    with pytest.raises(BadDraft, match=problem):
+        definitions(DraftForm(**{**fields, **change}), "lake/1")
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,7 @@ def test_wrong_papers(change: dict[str, Any], problem: str) -> None:
     ],
 )
 def test_a_button_asks_yes_or_no_if_all_would_win(question: QuestionForm, button: str) -> None:
-    buttons = motion_buttons(PaperForm(questions=(MOTION, question)))
+    buttons = motion_buttons(DraftForm(questions=(MOTION, question)))
     assert buttons == ({2: f"Ask yes or no about {button}"} if button else {})
 
 
@@ -167,12 +167,12 @@ def test_a_button_asks_yes_or_no_if_all_would_win(question: QuestionForm, button
 )
 def test_a_question_about_each_candidate(title: str, asked: str) -> None:
     alone = QuestionForm(method="irv", about="For a year.", candidates="Ann Lee https://a.example")
-    one = with_motions(PaperForm(title=title, questions=(alone,)), 1)
+    one = with_motions(DraftForm(title=title, questions=(alone,)), 1)
     (definition,) = definitions(one, "lake/1").values()
     assert (definition.title, definition.contest.method) == (asked, "motion")
     assert definition.about == "For a year.\nhttps://a.example"
     both = QuestionForm(title=title, method="approval", seats="2", candidates="Ann Lee\nBo")
-    several = with_motions(PaperForm(title="T", questions=(MOTION, both, BOARD)), 2)
+    several = with_motions(DraftForm(title="T", questions=(MOTION, both, BOARD)), 2)
     titles = [each.title for each in definitions(several, "lake/1").values()]
     assert titles == [MOTION.title, asked, asked.replace("Ann Lee", "Bo"), BOARD.title]
 
@@ -180,21 +180,21 @@ def test_a_question_about_each_candidate(title: str, asked: str) -> None:
 def test_a_motion_has_its_answers_in_any_language():
     """Rules read the ids, which stay English."""
     polish = QuestionForm(title="Nowa łódź?", yes="Tak", no="Nie", abstain="Wstrzymuję się")
-    form = PaperForm(title="Zebranie", questions=(polish,))
+    form = DraftForm(title="Zebranie", questions=(polish,))
     (found,) = definitions(form, "lake/boat").values()
     assert {each.id: each.name for each in found.contest.candidates} == {
         **{"yes": "Tak", "no": "Nie", "abstain": "Wstrzymuję się"},
     }
     (again,) = form_of([found]).questions
     assert (again.yes, again.no, again.abstain) == ("Tak", "Nie", "Wstrzymuję się")
-    same = PaperForm(title="Zebranie", questions=(QuestionForm(yes="Tak", no="tak"),))
-    with pytest.raises(BadPaper, match="Two answers are the same"):
+    same = DraftForm(title="Zebranie", questions=(QuestionForm(yes="Tak", no="tak"),))
+    with pytest.raises(BadDraft, match="Two answers are the same"):
         definitions(same, "lake/boat")
 
 
 @pytest.mark.parametrize("majority", ["66.7%", "66,7 %", "66,7\N{NO-BREAK SPACE}%"])
 def test_people_write_a_share_as_in_their_language(majority):
     question = QuestionForm(title="A boat?", majority=majority, quorum="25\N{NO-BREAK SPACE}%")
-    (sealed,) = definitions(PaperForm(title="Boat", questions=(question,)), "lake/boat").values()
+    (sealed,) = definitions(DraftForm(title="Boat", questions=(question,)), "lake/boat").values()
     rules = sealed.contest.rules
     assert (share(str(rules.threshold)), share(str(rules.quorum))) == ((667, 1000), (25, 100))

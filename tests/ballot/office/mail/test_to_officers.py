@@ -18,8 +18,8 @@ from ballot.election.messages import (
     SendMails,
     WithdrawCandidate,
 )
-from ballot.office.actions import View
-from ballot.office.database import Store
+from ballot.office.actions import VoteState
+from ballot.office.database import OfficeStore
 from ballot.office.mail import to_officers
 from ballot.office.mail.to_officers import tell_officers, told, write_request_mails
 from ballot.office.request_words import in_words
@@ -49,7 +49,7 @@ def status(*requests):
 
 
 def view(*requests):
-    return View({KEY: status(*requests)}, {})
+    return VoteState({KEY: status(*requests)}, {})
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def test_each_other_officer_gets_one_mail_for_each_request(store):
     assert write(store) == []
     assert write(store, opening) == write(store, opening) == [("Ben Ode", "waiting")]
     store.close()
-    store = Store(store.file)  # the site was restarted
+    store = OfficeStore(store.file)  # the site was restarted
     assert write(store, opening) == [("Ben Ode", "waiting")]
     store.set_officer_email("Ben Ode", "new@lake.example")
     other = asked(ExtendElection, "Ben Ode", b"2", closes=START)
@@ -115,13 +115,13 @@ def test_no_mail_leaves_after_the_request_has_ended(store):
 def test_who_is_no_officer_any_more_gets_no_mail(store):
     opening = asked(OpenElection)
     write(store, opening)
-    left = View({KEY: replace(status(opening), officers=(OFFICERS[0], OFFICERS[2]))}, {})
+    left = VoteState({KEY: replace(status(opening), officers=(OFFICERS[0], OFFICERS[2]))}, {})
     write_request_mails(store, KEY, left, SITES[0], START)
     assert [mail.state for mail in store.request_mails(KEY)] == ["outdated"]
 
 
 def test_the_page_says_whom_to_tell(store):
-    assert told(store, store.vote(KEY), view(), "Ann Lee") == to_officers.Told(
+    assert told(store, store.vote(KEY), view(), "Ann Lee") == to_officers.NotifiedOfficers(
         ("Ben Ode",), ("Cid",)
     )
 
@@ -129,7 +129,7 @@ def test_the_page_says_whom_to_tell(store):
 def test_guests_get_no_mail_of_an_officer_with_the_same_name(store):
     guests = (replace(OFFICERS[0], token=b"another"), replace(OFFICERS[1], token=b"third"))
     store.save(sample_vote(guests=guests))
-    seen = View({KEY: replace(status(asked(OpenElection)), officers=guests)}, {})
+    seen = VoteState({KEY: replace(status(asked(OpenElection)), officers=guests)}, {})
     write_request_mails(store, KEY, seen, SITES[0], START)
     assert store.request_mails(KEY) == []
     assert told(store, store.vote(KEY), seen, "Ann Lee").not_yet == ("Ben Ode",)

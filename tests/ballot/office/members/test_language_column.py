@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from ballot.i18n.language import languages
 from ballot.office.database import OfficeError, Proxy
-from ballot.office.draft.form import PaperForm
+from ballot.office.draft.form import DraftForm
 from ballot.office.mail.link_again import send_links
 from ballot.office.mail.mail_texts import (
     TEMPLATES,
@@ -74,7 +74,7 @@ def test_who_votes_for_others_gets_all_links_in_one_language():
 
 
 def test_the_language_of_the_vote_is_that_of_members_without_one():
-    vote = sample_vote(paper=PaperForm(language="fr"))
+    vote = sample_vote(paper=DraftForm(language="fr"))
     assert [mail.language for mail in new_mails("result", vote, [ANN, CY], START)] == ["pl", "fr"]
 
 

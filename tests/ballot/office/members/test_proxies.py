@@ -7,12 +7,12 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from ballot.office.actions import View, mark, settled
+from ballot.office.actions import VoteState, mark, settled
 from ballot.office.database import Mail, NewOwner, OfficeError, Proxy
-from ballot.office.draft.form import BadPaper, PaperForm, QuestionForm, definitions
+from ballot.office.draft.form import BadDraft, DraftForm, QuestionForm, definitions
 from ballot.office.mail.link_again import send_links
 from ballot.office.mail.mail_texts import can_get, filled, new_mails
-from ballot.office.member_changes import Changes, Click
+from ballot.office.member_changes import Click, MemberChanges
 from ballot.office.members.proxies import check_limit, refreshed, sentences
 from ballot.office.sealing import freeze
 from ballot.web.office.new_list import answered_text, read_list
@@ -84,8 +84,8 @@ def test_nobody_votes_for_more_than_officers_allow():
         read(LIST, 1)
     with pytest.raises(OfficeError, match=r"Ann Lee would vote for 2 others, but .* allows 1"):
         check_limit(read(LIST).members, 1)
-    form = PaperForm(title="Roof", questions=(QuestionForm(title="Roof?"),), proxies="three")
-    with pytest.raises(BadPaper, match="Votes for others: “three” is no number"):
+    form = DraftForm(title="Roof", questions=(QuestionForm(title="Roof?"),), proxies="three")
+    with pytest.raises(BadDraft, match="Votes for others: “three” is no number"):
         definitions(form, "lake/roof")
 
 
@@ -97,7 +97,7 @@ def test_a_column_of_another_meaning_is_no_list_of_proxies(heading):
 
 def test_sealing_checks_the_limit_that_was_written_after_the_list(tmp_path):
     store = store_with(tmp_path)
-    form = PaperForm(title="Roof", questions=(QuestionForm(title="Roof?"),), proxies="1")
+    form = DraftForm(title="Roof", questions=(QuestionForm(title="Roof?"),), proxies="1")
     store.save(replace(sample_vote(), sealed={}, paper=form, revision=0))
     store.replace_members(KEY, read(LIST).members)
     with pytest.raises(OfficeError, match="Ann Lee would vote for 2 others"):
@@ -144,14 +144,14 @@ def test_only_the_proxy_can_ask_for_the_link_again(tmp_path):
 def test_a_new_link_ends_the_proxy():
     new = member(9).code
     ballots = {BO.code: {"a": None}, new: {"a": b""}}
-    (changed,) = settled([replace(BO, offers={new: ""})], View({"a": status("open")}, ballots))
+    (changed,) = settled([replace(BO, offers={new: ""})], VoteState({"a": status("open")}, ballots))
     assert (changed.code, changed.proxy) == (new, None)
 
 
 def changes_of(folder, *members):
     store = store_with(folder, *members)
     questions = Questions(*members)
-    return store, questions, Changes(store, questions, sample_vote())
+    return store, questions, MemberChanges(store, questions, sample_vote())
 
 
 def click_on(changes, questions, member):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from ballot.files.sheets.decimals import Unclear
+from ballot.files.sheets.decimals import AmbiguousNumber
 from ballot.office.database import OfficeError
 from ballot.office.members.share_column import one_share, total
-from ballot.web.office.new_list import Shares, read_list
+from ballot.web.office.new_list import ShareColumn, read_list
 
 
 def read(*cells, heading="Anteile", **said):
     lines = "\n".join([f"name;{heading}", *(f"Owner {n};{c}" for n, c in enumerate(cells))])
-    return read_list(lines.encode(), "list.csv", [], shares=Shares(**said))
+    return read_list(lines.encode(), "list.csv", [], shares=ShareColumn(**said))
 
 
 @pytest.mark.parametrize(
@@ -31,12 +31,14 @@ def read(*cells, heading="Anteile", **said):
 def test_numbers_of_votes(cells, parts):
     found = read(*cells)
     assert tuple(each.share for each in found.members) == parts
-    again = read_list(found.text().encode(), "list.csv", [], shares=Shares())
+    again = read_list(found.text().encode(), "list.csv", [], shares=ShareColumn())
     assert again.members == found.members
 
 
 def test_officers_say_what_an_unclear_number_means():
-    with pytest.raises(Unclear, match=r"“1\.250” can be 1,250 or 1\.25\. Write 1250 or 1\.2500"):
+    with pytest.raises(
+        AmbiguousNumber, match=r"“1\.250” can be 1,250 or 1\.25\. Write 1250 or 1\.2500"
+    ):
         read("1.250", "10")
     assert read("1.250", "10", decimal=",").members[0].share == 1_250_000
     assert read("1.250", "10", decimal=".").members[0].share == 1_250
@@ -87,7 +89,7 @@ def test_a_wrong_cell_is_named_and_not_the_column(cell):
 def test_a_total_below_the_list_needs_no_share():
     for total_line in ("Total;13000", "Total: 2;", "Summe;1.000,5"):
         text = f"name;share\nAnn;85,25\nBo;1\n{total_line}\n"
-        found = read_list(text.encode(), "list.csv", [], shares=Shares())
+        found = read_list(text.encode(), "list.csv", [], shares=ShareColumn())
         assert found.doubt().about == "total"
         assert [each.share for each in found.members] == [85_250, 1_000, 0]
 

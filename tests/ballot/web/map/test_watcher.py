@@ -8,13 +8,13 @@ import pytest
 
 from ballot.election.projections import Figures
 from ballot.web.base.streams import Feed, Streams
-from ballot.web.map.watcher import AWAY_SECONDS_MIN, MapReader, Seen
+from ballot.web.map.watcher import AWAY_SECONDS_MIN, MapWatcher, Seen
 
 
 def test_a_node_is_away_only_when_it_is_silent_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
     now = 100.0
     monkeypatch.setattr(time, "monotonic", lambda: now)
-    reader = MapReader([], "lake/site", "Choose a site", Feed(Streams()), exact=True)
+    reader = MapWatcher([], "lake/site", "Choose a site", Feed(Streams()), exact=True)
     reader._nodes = ("MI-A-1",)
 
     def shown(seen: Seen | None) -> str:

@@ -17,12 +17,12 @@ from ballot.election.messages import (
 )
 from ballot.election.projections import Figures
 from ballot.office import sessions
-from ballot.office.actions import Desk, View
+from ballot.office.actions import OfficerActions, VoteState
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeError
-from ballot.office.draft.form import PaperForm, QuestionForm
+from ballot.office.draft.form import DraftForm, QuestionForm
 from ballot.requests import OfficeStatus
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from tests.ballot.office.mails import KEY, SITES, START, member, sample_vote, store_with
 from tests.ballot.office.test_actions import Writer
 from tests.ballot.samples import definition
@@ -46,7 +46,9 @@ def site(tmp_path):
     store = store_with(tmp_path, *map(member, range(1, 21)))
     store.set_officer(Officer("Ben", credential_hash(TOKEN)))
     office = Office(
-        Reader("CA", tmp_path / "nodes"), dict(zip(("CA", "MI"), SITES, strict=True)), store=store
+        ClusterReader("CA", tmp_path / "nodes"),
+        dict(zip(("CA", "MI"), SITES, strict=True)),
+        store=store,
     )
     app = application(office.reader, office=office)
     with TestClient(app, base_url="http://127.0.0.1") as client:
@@ -56,7 +58,7 @@ def site(tmp_path):
 
 def draft(office, *questions, **fields):
     """Stores a vote with these questions, which is not sealed."""
-    paper = PaperForm(title="New statutes", questions=questions, **fields)
+    paper = DraftForm(title="New statutes", questions=questions, **fields)
     office.store.save(sample_vote(sealed={}, paper=paper))
 
 
@@ -130,7 +132,7 @@ def test_the_list_of_votes_says_who_can_seal(site):
         ((BOARD,), "Ben", "Ready to be sealed"),
         ((), "Ann", "Being prepared"),
     ):
-        paper = PaperForm(title="New statutes", questions=questions)
+        paper = DraftForm(title="New statutes", questions=questions)
         office.store.save(sample_vote(sealed={}, paper=paper, paper_by="Ann", members_by=author))
         assert f"<span>{says}</span>" in client.get("/office").text
     office.store.save(sample_vote(sealed={}, paper=replace(paper, questions=(BOARD,))))
@@ -158,7 +160,7 @@ def test_a_vote_with_the_same_title_is_named_with_its_day(site, key, status, say
     client, office = site
     draft(office, QuestionForm())
     sealed = replace(definition("motion"), title="new  Statutes", time_zone="UTC")
-    office.reader._known[key] = Known(key, RECORD, sealed, Figures(status, closes=START))
+    office.reader._known[key] = KnownElection(key, RECORD, sealed, Figures(status, closes=START))
     page = client.get(f"/office/{KEY}").text
     assert ("Another vote has the same title" in page) == bool(says)
     assert says in page
@@ -177,10 +179,10 @@ def test_nobody_asks_twice_for_the_same():
     writer = Writer(("Ann", "Ben"), waiting)
     vote = sample_vote()
     with pytest.raises(OfficeError, match="asked for this already"):
-        asyncio.run(vote_page._act(Desk(writer, vote), vote, "close", form, ()))
-    asyncio.run(vote_page._act(Desk(writer, vote), vote, "void", form, ()))
+        asyncio.run(vote_page._act(OfficerActions(writer, vote), vote, "close", form, ()))
+    asyncio.run(vote_page._act(OfficerActions(writer, vote), vote, "void", form, ()))
     repeated = {**form, "id": ["01" * 16]}  # the browser has sent the first page again
-    asyncio.run(vote_page._act(Desk(writer, vote), vote, "close", repeated, ()))
+    asyncio.run(vote_page._act(OfficerActions(writer, vote), vote, "close", repeated, ()))
     assert [type(each) for each in writer.sent] == [InvalidateElection, CloseElection]
 
 
@@ -191,7 +193,7 @@ def test_the_page_of_a_sealed_vote_offers_what_is_possible(site, monkeypatch, st
     officers = (Officer("Ann", b"a"), Officer("Ben", b"b"))
     waiting = CloseElection(command_id=b"\1" * 16, key=KEY, actor="Ann")
     requests = (waiting,) if status == "open" else ()
-    view = View({KEY: OfficeStatus(status, 1, True, START, officers, requests, ())}, {})
+    view = VoteState({KEY: OfficeStatus(status, 1, True, START, officers, requests, ())}, {})
 
     async def look():
         return view, office.store.members(KEY)

@@ -15,7 +15,7 @@ from ballot.files.lists import people
 from ballot.office import backup
 from ballot.office.ballot_size import CANDIDATES_THAT_FIT
 from ballot.office.draft.election_file import QUESTIONS_MAX, BadFile, read_election_file
-from ballot.office.draft.form import PAPER_CHARS_MAX, BadPaper, PaperForm, QuestionForm, definitions
+from ballot.office.draft.form import PAPER_CHARS_MAX, BadDraft, DraftForm, QuestionForm, definitions
 from tests.ballot.office.mails import KEY, member, sample_vote
 
 pytest.importorskip("litestar")
@@ -45,7 +45,7 @@ def ranking(number, name="Кандидат {}"):
 
 
 def paper_with(*questions, **more):
-    return PaperForm(**{"title": "Board", "questions": questions or (MOTION,), **more})
+    return DraftForm(**{"title": "Board", "questions": questions or (MOTION,), **more})
 
 
 def send(ann, paper, action="save"):
@@ -84,14 +84,14 @@ def test_a_draft_beyond_a_limit_says_so_and_can_be_changed_or_deleted(ann, sente
     assert 'value="seal"' in client.get(PAGE).text
 
 
-@pytest.mark.parametrize("part", [PaperForm, QuestionForm])
+@pytest.mark.parametrize("part", [DraftForm, QuestionForm])
 def test_each_field_has_a_limit(part):
     for name in {*part.__struct_fields__} - {"questions"}:
         long = {name: "1" * 2_001}
         if name == "candidates":
             long = {"method": "irv", name: f"Ann\n{long[name]}"}
-        paper = paper_with(**long) if part is PaperForm else paper_with(replace(MOTION, **long))
-        with pytest.raises(BadPaper, match="has 2,001 characters, and the limit is"):
+        paper = paper_with(**long) if part is DraftForm else paper_with(replace(MOTION, **long))
+        with pytest.raises(BadDraft, match="has 2,001 characters, and the limit is"):
             definitions(paper, KEY)
 
 
@@ -135,7 +135,7 @@ def test_the_largest_ballot_that_can_be_sealed_can_be_sent(questions, name):
     def sealed(each):
         try:
             return definitions(paper_with(*[ranking(each, name)] * questions), KEY)
-        except BadPaper:
+        except BadDraft:
             return None
 
     fitting, too_many = CANDIDATES_THAT_FIT // questions, FIELDS_MAX // questions + 1

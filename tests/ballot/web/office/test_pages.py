@@ -19,7 +19,7 @@ from ballot.election.projections import Figures
 from ballot.election.state import Slips
 from ballot.files.lists.people import read_people
 from ballot.office import sessions
-from ballot.office.actions import View
+from ballot.office.actions import VoteState
 from ballot.office.backup import Saved, SavedMail, SavedVote
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeError
@@ -28,7 +28,7 @@ from ballot.office.mail.link_again import send_links
 from ballot.office.mail.mail_texts import TEMPLATES, filled, new_mails, sample_mail
 from ballot.office.mail.smtp import _message
 from ballot.requests import OfficeStatus
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.results.counts import Counts
 from tests.ballot.files.sheets.test_workbooks import PEOPLE, write_hidden, write_xlsx, xlsx_space
 from tests.ballot.office.mails import KEY, SITES, member, sample_vote, server_at, store_with
@@ -56,7 +56,9 @@ def site(tmp_path, monkeypatch):
     store.save(sample_vote(sealed={}))
     store.set_officer(Officer("Ann", credential_hash(TOKEN)))
     office = Office(
-        Reader("CA", tmp_path / "nodes"), dict(zip(("CA", "MI"), SITES, strict=True)), store=store
+        ClusterReader("CA", tmp_path / "nodes"),
+        dict(zip(("CA", "MI"), SITES, strict=True)),
+        store=store,
     )
     monkeypatch.setattr(office, "ask", Cluster().ask)
     with TestClient(
@@ -187,7 +189,7 @@ def test_lines_that_are_refused_can_be_corrected(site, monkeypatch):
     assert "Line 2" in page and f"\n{html.escape(text)}</textarea>" in page
 
     office.store.save(sample_vote())
-    view = View({KEY: OfficeStatus("open", 1, True, 0, (), (), ())}, {})
+    view = VoteState({KEY: OfficeStatus("open", 1, True, 0, (), (), ())}, {})
 
     async def look():
         return view, office.store.members(KEY)
@@ -347,12 +349,12 @@ def test_officers_are_no_guests_at_their_own_site_that_was_set_up_anew(
             pass
 
         async def look(self, members):
-            return View({KEY: OfficeStatus("open", 1, True, 0, (ben,), (), ())}, {})
+            return VoteState({KEY: OfficeStatus("open", 1, True, 0, (ben,), (), ())}, {})
 
     async def sealed(office, key):
         return sample_vote().sealed
 
-    monkeypatch.setattr(backup_page, "Desk", OfVote)
+    monkeypatch.setattr(backup_page, "OfficerActions", OfVote)
     monkeypatch.setattr(backup_page, "_sealed", sealed)
     monkeypatch.setattr(office, "community", community)
     office.store.delete(KEY)
@@ -376,7 +378,7 @@ def test_officers_see_who_waits_for_them_and_write_their_addresses(site, monkeyp
     ]
 
     async def ask(officer, vote):
-        return View({KEY: OfficeStatus("sealed", 1, True, 0, (), tuple(requests), ())}, {})
+        return VoteState({KEY: OfficeStatus("sealed", 1, True, 0, (), tuple(requests), ())}, {})
 
     monkeypatch.setattr(office, "ask", ask)
     monkeypatch.setattr(office.reader, "folders", ("node",))
@@ -421,7 +423,7 @@ def test_a_run_off_has_only_the_tied_candidates(site, monkeypatch):
     client, office = site
     sealed = {KEY: replace(definition("plurality", "a b c d", seats=2), title="Board")}
     office.store.save(sample_vote(sealed=sealed))
-    known = Known(KEY, None, sealed[KEY], Figures("closed"))
+    known = KnownElection(KEY, None, sealed[KEY], Figures("closed"))
     ballots = {chosen("v", "a"): 3, chosen("v", "b"): 2, chosen("v", "c"): 2, chosen("v", "d"): 1}
 
     async def election(reader, key):
@@ -430,7 +432,7 @@ def test_a_run_off_has_only_the_tied_candidates(site, monkeypatch):
     async def result(counts, known):
         return SimpleNamespace(result=count(sealed[KEY], ballots))
 
-    monkeypatch.setattr(Reader, "election", election)
+    monkeypatch.setattr(ClusterReader, "election", election)
     monkeypatch.setattr(Counts, "result", result)
     form = {"title": "A run-off", "copy": KEY, "run-off": "1"}
     answer = client.post("/office", data=form, follow_redirects=False)
@@ -476,14 +478,14 @@ def test_a_page_with_an_odd_revision_changes_nothing(site, number):
 
 
 class Cluster:
-    """The cluster, and the desk of officers who ask it: each mail waits for the second officer."""
+    """The cluster, and the officers who ask it: each mail waits for the second officer."""
 
     def __init__(self):
         self.asked, self.recorded = [], ()
 
     def view(self):
         ids = tuple(map(bytes.fromhex, self.recorded))
-        return View({KEY: OfficeStatus("open", 1, True, 0, (), (), (), ids)}, {})
+        return VoteState({KEY: OfficeStatus("open", 1, True, 0, (), (), (), ids)}, {})
 
     async def act(self, kind, id, seen, **fields):
         self.asked.append((id, fields["text"]))
@@ -507,7 +509,7 @@ def mail_page(site, monkeypatch):
 
     monkeypatch.setattr(office, "ask", cluster.ask)
     monkeypatch.setattr(mail_pages, "_can_record", can_record)
-    monkeypatch.setattr(mail_pages, "Desk", lambda *_: cluster)
+    monkeypatch.setattr(mail_pages, "OfficerActions", lambda *_: cluster)
 
     def send(text):
         subject = TEMPLATES["reminder"].subject
@@ -547,7 +549,7 @@ def test_officers_stay_though_their_site_is_another_one(is_guest):
 
     class OfVote:
         async def look(self):
-            return View({KEY: OfficeStatus("open", 1, True, 0, tuple(there), (), ())}, {})
+            return VoteState({KEY: OfficeStatus("open", 1, True, 0, tuple(there), (), ())}, {})
 
         async def act(self, kind, id, seen, *, officers, reason):
             given.extend(officers)
@@ -593,7 +595,7 @@ def test_officers_learn_who_can_vote_beside_those_on_paper(site, monkeypatch, cl
     status = OfficeStatus("open", 1, True, closes, (), (), (), slips=Slips(given=1))
 
     async def look():
-        return View({KEY: status}, {}), []
+        return VoteState({KEY: status}, {}), []
 
     monkeypatch.setattr(office, "changes", lambda *_: SimpleNamespace(look=look))
     page = client.get(f"/office/{KEY}/slips").text

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ballot.election import messages as m
 from ballot.election.codes import code_hash
 from ballot.election.paper_ballots import box_number
-from ballot.office.actions import View
+from ballot.office.actions import VoteState
 from ballot.office.database import NewOwner, Proxy
 from ballot.office.draft.form import QuestionForm
 from ballot.office.mail.mail_texts import Template
@@ -170,7 +170,7 @@ def test_each_of_two_requests_with_one_id_has_a_mail(board):
     hide_a_request(board)
     statuses = {key: ask(each, GetOffice(key, TOKEN, ())) for key, each in board.writers.items()}
     for _ in range(2):
-        write_request_mails(board.store, KEY, View(statuses, {}), SITES[0], AT)
+        write_request_mails(board.store, KEY, VoteState(statuses, {}), SITES[0], AT)
     first, second = (mail.subject for mail in board.store.request_mails(KEY))
     assert first.endswith("John, only in “Chair”") and second.endswith("(Lea), only in “Treasurer”")
 

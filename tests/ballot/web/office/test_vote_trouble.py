@@ -13,7 +13,7 @@ pytest.importorskip("litestar")
 from ballot.election.opening import ABSENT_MS
 from ballot.election.projections import Figures
 from ballot.web.base.api_types import Broken
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.office import vote_trouble
 from ballot.web.results.counts import Counts
 from tests.ballot.samples import AT
@@ -37,7 +37,7 @@ def news(monkeypatch, now, *votes):
 
     def known(key):
         figures = Figures(states[key].status, casted_ballots=len(states[key].present))
-        return Known(key, RECORD, states[key].definition, figures)
+        return KnownElection(key, RECORD, states[key].definition, figures)
 
     monkeypatch.setattr(vote_trouble, "opening_of", opening_of)
     monkeypatch.setattr(vote_trouble, "now_ms", lambda: now)

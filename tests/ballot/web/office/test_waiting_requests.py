@@ -14,10 +14,10 @@ from ballot.election.messages import (
     SendMails,
     ValidateBallot,
 )
-from ballot.office.actions import View
+from ballot.office.actions import VoteState
 from ballot.office.database import Proxy
 from ballot.requests import OfficeStatus
-from ballot.web.office.context import Officer
+from ballot.web.office.context import SignedInOfficer
 from ballot.web.office.waiting_requests import waiting_requests
 from tests.ballot.office.mails import KEY, START, member
 
@@ -28,8 +28,8 @@ from tests.ballot.office.mails import KEY, START, member
 def test_the_second_officer_reads_whose_ballot_is_judged_and_how(kind, word):
     zoe = member(1, "Zoe")
     action = kind(command_id=b"7" * 16, key=KEY, actor="Ann", credential=code_hash(zoe.code).hex())
-    view = View({KEY: OfficeStatus("closed", 1, True, START, (), (action,), ())}, {})
-    (request,) = waiting_requests(view, [zoe, member(2, "Yan")], Officer("Ben", ""), "")
+    view = VoteState({KEY: OfficeStatus("closed", 1, True, START, (), (action,), ())}, {})
+    (request,) = waiting_requests(view, [zoe, member(2, "Yan")], SignedInOfficer("Ben", ""), "")
     assert request.text.endswith(f" {word}") and request.members == ["Zoe"]
 
 
@@ -44,8 +44,8 @@ def test_the_second_officer_reads_the_whole_text_of_a_mail():
         subject="Vote!",
         text=text,
     )
-    view = View({KEY: OfficeStatus("open", 1, True, START, (), (action,), ())}, {})
-    (request,) = waiting_requests(view, [], Officer("Ben", ""), "")
+    view = VoteState({KEY: OfficeStatus("open", 1, True, START, (), (action,), ())}, {})
+    (request,) = waiting_requests(view, [], SignedInOfficer("Ben", ""), "")
     assert request.text.startswith("send 11 members a changed text")
     assert (request.subject, request.mail) == ("Vote!", text)
 
@@ -55,8 +55,8 @@ def asked(kind, number, **fields):
 
 
 def shown(*requests, members=(), ballots=None, now=START):
-    view = View({KEY: OfficeStatus("open", 1, True, START, (), requests, ())}, ballots or {})
-    return waiting_requests(view, members, Officer("Ben", ""), "", now)
+    view = VoteState({KEY: OfficeStatus("open", 1, True, START, (), requests, ())}, ballots or {})
+    return waiting_requests(view, members, SignedInOfficer("Ben", ""), "", now)
 
 
 def test_the_second_officer_reads_the_votes_of_new_members_and_who_gets_the_link():

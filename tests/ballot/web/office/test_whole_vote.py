@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from ballot.election.history import Change
 from ballot.election.messages import CloseElection, ConfirmAction, RemoveVoters
 from ballot.report.history import TOGETHER_MS
-from ballot.web.base.cluster_view import Reader
+from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import vote_history
 from tests.ballot.samples import definition
@@ -52,12 +52,12 @@ def test_without_the_history_of_a_question_the_page_says_so_and_there_are_no_min
 ):
     board.both(action="close")
     assert NO_HISTORY not in board.send("Ann").text
-    read = Reader.history
+    read = ClusterReader.history
 
     async def history(reader, key):
         return [] if key == TREASURER else await read(reader, key)
 
-    monkeypatch.setattr(Reader, "history", history)
+    monkeypatch.setattr(ClusterReader, "history", history)
     page, minutes = board.send("Ann"), board.send("Ann", f"{PATH}/minutes")
     assert (page.status_code, minutes.status_code) == (200, 503)
     assert NO_HISTORY in page.text and NO_HISTORY in minutes.text
@@ -74,7 +74,7 @@ def test_the_page_names_a_community_whose_copy_of_question_2_does_not_answer(boa
         return key != TREASURER
 
     assert "All communities have a copy" in board.send("Ann").text
-    monkeypatch.setattr(Reader, "copy", copy)
+    monkeypatch.setattr(ClusterReader, "copy", copy)
     assert ": no answer</h2>" in board.send("Ann").text
 
 

@@ -13,7 +13,7 @@ from ballot.election.projections import Figures
 from ballot.replication.messages import Record
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.job_types import Counted, Failed, Task
 from ballot.web.base.jobs import CountError
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE
@@ -30,21 +30,23 @@ RECORD = Record(1, "MI-A-1", ("MI-A-1",), "active", None, 1, "x")
 DEFINITION, RESULT = runoff()
 
 
-def known(key: str, status: Any, **figures: Any) -> Known:
-    return Known(key, RECORD, DEFINITION, Figures(status, **figures))
+def known(key: str, status: Any, **figures: Any) -> KnownElection:
+    return KnownElection(key, RECORD, DEFINITION, Figures(status, **figures))
 
 
 class Site:
     """A site with these elections. It remembers which of them it has counted."""
 
     def __init__(self, folder: Path, patch: pytest.MonkeyPatch) -> None:
-        self.elections: list[Known] = []
+        self.elections: list[KnownElection] = []
         self.counted: list[str] = []
         self.broken: set[str] = set()
-        self.reader = Reader("MI", folder)
+        self.reader = ClusterReader("MI", folder)
         self.reader.folders = ("a node",)
-        patch.setattr(Reader, "elections", lambda _: sorted(self.elections, key=lambda k: k.key))
-        patch.setattr(Reader, "run", lambda _: asyncio.Event().wait())  # there is no cluster
+        patch.setattr(
+            ClusterReader, "elections", lambda _: sorted(self.elections, key=lambda k: k.key)
+        )
+        patch.setattr(ClusterReader, "run", lambda _: asyncio.Event().wait())  # there is no cluster
         patch.setattr(jobs, "run", self._run)
 
     async def _run(self, task: Task) -> Counted | Failed:

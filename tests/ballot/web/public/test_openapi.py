@@ -12,7 +12,7 @@ import pytest
 from ballot.election.history import RECOVERED, History
 from ballot.election.messages import EVENT_KINDS, RequestAdded, Roll
 from ballot.election.state import Status
-from ballot.web.base.cluster_view import Reader
+from ballot.web.base.cluster_reader import ClusterReader
 
 KINDS = {*EVENT_KINDS} & {*vars(History)} - {RequestAdded.kind, "slips_given"} | {RECOVERED}
 """A request that was added later has the kind of the others. Marks for paper have no line."""
@@ -24,7 +24,7 @@ def description(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     from ballot.web.app import application
 
     folder: Path = tmp_path_factory.mktemp("nodes")
-    with testing.TestClient(application(Reader("MI", folder)), "http://127.0.0.1") as client:
+    with testing.TestClient(application(ClusterReader("MI", folder)), "http://127.0.0.1") as client:
         answer: dict[str, Any] = client.get("/api/openapi.json").json()
     return answer
 

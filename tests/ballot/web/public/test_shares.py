@@ -10,7 +10,7 @@ pytest.importorskip("litestar")
 
 import msgspec
 
-from ballot.actors.counting import Count
+from ballot.actors.counting import CountedLog
 from ballot.election.codes import code_hash, new_code
 from ballot.election.counting.tally import count
 from ballot.election.messages import (
@@ -58,7 +58,7 @@ def house():
         paper=Paper("lake/roof", (KEY,), len(CODES), roll_hash(entries)),
         officers=(Officer("Ann", credential_hash("Ann")),),
     )
-    counting = Count()
+    counting = CountedLog()
     counting.election = Election()
     create = command(CreateElection, actor="Ann", definition=what)
     add = command(AddVoters, actor="Ann", seen=1, credentials=tuple(CODES), shares=tuple(SHARES))

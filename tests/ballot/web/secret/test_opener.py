@@ -34,7 +34,7 @@ from ballot.replication.messages import START, Record, batch, entry_after
 from ballot.requests import LogPart, Projected
 from ballot.web import job_process
 from ballot.web.base import jobs
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.job_types import Failed, Opened, OpenTask
 from ballot.web.base.signatures import Signer
 from ballot.web.secret import opener
@@ -192,7 +192,7 @@ class Reader:
     def known(self, key):
         state = self._cluster.vote.state
         figures = Figures(**{"status": state.status, **self._cluster.figures})
-        return Known(key, RECORD, state.definition, figures, node=self.nearest(RECORD)[0])
+        return KnownElection(key, RECORD, state.definition, figures, node=self.nearest(RECORD)[0])
 
     def nearest(self, record):
         return [node for node in record.members if node.startswith(self.community)]

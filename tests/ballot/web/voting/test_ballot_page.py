@@ -33,7 +33,7 @@ from ballot.office.draft.election_file import QUESTIONS_MAX
 from ballot.replication.messages import Record
 from ballot.report.stages import STAGES
 from ballot.requests import VoterStatus
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.forms import Form
 from ballot.web.base.guard import BODY_BYTES_MAX
 from ballot.web.voting import voter_texts as texts
@@ -50,7 +50,7 @@ pytest.importorskip("litestar")
 from litestar.exceptions import ServiceUnavailableException
 
 from ballot.web.base.forms import FIELDS_MAX
-from ballot.web.voting.ballot_page import Vote
+from ballot.web.voting.ballot_page import BallotPage
 from ballot.web.voting.vote_routes import find_vote
 
 KEYS = ("lake/board-1", "lake/board-2")
@@ -83,15 +83,17 @@ class Writers:
         return Recorded(1, 0, 1, command.command_id)
 
 
-def known(key: str, method: str = "motion", status: Status = "open") -> Known:
+def known(key: str, method: str = "motion", status: Status = "open") -> KnownElection:
     what = msgspec.structs.replace(definition(method, roll="codes"), title=key, paper=PAPER)
-    return Known(key, RECORD, what, Figures(status), read_at=time.monotonic() + 1e6)
+    return KnownElection(key, RECORD, what, Figures(status), read_at=time.monotonic() + 1e6)
 
 
-def vote(writers: Writers, form: Form, method: str = "motion", status: Status = "open") -> Vote:
+def vote(
+    writers: Writers, form: Form, method: str = "motion", status: Status = "open"
+) -> BallotPage:
     """Returns the vote of a site that knows this status."""
-    booth = SimpleNamespace(elections=lambda: writers, community="MI", pages=lambda key: {})
-    return Vote(PAPER.key, [known(key, method, status) for key in KEYS], booth, form)  # type: ignore[arg-type]
+    writer_client = SimpleNamespace(elections=lambda: writers, community="MI", pages=lambda key: {})
+    return BallotPage(PAPER.key, [known(key, method, status) for key in KEYS], writer_client, form)  # type: ignore[arg-type]
 
 
 IDS = {
@@ -179,7 +181,7 @@ def test_a_refusal_is_in_the_words_of_a_voter(reason: RefusalReason) -> None:
 @pytest.mark.parametrize("read", [(), (0,), (1,)])
 def test_a_site_that_has_just_started_does_not_deny_a_vote(read: tuple[int, ...]) -> None:
     """Browsers send a ballot again after a 503, but not after "There is no such vote"."""
-    reader = Reader("MI", Path("nowhere"))
+    reader = ClusterReader("MI", Path("nowhere"))
     reader.connected = True
     for number, key in enumerate(KEYS):
         reader._known[key] = known(key)
@@ -202,7 +204,7 @@ IN_BOX, IS_THIS_IT = f"h1:text-is('{texts.IN_THE_BOX}')", f"h1:text-is('{texts.I
 LONG_NAMES = "Vorname-Nachname Müller-Lüdenscheidt;Bo Ruiz;Maximilian Hohenzollern-Sigmaringen"
 
 
-def give_long_words(known: Known) -> None:
+def give_long_words(known: KnownElection) -> None:
     """Changes an election to what Germans write. Each candidate has a link."""
     people = tuple(
         Candidate(id, name, about="https://example.org/")

@@ -9,7 +9,7 @@ pytest.importorskip("litestar")
 
 from ballot.election.messages import Paper
 from ballot.election.projections import Figures
-from ballot.web.base.cluster_view import Known
+from ballot.web.base.cluster_reader import KnownElection
 from tests.ballot.samples import definition
 from tests.ballot.web.sites import RECORD, StillReader, get, running
 
@@ -19,7 +19,7 @@ ADDRESS = "lake/board"
 def vote(title, *keys, status="open"):
     paper = Paper(ADDRESS, keys, 5, b"", title)
     what = replace(definition("motion", roll="codes"), title=title, paper=paper)
-    return [Known(key, RECORD, what, Figures(status)) for key in keys]
+    return [KnownElection(key, RECORD, what, Figures(status)) for key in keys]
 
 
 REAL = vote("The real vote", f"{ADDRESS}-1", f"{ADDRESS}-2")
@@ -46,5 +46,7 @@ def test_a_site_that_has_not_read_the_real_vote_shows_no_other():
         async def election(self, key):
             return found if (found := self.known(key)) and found.definition else None
 
-    with running(Late([Known(f"{ADDRESS}-1", RECORD), *vote("Another", "aaa/first")])) as port:
+    with running(
+        Late([KnownElection(f"{ADDRESS}-1", RECORD), *vote("Another", "aaa/first")])
+    ) as port:
         assert get(port, f"/vote/{ADDRESS}")[0] == 503

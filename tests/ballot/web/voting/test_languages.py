@@ -9,7 +9,7 @@ import pytest
 
 from ballot.election.history import Change
 from ballot.i18n.language import Language, languages, say, speaking
-from ballot.office.draft.form import PaperForm, QuestionForm, definitions
+from ballot.office.draft.form import DraftForm, QuestionForm, definitions
 from ballot.report.history import _BY_OFFICERS, _REQUESTS, _SENTENCES, history_lines
 from ballot.report.html import Site, fill
 from ballot.report.minutes import minutes, question
@@ -157,7 +157,7 @@ def test_results_are_in_the_language_of_the_reader():
 
 def answers(**own):
     """The answers to a motion as a member reads them."""
-    form = PaperForm(title="Boat", questions=(QuestionForm(title="A boat?", **own),))
+    form = DraftForm(title="Boat", questions=(QuestionForm(title="A boat?", **own),))
     (sealed,) = definitions(form, "lake/boat").values()
     return [each.name for each in with_usual_answers(sealed).contest.candidates]
 

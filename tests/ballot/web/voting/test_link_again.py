@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ballot.election.projections import Figures
 from ballot.replication.messages import Record
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.voting import voter_texts as texts
 from otp.testing import eventually
 from tests.ballot.office.mails import KEY, SITES, START, member, sample_vote, store_with
@@ -33,11 +33,11 @@ OTHER_KEY = "lake/other"
 def site(tmp_path, monkeypatch):
     """A site with two open votes, of which it runs one; and its store."""
     monkeypatch.setattr(link_again, "WAIT_SECONDS", 0)
-    reader, store = Reader("CA", tmp_path / "nodes"), store_with(tmp_path, member(1))
+    reader, store = ClusterReader("CA", tmp_path / "nodes"), store_with(tmp_path, member(1))
     record = Record(1, "CA-A-1", ("CA-A-1",), "active", None, 1, "x")
     for key in (KEY, OTHER_KEY):
         sealed = sample_vote().sealed[KEY]
-        known = Known(key, record, sealed, Figures("open"), read_at=time.monotonic() + 1e6)
+        known = KnownElection(key, record, sealed, Figures("open"), read_at=time.monotonic() + 1e6)
         reader._known[key] = known
     office = Office(reader, {"CA": SITES[0], "MI": SITES[1]}, store=store)
     with TestClient(application(reader, office=office), base_url="http://127.0.0.1") as client:

@@ -25,10 +25,10 @@ pytest.importorskip("litestar")
 
 from litestar.exceptions import ServiceUnavailableException
 
-from ballot.web.base.cluster_view import Reader
+from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.results.counts import NoResult, closed
-from ballot.web.voting.ballot_page import Booth
-from ballot.web.voting.secret_page import SecretVote
+from ballot.web.voting.ballot_page import WriterClient
+from ballot.web.voting.secret_page import SecretBallotPage
 from tests.ballot.web.voting.test_ballot_page import KEYS, OTHER_CODE, PAPER, RECORD, known
 
 CODE = new_code(bytes(10))
@@ -64,7 +64,7 @@ class Site:
         return self.of_others.get((known.key, voter), b"")
 
     def vote(self, form):
-        booth = SimpleNamespace(
+        writer_client = SimpleNamespace(
             elections=lambda: self,
             community="CA",
             opener=None,
@@ -74,7 +74,9 @@ class Site:
         questions = [known(key, self.method, self.known) for key in KEYS]
         for each in questions:
             each.definition = replace(each.sealed, secrecy="secret")
-        return SecretVote(PAPER.key, questions, booth, form, [self.keys] * 2, lambda known: True)
+        return SecretBallotPage(
+            PAPER.key, questions, writer_client, form, [self.keys] * 2, lambda known: True
+        )
 
     def __call__(self, route):
         request = route.request
@@ -263,11 +265,11 @@ def test_a_site_asks_no_copy_of_another_community_for_a_ballot(tmp_path):
         asked.append(node)
         return None if node.startswith("MI") else bytes(16)
 
-    booth, question = Booth(Reader("MI", tmp_path), {}), known(KEYS[0])
-    booth.elections = lambda: SimpleNamespace(present=present)
+    writer_client, question = WriterClient(ClusterReader("MI", tmp_path), {}), known(KEYS[0])
+    writer_client.elections = lambda: SimpleNamespace(present=present)
     question.record = replace(RECORD, members=("CA-A-1", "MI-A-1", "NY-A-1"))
     with ThreadPoolExecutor(1) as thread, pytest.raises(ServiceUnavailableException):
-        thread.submit(asyncio.run, booth.present(question, b"")).result()
+        thread.submit(asyncio.run, writer_client.present(question, b"")).result()
     assert asked == ["MI-A-1"]
 
 

@@ -61,7 +61,7 @@ LONG_AGO = float("-inf")
 T = TypeVar("T")
 
 
-class Known(msgspec.Struct):
+class KnownElection(msgspec.Struct):
     """An election as the site knows it. `node` has the copy that was read last."""
 
     key: str
@@ -149,7 +149,7 @@ class Contested(ServiceUnavailableException):
         super().__init__(say(text, keys=listing([visible(key) for key in keys[:KEYS_SHOWN_MAX]])))
 
 
-def _claim(known: Known, key: str) -> Paper | UnsetType | None:
+def _claim(known: KnownElection, key: str) -> Paper | UnsetType | None:
     """Returns the paper of an election that claims this key; UNSET: it has the key itself."""
     paper = known.sealed.paper
     if paper and paper.key == key:
@@ -162,7 +162,7 @@ def _first_questions(key: str) -> tuple[str, str]:
     return key, f"{key}-1"
 
 
-class Reader:
+class ClusterReader:
     """Knows all elections of a cluster, and publishes their changes in `feed`.
 
     `sockets` is the folder with the sockets of the nodes on this machine. With `live`, turnout is
@@ -179,18 +179,18 @@ class Reader:
         self.folders: tuple[str, ...] = ()
         """The folders of the nodes on this machine, those of the own community first."""
         self._near = self._far = Elections([])
-        self._known: dict[str, Known] = {}
+        self._known: dict[str, KnownElection] = {}
         self._version = 0
         self._first_minute = self._minute()
 
     # ------------------------------------------------------------ what pages ask
 
-    def elections(self) -> list[Known]:
+    def elections(self) -> list[KnownElection]:
         """Returns all elections in the order of their keys."""
         known = (k for k in self._known.values() if k.definition is not None)
         return sorted(known, key=lambda k: k.key)
 
-    def known(self, key: str) -> Known | None:
+    def known(self, key: str) -> KnownElection | None:
         """Returns an election as it was read last, or None."""
         return self._known.get(key)
 
@@ -225,7 +225,7 @@ class Reader:
         """
         return bool(self._unread(key))
 
-    def _unread(self, key: str) -> list[Known]:
+    def _unread(self, key: str) -> list[KnownElection]:
         return [
             known
             for each, known in self._known.items()
@@ -237,7 +237,7 @@ class Reader:
         """Returns whether each election of the cluster was read at least once."""
         return self.connected is True and not any(k.is_unread for k in self._known.values())
 
-    async def election(self, key: str) -> Known | None:
+    async def election(self, key: str) -> KnownElection | None:
         """Returns an election as it is now, or None."""
         known = self._known.get(key)
         if known is None:
@@ -271,7 +271,7 @@ class Reader:
             return changes
         return []
 
-    async def copy_info(self, known: Known) -> CopyInfo | None:
+    async def copy_info(self, known: KnownElection) -> CopyInfo | None:
         """Returns how current the copy is that the site reads; None if it does not answer."""
         async with known.reading:
             if time.monotonic() - known.copy_read_at > POLL_SECONDS:
@@ -279,7 +279,7 @@ class Reader:
                 known.copy_read_at = time.monotonic()
         return known.copy
 
-    async def _copy_info(self, known: Known) -> CopyInfo | None:
+    async def _copy_info(self, known: KnownElection) -> CopyInfo | None:
         node, writer = known.node, known.record.writer
         own, first = await asyncio.gather(self.copy(known.key, node), self.copy(known.key, writer))
         if own is None or first is None:
@@ -325,7 +325,7 @@ class Reader:
             if known := self._known.get(key):
                 known.record = record
             else:
-                self._known[key] = Known(key, record)
+                self._known[key] = KnownElection(key, record)
         turnout = _may_read_turnout()  # at the start of a minute, old turnouts come first
         order = sorted(
             self._known.values(), key=lambda known: (known.minute if turnout else 0, known.read_at)
@@ -359,7 +359,7 @@ class Reader:
         except RETRYABLE:
             return await action(self._far)
 
-    async def _read(self, known: Known) -> None:
+    async def _read(self, known: KnownElection) -> None:
         """Reads the status of an election from the nearest copy that answers."""
         began = time.monotonic()
         for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
@@ -379,7 +379,7 @@ class Reader:
         known.read_at = began
 
     async def project(
-        self, known: Known, name: str, *, bytes_max: int = 0, only_own: bool = False
+        self, known: KnownElection, name: str, *, bytes_max: int = 0, only_own: bool = False
     ) -> Projected | None:
         """Returns a projection of the nearest copy that answers, or None."""
         for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
@@ -399,7 +399,7 @@ class Reader:
             return None
         return answer if isinstance(answer, Projected) else None
 
-    def _update(self, known: Known, figures: Figures) -> None:
+    def _update(self, known: KnownElection, figures: Figures) -> None:
         before = known.info()
         if known.figures.version != figures.version:
             known.version_at = time.monotonic()
@@ -408,7 +408,7 @@ class Reader:
         if known.info() != before:
             self.feed.publish("election", known.info())
 
-    def _turnout(self, known: Known) -> Turnout | None:
+    def _turnout(self, known: KnownElection) -> Turnout | None:
         """Returns what is public of the turnout now."""
         ballots, now, minute = known.figures.casted_ballots, int(time.time()), self._minute()
         if known.figures.status != "open" or self.live:
@@ -436,7 +436,9 @@ def is_own(node: str, community: str) -> bool:
     return bool(node) and parse_node(node).data_centre == community
 
 
-async def opening_of(reader: Reader, known: Known, *, only_own: bool = False) -> Opening | None:
+async def opening_of(
+    reader: ClusterReader, known: KnownElection, *, only_own: bool = False
+) -> Opening | None:
     """Returns how far the envelopes of a secret election are, None if no copy says it."""
     answer = await reader.project(known, ENVELOPES, only_own=only_own)
     if answer is None or answer.value is None:
@@ -444,7 +446,7 @@ async def opening_of(reader: Reader, known: Known, *, only_own: bool = False) ->
     return msgspec.convert(answer.value, Opening, strict=False)
 
 
-def _converted(known: Known, answer: Projected | None, type: type[T]) -> T | None:
+def _converted(known: KnownElection, answer: Projected | None, type: type[T]) -> T | None:
     """Returns the value of a copy. None: it does not answer, has stopped, or is of a newer version.
 
     So one election that the site cannot read does not stop the others. The log names it once.

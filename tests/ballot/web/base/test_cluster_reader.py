@@ -17,7 +17,7 @@ from ballot.election.state import Status
 from ballot.replication.messages import Record
 from ballot.requests import Changes, Projected
 from ballot.web.base.api_types import Turnout
-from ballot.web.base.cluster_view import Known, Reader
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from tests.ballot.samples import definition
 
 MEMBERS = ("CA-A-1", "CA-B-1", "MI-A-1", "NY-B-1", "TX-A-1")
@@ -31,8 +31,8 @@ class Site:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, live: bool = False) -> None:
         self.now = NOON
         monkeypatch.setattr(time, "time", lambda: self.now)
-        self.reader = Reader("MI", Path("nowhere"), live=live)
-        self.known = Known("lake/site", RECORD)
+        self.reader = ClusterReader("MI", Path("nowhere"), live=live)
+        self.known = KnownElection("lake/site", RECORD)
 
     def at(self, second: int, status: Status, ballots: int) -> Turnout | None:
         """What is public after the site has read these figures."""
@@ -43,8 +43,10 @@ class Site:
 
 def test_after_a_change_nobody_gets_the_old_status(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not even those who ask a moment after somebody else."""
-    reader, status = Reader("MI", Path("nowhere")), "closed"
-    known = reader._known["lake/site"] = Known("lake/site", RECORD, definition("irv", "a b"))
+    reader, status = ClusterReader("MI", Path("nowhere")), "closed"
+    known = reader._known["lake/site"] = KnownElection(
+        "lake/site", RECORD, definition("irv", "a b")
+    )
     change = {"number": 1, "id": "a", "at": 1, "kind": "election_validated"}
 
     async def project(key: str, name: str, node: str) -> Projected:
@@ -70,13 +72,13 @@ def test_the_first_member_sees_a_vote_that_the_site_has_just_learnt_of(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     reader, paper = (
-        Reader("MI", Path("nowhere")),
+        ClusterReader("MI", Path("nowhere")),
         Paper("lake/day", ("lake/day-1", "lake/day-2"), 0, b""),
     )
     what = msgspec.structs.replace(definition("irv", "a b"), paper=paper)
     values = {SUMMARY: {"status": "open"}, "definition": msgspec.to_builtins(what)}
     for key in paper.questions:
-        reader._known[key] = Known(key, RECORD)
+        reader._known[key] = KnownElection(key, RECORD)
 
     async def project(key: str, name: str, node: str) -> Projected:
         return Projected(1, values[name])
@@ -89,8 +91,8 @@ def test_the_first_member_sees_a_vote_that_the_site_has_just_learnt_of(
 def test_a_copy_whose_projection_has_stopped_is_like_one_that_does_not_answer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    reader, stopped = Reader("MI", Path("nowhere")), {"MI-A-1"}
-    reader._known["lake/site"] = Known("lake/site", RECORD, definition("irv", "a b"))
+    reader, stopped = ClusterReader("MI", Path("nowhere")), {"MI-A-1"}
+    reader._known["lake/site"] = KnownElection("lake/site", RECORD, definition("irv", "a b"))
     change = {"number": 1, "id": "a", "at": 1, "kind": "election_created"}
     values = {SUMMARY: {"status": "closed"}, HISTORY: [change]}
 
@@ -116,9 +118,9 @@ def test_an_election_that_the_site_cannot_read_does_not_stop_the_others(
 
     from ballot.web.base.lookup import find
 
-    reader = Reader("MI", Path("nowhere"))
+    reader = ClusterReader("MI", Path("nowhere"))
     for key in ("lake/new", "lake/old"):
-        reader._known[key] = Known(key, RECORD)
+        reader._known[key] = KnownElection(key, RECORD)
     values: dict[str, Any] = {"definition": definition("irv", "a b"), SUMMARY: {"status": "open"}}
 
     async def project(key: str, name: str, node: str) -> Projected:
@@ -172,5 +174,5 @@ def test_only_a_demonstration_counts_live(monkeypatch: pytest.MonkeyPatch) -> No
 
 def test_the_nearest_copy_is_a_follower_of_the_own_community() -> None:
     record = Record(1, "MI-A-1", ("MI-A-1", "MI-B-1", "CA-A-1"), "active", None, 1, "x")
-    assert Reader("MI", Path("nowhere")).nearest(record) == ["MI-B-1", "MI-A-1", "CA-A-1"]
-    assert Reader("TX", Path("nowhere")).nearest(record) == ["MI-B-1", "CA-A-1", "MI-A-1"]
+    assert ClusterReader("MI", Path("nowhere")).nearest(record) == ["MI-B-1", "MI-A-1", "CA-A-1"]
+    assert ClusterReader("TX", Path("nowhere")).nearest(record) == ["MI-B-1", "CA-A-1", "MI-A-1"]
