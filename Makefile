@@ -13,7 +13,7 @@ ARGS ?=
 # The demo needs jinja2 for the page of its result, and a web server for its map.
 DEMO := .venv/.installed-$(if $(findstring --play,$(ARGS)),play,demo)
 # How many tests run at the same time.
-JOBS ?= 2
+JOBS ?= $(shell nproc)
 # How many runs of the simulator, each from its own seed.
 SEEDS ?= 2000
 # Containers often set it. Without compiled files, each process of a test would compile all modules
