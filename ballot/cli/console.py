@@ -44,6 +44,7 @@ from ballot.election.projections import Figures
 from ballot.election.scores import scores_to_choice
 from ballot.election.state import Status
 from ballot.election.validation import KIND_OF_METHOD
+from ballot.election.vote import Vote
 from ballot.i18n.local_time import BadTime, time_ms, time_text
 from ballot.i18n.machine_zone import machine_zone
 from ballot.report.result_text import result_text
@@ -291,10 +292,10 @@ def checked(answer: Any) -> Any:
 
 async def _open(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key = arguments.key
-    questions, done = await _change(session, OpenElection, key, "open")
-    first = next(iter(questions.values()))
-    next_ = f"next: ballot cast {key} --credential CODE {first.contest.candidates[0].id}"
-    if first.has_codes:
+    vote, done = await _change(session, OpenElection, key, "open")
+    example = vote.questions[0].contest.candidates[0].id
+    next_ = f"next: ballot cast {key} --credential CODE {example}"
+    if vote.has_codes:
         next_ = f"members vote with their links; next: ballot close {key}"
     session.show(done, f"{key} is open; {next_}")
 
@@ -311,9 +312,9 @@ async def _certify(session: ConsoleSession, arguments: argparse.Namespace) -> No
 
 async def _void(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key = arguments.key
-    questions, done = await _change(session, InvalidateElection, key, "voided")
+    vote, done = await _change(session, InvalidateElection, key, "voided")
     again = f"`ballot open {key}` repeats it, without the old ballots"
-    if next(iter(questions.values())).has_codes:
+    if vote.has_codes:
         again = "to repeat it, create another one with a new key"
     session.show(done, f"{key} is void; {again}")
 
@@ -321,7 +322,7 @@ async def _void(session: ConsoleSession, arguments: argparse.Namespace) -> None:
 async def _extend(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key = arguments.key
     questions = await session.questions(key)
-    zone = next(iter(questions.values())).time_zone or machine_zone()
+    zone = Vote(questions.values()).time_zone or machine_zone()
     try:
         closes = time_ms(arguments.time, zone)
     except BadTime as error:
@@ -335,14 +336,15 @@ async def _extend(session: ConsoleSession, arguments: argparse.Namespace) -> Non
 
 async def _change(
     session: ConsoleSession, kind: type[Command], key: str, status: Status
-) -> tuple[dict[str, Definition], Any]:
-    """Changes the status of all questions. Returns them, and the answer to show.
+) -> tuple[Vote, Any]:
+    """Changes the status of all questions. Returns the vote, and the answer to show.
 
     After an interruption, only some have the new status: then a repetition changes the others.
     """
     questions = await session.questions(key)
+    vote = Vote(questions.values())
     if len(questions) == 1:
-        return questions, await session.command(kind, *questions)
+        return vote, await session.command(kind, *questions)
     figures = {question: await session.figures(question) for question in questions}
     if kind is OpenElection and any(each.missing_codes for each in figures.values()):
         raise ConsoleError(f"{key}: the list of members is not complete; repeat `ballot create`")
@@ -354,7 +356,7 @@ async def _change(
         except ConsoleError:  # perhaps the schedule was faster
             if not left or (await session.figures(question)).status != status:
                 raise
-    return questions, done
+    return vote, done
 
 
 def _answer(done: dict[str, Any]) -> Any:

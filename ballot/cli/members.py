@@ -36,6 +36,7 @@ from ballot.election.messages import (
     definition_hash,
     roll_hash,
 )
+from ballot.election.vote import Vote
 from ballot.files.lists.links import (
     CODE,
     Links,
@@ -151,10 +152,10 @@ async def _create_paper(
             await session.command(CreateElection, key, definition=replace(definition, paper=paper))
     done = await _send_codes(session, paper, path, links)
     questions = f"{count(len(definitions), 'question')}, " if several else ""
-    first = next(iter(definitions.values()))
+    vote = Vote(definitions.values())
     next_ = f"next: ballot open {file.key}"
-    if first.opens:
-        opens = time_text(first.opens, first.time_zone or "")
+    if vote.opens:
+        opens = time_text(vote.opens, vote.time_zone)
         next_ = f"it opens by itself at {opens}, or earlier with: ballot open {file.key}"
     session.show(
         done,
@@ -195,7 +196,7 @@ def _check_times(definitions: dict[str, Definition]) -> None:
 async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     key, file, notes = arguments.key, arguments.file, list[str]()
     questions = await session.questions(key)
-    if (paper := _paper(questions)) is None:
+    if (paper := Vote(questions.values()).paper) is None:
         voters = read_voters(file, notes)
         _warn(notes)
         done = await _send_voters(session, key, voters)
@@ -224,7 +225,7 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
 
 
 async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace) -> None:
-    paper = _paper(await session.questions(arguments.key))
+    paper = Vote((await session.questions(arguments.key)).values()).paper
     if paper is None:
         raise ConsoleError(f"{arguments.key}: only members with personal links can be removed")
     path = arguments.links or find_links(Path(), paper.key)
@@ -247,11 +248,6 @@ async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace)
     else:
         text = f"removed {who} from {paper.key}, with their ballots"
     session.show(done, text)
-
-
-def _paper(questions: dict[str, Definition]) -> Paper | None:
-    """Returns the paper of an election in which members have codes."""
-    return next(iter(questions.values())).paper or None
 
 
 async def _check_not_closed(session: ConsoleSession, paper: Paper) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 
 from ballot.election.candidates import present
+from ballot.election.vote import Vote
 from ballot.follow.following import replace_file
 from ballot.follow.site_client import SiteClient, Unavailable
 from ballot.i18n.local_time import time_text
@@ -72,9 +73,7 @@ def write_folder(folder: Path, sites: SiteClient) -> str:
             for what, found in pairs
             if found is not None
         ]
-        paper = details[0].definition.paper
-        title = (paper.title if paper else "") or details[0].definition.title
-        page = minutes(title, done, lines)
+        page = minutes(Vote(each.definition for each in details).title, done, lines)
     replace_file(folder / "index.html", page.encode())
     replace_file(folder / "history.json", msgspec.json.encode(history))
     return ""

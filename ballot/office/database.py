@@ -32,6 +32,7 @@ from ballot.election.messages import (
     Secrecy,
     credential_hash,
 )
+from ballot.election.vote import Vote
 from ballot.i18n.language import say
 from ballot.office.clock import DAY_MS, HOUR_MS
 from ballot.office.draft.form import DraftForm
@@ -145,11 +146,15 @@ class StoredVote(msgspec.Struct, frozen=True, kw_only=True):
     counts_slips: bool = False
 
     @property
+    def whole(self) -> Vote:
+        """What the sealed questions have in common."""
+        return Vote(self.sealed.values())
+
+    @property
     def secrecy(self) -> Secrecy:
         """Whether ballots are secret. Before sealing, this is what officers have chosen."""
-        if not self.sealed:
-            return "secret" if self.paper.secret else "named"
-        return next(iter(self.sealed.values())).secrecy
+        is_secret = self.whole.is_secret if self.sealed else self.paper.secret
+        return "secret" if is_secret else "named"
 
     @property
     def named(self) -> dict[str, Definition]:

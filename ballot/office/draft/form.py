@@ -25,6 +25,7 @@ from ballot.election.validation import (
     definition_fault,
     new_rules,
 )
+from ballot.election.vote import Vote
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.local_time import BadTime, time_ms
 from ballot.i18n.machine_zone import machine_zone
@@ -292,17 +293,16 @@ def with_motions(form: DraftForm, number: int) -> DraftForm:
 
 def form_of(sealed: Sequence[Definition], contact: str = "") -> DraftForm:
     """Returns the form that means these questions, so that a new vote can begin with them."""
-    first = sealed[0]
-    title = first.paper.title if first.paper and first.paper.title else first.title
-    of_paper, of_first = texts_about(first)
+    vote = Vote(sealed)
+    of_paper, of_first = texts_about(sealed[0])
     is_one_text = len(sealed) == 1 and not of_paper
     return DraftForm(
-        title=title,
+        title=vote.title,
         about=of_first if is_one_text else of_paper,
         contact=contact,
-        time_zone=first.time_zone or "",
-        secret="1" if first.secrecy == "secret" else "",
-        shares="1" if first.by_share else "",
+        time_zone=vote.time_zone,
+        secret="1" if vote.is_secret else "",
+        shares="1" if vote.by_share else "",
         questions=tuple(
             _question_form(each, "" if is_one_text else texts_about(each)[1]) for each in sealed
         ),

@@ -13,13 +13,14 @@ import msgspec
 from ballot.election.messages import Definition
 from ballot.election.quorum import quorum_number, share
 from ballot.election.validation import KIND_OF_METHOD
+from ballot.election.vote import Vote
 from ballot.i18n.language import current, say, say_count
 from ballot.report.conditions import rules_without_effect
 
 
 def doubts(questions: Sequence[Definition], members: int, now: int) -> list[str]:
     """Returns sentences on a ballot paper. `now` is the time in milliseconds since 1970."""
-    first, several = questions[0], len(questions) > 1
+    vote, several = Vote(questions), len(questions) > 1
     found = []
     for title, uses in Counter(each.title for each in questions).items():
         if uses > 1:
@@ -31,8 +32,8 @@ def doubts(questions: Sequence[Definition], members: int, now: int) -> list[str]
                     title=title,
                 )
             )
-    if first.closes and first.closes <= now:
-        closes = current().when(first.closes, first.time_zone or "")
+    if 0 < vote.closes <= now:
+        closes = current().when(vote.closes, vote.time_zone)
         found.append(say("This closing time is over: {time}. Write a later one.", time=closes))
     for each in questions:
         texts = _doubts(each, members)

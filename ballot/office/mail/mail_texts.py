@@ -345,14 +345,11 @@ def community_of(vote: StoredVote) -> str:
 
 def _of_vote(vote: StoredVote, sites: Sequence[str]) -> dict[str, str]:
     """Returns what replaces the placeholders that are the same for all members."""
-    first = next(iter(vote.sealed.values()), None)
-    title = first.title if first else vote.key
-    if first and first.paper and first.paper.title:
-        title = first.paper.title
-    closes = vote.closes or (first.closes if first else 0) or 0
+    whole = vote.whole
+    closes = vote.closes or whole.closes
     return {
-        "vote": _one_line(title),
-        "closing time": current().when(closes, (first and first.time_zone) or "") if closes else "",
+        "vote": _one_line(whole.title or vote.key),
+        "closing time": current().when(closes, whole.time_zone) if closes else "",
         "contact": _one_line(vote.contact) or say(NO_CONTACT),
         "changes": "\n".join(
             _one_line(text)
