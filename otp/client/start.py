@@ -18,6 +18,7 @@ import threading
 import time
 import warnings
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import msgspec
@@ -42,7 +43,8 @@ if TYPE_CHECKING:
     from otp.client.report_logging import LogThread
 
 EXIT_REPORT_SECONDS_MAX = 1.0
-"""Timeout for the rest of a partly received exit report."""
+"""Timeout for the rest of a partly received exit report, and for the exit code of a node that has
+closed its lifeline."""
 
 _decode_exit = msgspec.msgpack.Decoder(NodeExited).decode
 
@@ -64,13 +66,8 @@ class Lifeline:
     def exit_reason(self) -> str:
         """Returns why the node exited. Empty while it runs, and after this program stopped it."""
         with self._lock:
-            channel = self._channel
-            if self._exit is None and channel is not None and channel.readable:
-                try:
-                    frame = channel.receive(time.monotonic() + EXIT_REPORT_SECONDS_MAX)
-                except EOFError:
-                    frame = None
-                self._exit = _decode_exit(decode_envelope(frame).body) if frame else NodeExited()
+            if self._exit is None and self._channel is not None:
+                self._exit = self._find_exit(self._channel)
             if self._exit is None:
                 return ""
             if self._exit.text:
@@ -79,6 +76,22 @@ class Lifeline:
             if code is None:
                 return "its process has exited"
             return f"killed by signal {-code}" if code < 0 else f"exit code {code}"
+
+    def _find_exit(self, channel: Channel) -> NodeExited | None:
+        """Decides whether the node has exited. Returns None while it runs.
+
+        The end of the process and the end of the socket can arrive in either order: a forked
+        process may hold a copy of the socket, and a process closes its files before it ends.
+        """
+        has_ended = self._process.poll() is not None  # first, since a report precedes the end
+        if not channel.readable:
+            return NodeExited() if has_ended else None
+        with suppress(EOFError):
+            if frame := channel.receive(time.monotonic() + EXIT_REPORT_SECONDS_MAX):
+                return _decode_exit(decode_envelope(frame).body)
+        with suppress(subprocess.TimeoutExpired):
+            self._process.wait(EXIT_REPORT_SECONDS_MAX)
+        return NodeExited()
 
     def failure(self) -> str:
         """Returns the exit reason of a node that failed. Empty for exit code 0."""

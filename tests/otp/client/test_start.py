@@ -3,10 +3,13 @@ from __future__ import annotations
 import gc
 import os
 import signal
+import socket
 import stat
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +19,13 @@ import pytest
 
 import otp
 from otp.client import start
+from otp.client.client import Channel
 from otp.client.run_dir import RUNS_DIR, make_run_dir, runs_home
 from otp.core import marker
-from otp.core.frames import NodeConfig
+from otp.core.codec import encode
+from otp.core.frames import INFO, Envelope, NodeConfig, NodeExited
 from otp.core.importer import USER_PYTHONPATH
+from otp.core.transport import with_length
 from otp.spec.tree import NodeOptions
 from otp.testing import Start, eventually
 from tests.otp import programs
@@ -278,9 +284,58 @@ def test_errors_say_that_the_node_was_killed(
     node = otp_start(tree())
     node.process.kill()
     node.process.wait()
-    # The connection to the node can end a moment after its process.
-    eventually(node.lifeline.exit_reason)
     with pytest.raises(otp.NotRunning, match="has exited: killed by signal 9"):
         node.cast("counter", None)
     node.close()
     assert "killed by signal 9" in caplog.text
+
+
+# ---------------------------------------------------------------- one exit, two channels
+
+
+class Lingering(subprocess.Popen[bytes]):
+    """A process that runs until somebody waits for it, and is then killed."""
+
+    def wait(self, timeout: float | None = None) -> int:
+        self.kill()
+        return super().wait()
+
+
+Ends = tuple[start.Lifeline, Lingering, socket.socket]
+
+
+@pytest.fixture
+def ends() -> Iterator[Ends]:
+    """A lifeline, with the process and the socket of its node, which a test ends one by one."""
+    ours, theirs = socket.socketpair()
+    with (
+        theirs,
+        Lingering(["cat"], stdin=subprocess.PIPE) as process,
+        closing(start.Lifeline(process, Channel(ours))) as lifeline,
+    ):
+        assert lifeline.exit_reason() == ""
+        yield lifeline, process, theirs
+
+
+@pytest.mark.parametrize("first", ["process", "socket"])
+def test_the_exit_reason_is_the_same_whichever_ends_first(ends: Ends, first: str) -> None:
+    lifeline, process, sock = ends
+    steps = [process.wait, sock.close] if first == "process" else [sock.close, process.wait]
+    for step in (*steps, lifeline.close):
+        step()
+        assert lifeline.exit_reason() == lifeline.failure() == "killed by signal 9"
+
+
+def test_the_report_of_a_node_says_more_than_its_exit_code(ends: Ends) -> None:
+    lifeline, process, sock = ends
+    report = Envelope(INFO, "", "boot", body=encode(NodeExited("root gave up")))
+    sock.sendall(with_length(encode(report)))
+    process.wait()
+    assert lifeline.exit_reason() == "root gave up"
+
+
+def test_a_node_that_this_program_has_stopped_has_no_exit_reason(ends: Ends) -> None:
+    lifeline, process, _ = ends
+    lifeline.close()
+    process.wait()
+    assert lifeline.exit_reason() == ""
