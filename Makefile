@@ -8,23 +8,26 @@ LOWEST := .venv-lowest
 # Installs the versions of the lock file; pyproject.toml has minimum versions only.
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements.lock
 # More options for the demo, such as ARGS=--play or ARGS="--ballots 1000 --kills writer"; for bench,
-# ARGS=--quick.
+# ARGS=--quick; for tests, options of pytest, such as ARGS="--cpu-files 20".
 ARGS ?=
 # The demo needs jinja2 for the page of its result, and a web server for its map.
 DEMO := .venv/.installed-$(if $(findstring --play,$(ARGS)),play,demo)
 # How many tests run at the same time.
 JOBS ?= $(shell nproc)
+PYTEST := $(BIN)/python -m pytest -n $(JOBS) --dist loadgroup
+LINT_LOG := .venv/lint.log
 # How many runs of the simulator, each from its own seed.
 SEEDS ?= 2000
 # Containers often set it. Without compiled files, each process of a test would compile all modules
 # again: that takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-long test-lowest test-next lint upgrade docs pictures bench simulate chaos clean
+.PHONY: help demo test test-quick test-long test-lowest test-next lint lint-to-log upgrade docs pictures \
+	bench simulate chaos clean
 
 help:
 	@echo 'make demo         run an election on real processes while some of them are killed'
-	@echo 'make test         check style, types and layers, then test every promise once'
+	@echo 'make test         check style, types and layers, and test every promise once'
 	@echo 'make test-long    all other tests: more faults, rare cases, etcd, browsers'
 	@echo 'make test-lowest  run the unit tests with the lowest versions that pyproject.toml allows'
 	@echo 'make test-next    run make test with the Python of the next Debian; needs root and debootstrap'
@@ -65,12 +68,20 @@ lint: $(READY)
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-cache
 
-test: lint
-	$(BIN)/python -m pytest -n $(JOBS) --dist loadgroup -m 'not long'
+# Lint runs beside pytest, and its output follows that of pytest. Both must pass.
+test: $(READY)
+	@$(MAKE) --no-print-directory --jobs 2 --keep-going lint-to-log test-quick; \
+		code=$$?; cat $(LINT_LOG); exit $$code
+
+lint-to-log:
+	@$(MAKE) lint >$(LINT_LOG) 2>&1
+
+test-quick: $(READY)
+	$(PYTEST) -m 'not long' $(ARGS)
 
 # Properties run again, with ten times as many examples.
 test-long: $(READY)
-	$(BIN)/python -m pytest -n $(JOBS) --dist loadgroup -m 'long or hypothesis' --hypothesis-profile thorough
+	$(PYTEST) -m 'long or hypothesis' --hypothesis-profile thorough $(ARGS)
 
 # The lock file gives the test tools; then the product's own dependencies get their lowest versions.
 # pip warns that import-linter needs a newer rich: only pytest runs here.

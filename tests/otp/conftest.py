@@ -10,16 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from otp import testing
 from otp.cli import main
 from otp.client.run_dir import RUNS_DIR, exit_text
 from tests.otp.programs import COUNTER, SUPERVISORS, Command, write
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    """Installed, the plugin is there already; in a plain checkout it has no entry point."""
-    if not config.pluginmanager.is_registered(testing):
-        config.pluginmanager.register(testing, "otp")
 
 
 @pytest.fixture
