@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import shutil
@@ -9,7 +10,7 @@ import signal
 import subprocess
 import warnings
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -21,11 +22,13 @@ from otp.testing import eventually
 
 if TYPE_CHECKING:
     from marionette_driver.marionette import Marionette
-    from playwright.sync_api import Browser, Page
+    from playwright.sync_api import Browser, Locator, Page, Playwright
 
 SECONDS_MAX = 60.0
 PHONE, DESKTOP = 360, 1280
 OVERFLOW = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
+
+VIOLATIONS = 'axe.run({resultTypes: ["violations"]}).then(({violations}) => ({violations}))'
 
 COVERED = """[...document.links].filter(link => link.checkVisibility()).filter(link => {
   link.scrollIntoView({block: "center"})
@@ -48,18 +51,73 @@ CUT = """[...document.querySelectorAll("main *")].flatMap(each => [...each.child
 """The words that stand in two lines, apart from very long ones, and from addresses and commands."""
 
 
-@contextmanager
-def chromium() -> Iterator[Browser]:
-    """Starts Chromium. Skips the test without it, or without Playwright."""
-    pytest.importorskip("jinja2")
-    playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
-    path = shutil.which("chromium") or shutil.which("google-chrome")
-    if path is None:
-        pytest.skip("no Chromium on this machine")
-    with playwright.sync_playwright() as driver:
-        browser = driver.chromium.launch(executable_path=path, args=["--no-sandbox"])
-        yield browser
-        browser.close()
+CHROMIUMS = ("chromium-headless-shell", "chromium", "google-chrome")
+"""The first has no windows, and opens a page with a third of the CPU time."""
+CHROMIUM_OPTIONS = ("--no-sandbox", "--disable-gpu", "--disable-software-rasterizer")
+
+
+class SharedChromium:
+    """The one Chromium of a test process. It starts when the first test needs it.
+
+    Playwright marks its event loop as running in this thread for as long as it lives, and then
+    `asyncio.run` refuses to work. So the mark is only set while a test has borrowed the browser.
+    """
+
+    def __init__(self) -> None:
+        self._started: tuple[Playwright, Browser, asyncio.AbstractEventLoop] | None = None
+
+    @contextmanager
+    def borrow(self) -> Iterator[Browser]:
+        """Yields the browser, and closes the contexts and pages that the block has opened.
+
+        Skips the test without Chromium, or without Playwright.
+        """
+        outer_loop = asyncio._get_running_loop()
+        self._started = self._started or self._start()
+        _, browser, loop = self._started
+        asyncio._set_running_loop(loop)
+        outer_contexts = browser.contexts
+        try:
+            yield browser
+        finally:
+            try:
+                for context in browser.contexts:
+                    if context not in outer_contexts:
+                        context.close()
+            finally:
+                asyncio._set_running_loop(outer_loop)
+
+    def close(self) -> None:
+        if self._started is not None:
+            (driver, browser, loop), self._started = self._started, None
+            asyncio._set_running_loop(loop)
+            try:
+                browser.close()
+            finally:
+                driver.stop()
+
+    @staticmethod
+    def _start() -> tuple[Playwright, Browser, asyncio.AbstractEventLoop]:
+        pytest.importorskip("jinja2")
+        api = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+        path = next(filter(None, map(shutil.which, CHROMIUMS)), None)
+        if path is None:
+            pytest.skip("no Chromium on this machine")
+        api.expect.set_options(timeout=SECONDS_MAX * 1000)
+        with ExitStack() as on_failure:
+            driver = on_failure.enter_context(api.sync_playwright())
+            browser = driver.chromium.launch(executable_path=path, args=CHROMIUM_OPTIONS)
+            on_failure.pop_all()
+        return driver, browser, asyncio.get_running_loop()
+
+
+SHARED_CHROMIUM = SharedChromium()
+chromium = SHARED_CHROMIUM.borrow
+
+
+def expect(target: Locator | Page) -> Any:
+    """Playwright's `expect`. Its assertions wait, also while the browser loads another page."""
+    return import_module("playwright.sync_api").expect(target)
 
 
 FIREFOX_SETTINGS = {
@@ -136,8 +194,12 @@ def check_page(page: Page) -> None:
 
     Nor may a word stand in two lines.
     """
-    axe = pytest.importorskip("axe_playwright_python.sync_playwright")
-    found = axe.Axe().run(page)
+    axe = pytest.importorskip("axe_playwright_python.base")
+    if page.evaluate("!window.axe"):  # `evaluate` needs twice as long for so large a script
+        session = page.context.new_cdp_session(page)
+        session.send("Runtime.evaluate", {"expression": f"{axe.AXE_SCRIPT};0"})
+        session.detach()
+    found = axe.AxeResults(page.evaluate(VIOLATIONS))
     assert found.violations_count == 0, found.generate_report()
     assert page.evaluate(OVERFLOW) == 0
     for script in (COVERED, CUT):

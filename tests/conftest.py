@@ -11,14 +11,19 @@ import gc
 import signal
 from collections.abc import Iterator
 from pathlib import PurePath
+from typing import TYPE_CHECKING
 
 import psutil
 import pytest
 from hypothesis import HealthCheck, settings
 
 from otp.client.run_dir import RUNS_DIR
+from tests.browser import SHARED_CHROMIUM, chromium
 from tests.orphans import describe, mark_session, survivors
 from tests.shared_node import Grow, SharedNode
+
+if TYPE_CHECKING:
+    from playwright.sync_api import Browser
 
 for name, examples, steps in (("quick", 20, 20), ("thorough", 200, 40)):
     settings.register_profile(
@@ -62,6 +67,7 @@ def no_orphans() -> Iterator[None]:
     """Fails the session when a process that it started is left running at its end, and kills it."""
     mark = mark_session()
     yield
+    SHARED_CHROMIUM.close()
     left = survivors(mark)
     report = [describe(process) for process in left]
     for process in left:
@@ -87,3 +93,10 @@ def on_shared_node(shared_node: SharedNode, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setenv(RUNS_DIR, shared_node.runs)
     yield shared_node.grow
     shared_node.clear()
+
+
+@pytest.fixture
+def browser() -> Iterator[Browser]:
+    """The Chromium that all tests of this process share. Its contexts are closed after the test."""
+    with chromium() as borrowed:
+        yield borrowed

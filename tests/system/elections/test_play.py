@@ -6,7 +6,6 @@ import json
 import re
 import signal
 import subprocess
-from collections.abc import Iterator
 from contextlib import ExitStack
 from http.client import HTTPConnection
 from pathlib import Path
@@ -16,19 +15,13 @@ from urllib.parse import urlencode, urlsplit
 import pytest
 
 from otp.testing import eventually
-from tests.browser import DESKTOP, PHONE, check_page, chromium
+from tests.browser import DESKTOP, PHONE, check_page
 from tests.system.elections.test_demo import SECONDS_MAX, family, start
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
 pytestmark = pytest.mark.long
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as browser:
-        yield browser
 
 
 def address(demo: subprocess.Popen[str]) -> str:

@@ -14,7 +14,7 @@ import pytest
 import otp
 from otp.core import marker
 from otp.testing import BreakableNode, Start, eventually
-from tests.browser import DESKTOP, check_page, chromium
+from tests.browser import DESKTOP, check_page
 from tests.ports import ports_in_a_row
 
 if TYPE_CHECKING:
@@ -144,12 +144,6 @@ def test_a_port_in_use_is_a_start_error_with_its_address(otp_start: Start) -> No
 
 
 # ---------------------------------------------------------------- in a browser
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as browser:
-        yield browser
 
 
 def opened(browser: Browser, url: str, width: int, **options: Any) -> Page:

@@ -7,7 +7,7 @@ import json
 import os
 import random
 import threading
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -22,7 +22,7 @@ import pytest
 from ballot.cluster.topology import MemberList, place
 from ballot.requests import GROUP, HOST, slug
 from otp.testing import eventually
-from tests.browser import check_page, chromium
+from tests.browser import check_page
 from tests.system.elections.shared_cluster import SHARED, SharedCluster
 
 if TYPE_CHECKING:
@@ -38,12 +38,6 @@ SECONDS_MAX = 120.0
 def sites(cluster: SharedCluster) -> None:
     pytest.importorskip("litestar")
     cluster.wait_for_sites()
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as browser:
-        yield browser
 
 
 def must(cluster: SharedCluster, *words: str) -> None:

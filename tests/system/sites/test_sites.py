@@ -42,7 +42,7 @@ from ballot.election.messages import (
 from ballot.requests import HOST
 from otp.testing import eventually
 from tests.ballot.samples import definition
-from tests.browser import DESKTOP, PHONE, check_page, chromium
+from tests.browser import DESKTOP, PHONE, check_page
 from tests.system.elections.polls import Poll
 from tests.system.elections.shared_cluster import SHARED, SharedCluster, ballot
 
@@ -78,12 +78,6 @@ def sites(cluster: SharedCluster) -> None:
     pytest.importorskip("litestar")
     cluster.wait_for_sites()
     assert tuple(cluster.sites.urls) == COMMUNITIES
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as browser:
-        yield browser
 
 
 def get(cluster: SharedCluster, site: str, path: str, **headers: str) -> Answer:

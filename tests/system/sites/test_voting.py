@@ -6,7 +6,7 @@ import asyncio
 import os
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -33,7 +33,7 @@ from ballot.requests import GROUP, HOST, Outcome, slug
 from ballot.web.voting import voter_texts as texts
 from otp.testing import eventually
 from tests.ballot.samples import definition
-from tests.browser import PHONE, check_page, chromium, without_page_errors
+from tests.browser import PHONE, check_page, without_page_errors
 from tests.system.elections.shared_cluster import SHARED, SharedCluster
 from tests.system.sites.voters import ANSWERS, SECONDS_MAX, Member, send
 
@@ -135,12 +135,6 @@ class Box:
 def sites(cluster: SharedCluster) -> None:
     pytest.importorskip("litestar")
     cluster.wait_for_sites()
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as browser:
-        yield browser
 
 
 def box(cluster: SharedCluster, members: int) -> Box:

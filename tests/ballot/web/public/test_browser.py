@@ -5,7 +5,6 @@ Skipped without Chromium or Playwright.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Literal
 
 import pytest
@@ -14,7 +13,7 @@ from ballot.i18n.numbers import exact
 from ballot.report.result_page import render
 from tests.ballot.report import results
 from tests.ballot.report.test_result_page import page_of
-from tests.browser import DESKTOP, OVERFLOW, PHONE, check_page, chromium
+from tests.browser import DESKTOP, OVERFLOW, PHONE, check_page
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
@@ -24,12 +23,6 @@ QUICK = ("runoff", PHONE, "light")
 
 ROWS = """Array.from(document.querySelectorAll("table tr"), row =>
     Array.from(row.cells, cell => cell.textContent.trim()))"""
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as browser:
-        yield browser
 
 
 def opened(browser: Browser, html: str, width: int, scheme: Scheme, **options: Any) -> Page:

@@ -40,7 +40,7 @@ from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import fields
 from otp.testing import eventually
 from tests.ballot.samples import definition
-from tests.browser import PHONE, check_page, chromium, without_page_errors
+from tests.browser import PHONE, check_page, without_page_errors
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page, Route
@@ -189,12 +189,6 @@ def test_a_site_that_has_just_started_does_not_deny_a_vote(read: tuple[int, ...]
             reader._known[key].definition = None
     with pytest.raises(ServiceUnavailableException):
         asyncio.run(find_vote(reader, None, PAPER.key, {}))  # type: ignore[arg-type]
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as browser:
-        yield browser
 
 
 ADDRESS = f"http://127.0.0.1/vote/{PAPER.key}"

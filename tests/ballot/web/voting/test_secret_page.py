@@ -19,7 +19,7 @@ from ballot.election.paper_ballots import ON_PAPER
 from ballot.requests import VoterStatus
 from ballot.web.secret.key_file import has_all_keys, keys_file, load_key, new_key, public_part
 from ballot.web.voting import voter_texts as texts
-from tests.browser import check_page, chromium
+from tests.browser import check_page
 
 pytest.importorskip("litestar")
 
@@ -97,12 +97,6 @@ class Site:
 def no_wait_for_the_copy(monkeypatch):
     """This copy has each ballot at once."""
     monkeypatch.setattr("ballot.web.voting.secret_page.ARRIVES_SECONDS", 0)
-
-
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
 
 
 @pytest.fixture
