@@ -39,6 +39,7 @@ class ProcessLimits(msgspec.Struct, frozen=True):
     nice: int | None = None
     rlimits: dict[str, int] = {}
     stdin: str = ""
+    oom_score: int | None = None
 
 
 class WireProbe(msgspec.Struct, frozen=True):

@@ -252,6 +252,8 @@ class ChildSpec(_Started, frozen=True, kw_only=True):
     - `rlimits`: limits of setrlimit(2), such as {"nofile": 4096}: a number, "512M" or "infinity".
     - `user`: "www-data" or "1000:1000". This needs root.
     - `umask`: octal text, such as "022". `nice`: from -20 to 19.
+    - `oom_score`: from 0 to 1000. If the machine has no memory left, Linux kills processes with a
+      high score first. A child keeps a higher score that only root could lower.
     """
 
     args: Annotated[dict[str, Any], rules.ARGUMENTS] = msgspec.field(default_factory=dict)
@@ -297,6 +299,9 @@ class ChildSpec(_Started, frozen=True, kw_only=True):
     reload_signal: Annotated[str | None, rules.SIGNAL] = None
     logs: ChildLogs | Mapping[str, Any] | None = None
     daemon: bool = False
+    oom_score: Annotated[
+        int | None, rules.whole(0, 1000, expected="a valid score: use 0 to 1000 (killed first)")
+    ] = None
 
     def __post_init__(self) -> None:
         durations = ("shutdown", "heartbeat", "start_timeout", "retry_within", "random_delay")
@@ -517,13 +522,16 @@ def paths(tree: Supervisor) -> Iterator[tuple[str, Spec]]:
             yield from ((f"{child.id}/{path}", spec) for path, spec in paths(child))
 
 
-def task_supervisor(id: str = "tasks", *, shutdown: float | str = "brutal_kill") -> Supervisor:
+def task_supervisor(
+    id: str = "tasks", *, shutdown: float | str = "brutal_kill", **fields: Any
+) -> Supervisor:
     """Returns a supervisor for tasks, to add to a tree. See `otp.Task`.
 
     When it stops, it kills running tasks, unless `shutdown` gives them time to finish. Failed tasks
-    are not restarted.
+    are not restarted. `fields` are those of `ChildSpec`, and apply to each task: limits such as
+    `nice`, `oom_score`, `rlimits` and `memory_max`, or `env`.
     """
-    child = ChildSpec("task", ONE_TASK_RUNNER, restart="temporary", shutdown=shutdown)
+    child = ChildSpec("task", ONE_TASK_RUNNER, restart="temporary", shutdown=shutdown, **fields)
     return Supervisor(id, strategy="simple_one_for_one", children=[child])
 
 

@@ -22,6 +22,7 @@ import socket
 import stat
 import sys
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any, NoReturn
 
 import msgspec
@@ -435,6 +436,9 @@ def apply_limits(limits: ProcessLimits, parent: int) -> None:
         except OSError as error:
             why = f"{error.strerror}; only root can set a lower value than the node has"
             raise LimitError(f"cannot set nice to {limits.nice}: {why}") from None
+    if limits.oom_score is not None:
+        with suppress(PermissionError):  # it has a higher one, which only root can lower
+            set_oom_score(limits.oom_score)
     if limits.umask is not None:
         os.umask(limits.umask)
     if limits.user is not None:

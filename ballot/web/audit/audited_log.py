@@ -3,36 +3,71 @@
 from __future__ import annotations
 
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+import msgspec
 
 from ballot.actors.commands import ABSENT_MS
 from ballot.actors.counting import CountedLog
+from ballot.actors.ledger import UnknownEvent
+from ballot.client import RETRYABLE, Elections
 from ballot.election.audit import Auditor, BrokenRule, time_fault
-from ballot.election.messages import EpochStarted, Event, LogEvent
+from ballot.election.messages import Definition, EpochStarted, Event, LogEvent
 from ballot.election.opening import BallotBox
-from ballot.replication.messages import Entry
+from ballot.election.state import Opening, Status
+from ballot.replication.messages import START, Entry, verified
 from ballot.web.base.api_types import Broken
+from ballot.web.base.in_job import JobError
 
 TEXT_CHARS_MAX = 200
 """Of texts that the writer can choose, and that pages show."""
 
 
-class BrokenLog(Exception):
+T = TypeVar("T")
+
+
+class LogCopy(msgspec.Struct, frozen=True):
+    """The copy of election `key` on `node`, for the site of `community`.
+
+    `folders` have the sockets of the nodes on this machine.
+    """
+
+    community: str
+    key: str
+    node: str
+    folders: tuple[str, ...] = ()
+
+
+class Audited(msgspec.Struct, frozen=True):
+    """The state of an election whose log has passed the audit, without its ballots."""
+
+    status: Status
+    definition: Definition
+    opening: Opening | None
+
+
+class CopyError(JobError):
+    """This copy does not have what a job needs. Another copy may have it."""
+
+
+class BrokenLog(JobError):
     """An event of this epoch has not passed the audit."""
 
     def __init__(self, broken: Broken, epoch: int) -> None:
-        super().__init__(broken)
+        super().__init__(broken, epoch)
         self.broken, self.epoch = broken, epoch
 
 
 class AuditedLog(CountedLog):
-    """The state, the result and the envelopes of election `key`. `add` raises BrokenLog."""
+    """The state, the result and the envelopes of an election. `add` raises BrokenLog."""
 
-    def __init__(self, key: str) -> None:
+    def __init__(self, copy: LogCopy) -> None:
         super().__init__()
-        self._audit = Auditor(key, ABSENT_MS)
+        self.copy = copy
+        self._audit = Auditor(copy.key, ABSENT_MS)
         self.election = self._audit.state
-        self.box = BallotBox(key)
+        self.box = BallotBox(copy.key)
         self._epoch, self._writer = 0, ""
 
     def _add(self, entry: Entry, content: Sequence[LogEvent]) -> None:
@@ -59,3 +94,44 @@ class AuditedLog(CountedLog):
     def _broken(self, event: LogEvent, rule: str) -> BrokenLog:
         broken = Broken(event.kind, rule[:TEXT_CHARS_MAX], self._writer[:TEXT_CHARS_MAX])
         return BrokenLog(broken, self._epoch)
+
+
+async def with_log(copy: LogCopy, job: Callable[..., T], *arguments: Any) -> T:
+    """Returns `job(log, *arguments)`. No job gets a log in another way, so all logs are audited."""
+    log = AuditedLog(copy)
+    try:
+        await _read_log(copy, log.add)
+    except UnknownEvent as error:
+        raise JobError(str(error)) from None
+    if log.election.definition is None:
+        raise CopyError(f"the copy on {copy.node} is not complete yet")
+    return job(log, *arguments)
+
+
+def state_of_log(log: AuditedLog) -> Audited:
+    """The job that asks only for the audit."""
+    return Audited(log.election.status, log.definition, log.election.opening)
+
+
+async def _read_log(copy: LogCopy, add: Callable[[Entry], None]) -> None:
+    """Reads the whole log, and checks each entry. Raises CopyError."""
+    last = START
+    async with Elections(copy.folders) as elections:
+        end = False
+        while not end:
+            try:
+                part = await elections.log_part(copy.key, copy.node, last.position)
+            except RETRYABLE as error:
+                raise CopyError(f"the copy on {copy.node} does not answer: {error}") from None
+            if part.refused is not None:
+                raise CopyError(part.refused.text)
+            if not (part.entries or part.end):
+                raise CopyError(f"the copy on {copy.node} is not complete yet")
+            for entry in part.entries:
+                if not verified(entry, last):
+                    raise CopyError(
+                        f"entry {entry.position} of the log on {copy.node} does not match its hash"
+                    )
+                add(entry)
+                last = entry.id
+            end = part.end

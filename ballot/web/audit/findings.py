@@ -10,9 +10,10 @@ import asyncio
 import time
 from contextlib import suppress
 
+from ballot.web.audit.log_jobs import audited
 from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
-from ballot.web.base.jobs import CountError, SharedWork, audited
+from ballot.web.base.jobs import CountError, SharedWork
 
 QUIET_SECONDS = 5.0
 """While a log has changed within this time, its vote is not stuck, and readers cause no audit."""

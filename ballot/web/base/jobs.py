@@ -1,63 +1,80 @@
-"""Work that a site gives to other processes, so that it always answers at once."""
+"""Work that a site gives to other processes, so that it always answers at once.
+
+A large election needs seconds and much memory, but a site must stay small. So each job is a plain
+function that runs as an `otp` task, in a new process of the site's node: see `site_node`.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import pickle
 import sys
+import threading
 import time
 from collections.abc import Callable, Coroutine, Hashable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
 from typing import Any, Generic, TypeVar
 
-import msgspec
 from litestar.exceptions import ServiceUnavailableException
-from msgspec.structs import replace
 
+import otp
 from ballot.i18n.language import current, say
-from ballot.report.names import visible
-from ballot.web.base.api_types import Broken
-from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
-from ballot.web.base.job_types import (
-    SECONDS_MAX,
-    SIZE_BYTES,
-    Answer,
-    AnyTask,
-    Audited,
-    AuditTask,
-    Failed,
-    Success,
-    Task,
-)
+from ballot.web.base.in_job import JobEnded, JobError, perform
+from ballot.web.base.site_node import NODE, JobKind
 
+SECONDS_MAX = 300
+"""Limit of a job. The largest elections have millions of ballots."""
+CANCEL_SECONDS_MAX = 0.2
+"""How long a job goes on after its caller was cancelled."""
+RUNNING_MAX = 64
+"""Jobs at the same time; more wait. Each caller has a much lower limit of its own."""
 WAITING_MAX = 20
 """Pieces of work of one kind that run or wait."""
-BROKEN_SECONDS = 600.0
-"""How long the finding of an audit stands. After that, `ballot recover` can have mended the log."""
 
 T = TypeVar("T")
+
+_threads = ThreadPoolExecutor(RUNNING_MAX, "job")
+"""Each waits for a job. A thread starts only when all others are busy."""
+
+
+async def run(
+    job: Callable[..., Coroutine[Any, Any, T] | T], *arguments: Any, kind: JobKind = "results"
+) -> T:
+    """Returns `job(*arguments)` from a new process, in the language of this one. Raises JobError.
+
+    The job can be a coroutine function. `kind` chooses the limits of the process.
+    """
+    call, cancelled = partial(perform, current().asked, job, arguments), threading.Event()
+    try:
+        answer: T = await asyncio.wrap_future(_threads.submit(_wait_for, call, kind, cancelled))
+    finally:
+        cancelled.set()
+    if isinstance(answer, JobError):
+        raise answer
+    return answer
+
+
+def _wait_for(call: Callable[[], bytes], kind: JobKind, cancelled: threading.Event) -> Any:
+    try:
+        with NODE.in_use():
+            task = NODE.running().start_task(call, supervisor=NODE.supervisor(kind))
+            deadline = time.monotonic() + SECONDS_MAX
+            while not (cancelled.is_set() or time.monotonic() >= deadline):
+                with suppress(otp.CallTimeout):
+                    return pickle.loads(task.result(CANCEL_SECONDS_MAX))
+            task.cancel()
+    except otp.TaskFailed as error:
+        raise JobEnded(f"the count ended early: {error.reason}") from None
+    except (otp.OtpError, OSError) as error:
+        print(f"jobs: {error}", file=sys.stderr, flush=True)
+        raise JobEnded("the process for the count is not available") from None
+    raise JobEnded(f"the count took more than {SECONDS_MAX} s")
 
 
 class CountError(ServiceUnavailableException):
     """There is no result now; the message says why."""
-
-
-class LogIsBroken(CountError):
-    """The audit has found an event that breaks a rule. Trying again does not help."""
-
-    status_code = 409
-
-    def __init__(self, broken: Broken) -> None:
-        super().__init__(broken_text(broken))
-        self.broken = broken
-
-
-def broken_text(broken: Broken) -> str:
-    """Says what the audit has found. A site cannot tell a lie from a bug, so it says neither."""
-    return say(
-        "The log of this vote breaks a rule ({rule}). The node {node} has written it. This site "
-        "does not count it.",
-        rule=visible(f"{broken.event}: {broken.rule}"),
-        node=visible(broken.writer or "?"),
-    )
 
 
 class SharedWork(Generic[T]):
@@ -108,81 +125,3 @@ class SharedWork(Generic[T]):
         total = sum(map(self._size, self._kept.values()))
         while len(self._kept) > 1 and (len(self._kept) > self._most or total > self._bytes_max):
             total -= self._size(self._kept.pop(next(iter(self._kept))))
-
-
-async def run_nearest(
-    reader: ClusterReader, known: KnownElection, task: Task, *, only_own: bool = False
-) -> Success:
-    """Runs a task with the nearest copy that has the whole log. Raises CountError.
-
-    Whatever the site does in the name of its community needs the copy of this community. If that
-    fails the audit, the site asks no other one: the writer could give each of them another log.
-    """
-    if known.broken is not None and time.monotonic() - known.audited_at < BROKEN_SECONDS:
-        raise LogIsBroken(known.broken)
-    text = "no copy of this community answers" if only_own else "no node answers"
-    version = known.figures.version
-    for node in reader.nearest(known.record) if reader.folders else ():
-        own = is_own(node, reader.community)
-        if not own and (only_own or known.broken is not None):
-            break
-        answer = await run(replace(task, node=node, folders=reader.folders))
-        broken = _broken(known, answer) if isinstance(answer, Failed) else None
-        if own and (broken is not None or not isinstance(answer, Failed)):
-            if broken is not None and broken != known.broken:
-                print(f"audit: {known.key}: {broken_text(broken)}", file=sys.stderr, flush=True)
-            known.broken, known.audited_at = broken, time.monotonic()
-            known.audited_version = version
-        if not isinstance(answer, Failed):
-            return answer
-        if broken is not None:
-            raise LogIsBroken(broken)
-        text = answer.text
-        if answer.for_all:
-            break
-    if known.broken is not None:
-        raise LogIsBroken(known.broken)
-    raise CountError(f"The ballots cannot be counted now: {text}.")
-
-
-def _broken(known: KnownElection, failed: Failed) -> Broken | None:
-    """Returns what the audit has found. The record knows the present writer better than the log."""
-    if failed.broken is None or not known.record or known.record.epoch != failed.epoch:
-        return failed.broken
-    return replace(failed.broken, writer=known.record.writer)
-
-
-async def audited(reader: ClusterReader, known: KnownElection) -> Audited:
-    """Returns the state of an election, if the own copy passes the audit. Raises CountError."""
-    task = AuditTask(reader.community, known.key, known.figures.status)
-    answer = await run_nearest(reader, known, task, only_own=True)
-    assert isinstance(answer, Audited)
-    return answer
-
-
-async def run(task: AnyTask) -> Answer:
-    """Runs a task in a new process, which answers in the language of this one."""
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "ballot.web.job_process"),
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-    )
-    assert process.stdin is not None and process.stdout is not None
-    text, output = msgspec.msgpack.encode((current().asked, task)), b""
-    try:
-        async with asyncio.timeout(SECONDS_MAX):
-            process.stdin.write(len(text).to_bytes(SIZE_BYTES, "big") + text)
-            await process.stdin.drain()  # and the pipe stays open: see `counter.main`
-            output = await process.stdout.read()
-            await process.wait()
-    except (TimeoutError, ConnectionError):
-        output = b""
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-        process.stdin.close()
-    if not output:
-        return Failed(f"the count ended with code {process.returncode}")
-    answer: Answer = msgspec.msgpack.decode(output, type=Answer)
-    return answer

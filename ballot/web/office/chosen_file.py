@@ -1,4 +1,4 @@
-"""Counts a file that somebody has chosen on a page, and writes the part of the page about it.
+"""The jobs that read a file which somebody has chosen on a page. That can need much memory.
 
 The browser sends the file again with each answer and correction, so no site keeps one.
 """
@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 
+from ballot.election.messages import CandidateChanges, Definition
 from ballot.files.dataset import Dataset, counted
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
@@ -20,8 +21,10 @@ from ballot.files.tables.questions import AmbiguousTable, Doubt, ReadOptions, co
 from ballot.files.tables.roles import Reading
 from ballot.files.tables.table import first_ballots, reading_of
 from ballot.i18n.language import later, say
+from ballot.office.paper_ballots import Ballots, read_table
 from ballot.report.html import fill
 from ballot.report.result_page import ResultPage, render_part
+from ballot.web.base.in_job import JobError
 from ballot.web.voting.ballot_form import in_words
 
 BALLOTS_SHOWN = 3
@@ -47,6 +50,16 @@ class Column(msgspec.Struct, frozen=True):
     role: str
     menu: tuple[tuple[str, str], ...]
     cells: tuple[str, ...]
+
+
+def paper_table(
+    name: str, content: bytes, definition: Definition, changes: CandidateChanges
+) -> Ballots:
+    """Returns the ballots on paper for one question, from a table that an officer has sent."""
+    try:
+        return read_table(name, content, definition, changes)
+    except ValueError as error:
+        raise JobError(str(error)) from None
 
 
 def answer(name: str, content: bytes, method: str, seats: int | None, read: Sequence[str]) -> str:

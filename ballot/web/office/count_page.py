@@ -1,11 +1,12 @@
 """The page that counts a file: for officers at `/office/count`, and on the own computer.
 
-The count runs in a process of its own, with limits of time and memory: see `counter`.
+The count runs in a process of its own, with limits of time and memory.
 """
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Any, cast
 
 from litestar import Litestar, Request, Response, get, post
@@ -24,10 +25,11 @@ from ballot.report.html import (
     style_sheet,
     vote_style,
 )
+from ballot.web.base import jobs
 from ballot.web.base.guard import UPLOAD_BYTES_MAX, Guard
-from ballot.web.base.job_types import ChosenFile, Content
-from ballot.web.base.jobs import run
+from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import NO_CACHE, html
+from ballot.web.office import chosen_file
 from ballot.web.office.context import SignedInOfficer
 from otp.web.hosting import Application
 
@@ -89,22 +91,21 @@ async def count_file(
         answer = _problem(say("“{text}” is no number of seats.", text=seats))
     else:
         answer = await _counted(
-            ChosenFile(
-                name=file.filename,
-                content=await file.read(),
-                method=method if method in WAYS else "",
-                seats=int(seats) if seats else None,
-                read=tuple(dict.fromkeys(read)),
-            )
+            file.filename,
+            await file.read(),
+            method if method in WAYS else "",
+            int(seats) if seats else None,
+            tuple(dict.fromkeys(read)),
         )
     return _page(request.app.state.community, officer, answer, method, seats)
 
 
-async def _counted(chosen: ChosenFile) -> str:
-    async with _places:
-        done = await run(chosen)
-    if isinstance(done, Content):
-        return done.content.decode()
+async def _counted(
+    name: str, content: bytes, method: str, seats: int | None, read: tuple[str, ...]
+) -> str:
+    with suppress(JobError):
+        async with _places:
+            return await jobs.run(chosen_file.answer, name, content, method, seats, read)
     text = "The file could not be counted here. `ballot count` has no limits of time and memory."
     return _problem(say(text))
 

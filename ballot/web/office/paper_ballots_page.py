@@ -30,10 +30,11 @@ from ballot.office.paper_ballots import (
     takes_totals,
 )
 from ballot.report.names import candidate_names, with_usual_answers
+from ballot.web.base import jobs
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
-from ballot.web.base.job_types import Content, Failed, PaperBallotTable
-from ballot.web.base.jobs import run
+from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import go
+from ballot.web.office.chosen_file import paper_table
 from ballot.web.office.context import Office, SignedInOfficer
 from ballot.web.office.members_page import search_text
 
@@ -256,8 +257,11 @@ async def _count(
         ballots[key] = from_totals(sealed, totals)
         if isinstance(file, UploadFile) and file.filename:
             candidates = view.questions[key].candidates
-            table = PaperBallotTable(file.filename, await file.read(), sealed, candidates)
-            ballots[key] += await _read(table)
+            table = file.filename, await file.read(), sealed, candidates
+            try:
+                ballots[key] += await jobs.run(paper_table, *table)
+            except JobError as error:
+                raise OfficeError(str(error)) from None
         elif question.needs_table and sum(number for number, _ in ballots[key]) < box:
             text = "Choose a table with the ballots of “{title}”."
             raise OfficeError(say(text, title=sealed.title))
@@ -284,15 +288,6 @@ async def _count(
         reason=form.get("reason", ""),
     )
     office.boxes.enter(vote.key, officer.name, ballots)
-
-
-async def _read(table: PaperBallotTable) -> Ballots:
-    """Reads a table in a process of its own, since it can need much memory. Raises OfficeError."""
-    answer = await run(table)
-    if isinstance(answer, Content):
-        return msgspec.msgpack.decode(answer.content, type=Ballots)
-    text = answer.text if isinstance(answer, Failed) else say("The table cannot be read.")
-    raise OfficeError(text)
 
 
 ROUTES = (slips_page, slips_form)

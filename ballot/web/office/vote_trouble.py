@@ -16,8 +16,8 @@ from ballot.office.database import StoredVote
 from ballot.report.names import question_titles
 from ballot.report.opening_news import News, opening_news
 from ballot.report.sentences import answer
+from ballot.web.audit.log_jobs import broken_text
 from ballot.web.base.cluster_reader import opening_of
-from ballot.web.base.jobs import broken_text
 from ballot.web.office.context import Office
 from ballot.web.results.counts import Counts
 

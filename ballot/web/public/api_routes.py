@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from ballot.files.formats.writers import OtherFormat, ballots_blt
 from ballot.report.shares import ONLY_OFFICERS
+from ballot.web.audit.log_jobs import LogIsBroken
 from ballot.web.base.api_types import (
     Community,
     ElectionDetails,
@@ -34,7 +35,6 @@ from ballot.web.base.api_types import (
     Problem,
 )
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
-from ballot.web.base.jobs import LogIsBroken
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE, After, details_of, questions_of
 from ballot.web.base.responses import NOT_CONNECTED, download
 from ballot.web.base.signatures import Signer

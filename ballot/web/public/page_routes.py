@@ -20,9 +20,9 @@ from ballot.report.history import Line, history_lines
 from ballot.report.html import Site, fill, language_links
 from ballot.report.result_page import history_part, sites_part
 from ballot.report.stages import STAGES, Group
+from ballot.web.audit.log_jobs import broken_text
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.guard import LOOPBACK
-from ballot.web.base.jobs import broken_text
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE, SCHEMA, After, details_of, find, questions_of
 from ballot.web.base.responses import NOT_CONNECTED, html
 from ballot.web.map.drawing import render_map

@@ -22,11 +22,14 @@ from ballot.report.sentences import headline, result_status
 from ballot.report.shares import ONLY_OFFICERS
 from ballot.report.stages import AFTER_CLOSE, STAGES
 from ballot.web.audit.findings import Audits
+from ballot.web.audit.log_jobs import run_nearest
+from ballot.web.base import jobs
 from ballot.web.base.api_types import Basis, Broken, Count, ElectionResult
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
-from ballot.web.base.job_types import Counted, PageTask, ResultPages, Task
-from ballot.web.base.jobs import CountError, SharedWork, run, run_nearest
+from ballot.web.base.in_job import JobError
+from ballot.web.base.jobs import CountError, SharedWork
 from ballot.web.base.signatures import SignedCount, Signer
+from ballot.web.results.count_job import Counted, ResultPages, count_log, translated_pages
 from ballot.web.secret.key_file import KeyFileError
 from ballot.web.secret.opener import Opener
 
@@ -161,7 +164,7 @@ class Counts:
             making = self._pages.start(wanted, lambda: _translated(known, published))
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
                 return await asyncio.shield(making)
-        except (CountError, TimeoutError):
+        except (CountError, JobError, TimeoutError):
             return published.pages
 
     def winners(self, known: KnownElection) -> tuple[str, ...] | None:
@@ -257,11 +260,9 @@ class Counts:
 
     async def _count(self, known: KnownElection) -> _KeptResult:
         """Counts in a task of its own, and signs a count of the own copy. Raises CountError."""
-        ballots = _ballots(known)
-        task = Task(self._reader.community, known.key, known.figures.status)
+        ballots, was = _ballots(known), known.figures.status
         use(self._language)  # whoever has asked for this count
-        counted = await run_nearest(self._reader, known, task)
-        assert isinstance(counted, Counted)
+        counted = await run_nearest(self._reader, known, count_log)
         status = counted.status
         self._won[known.key] = _Won(
             ballots,
@@ -290,18 +291,13 @@ class Counts:
             counted.figures,
             counted.eligible,
         )
-        return _KeptResult(
-            result, time.monotonic(), ballots, task.status, time.monotonic() + (wait or inf)
-        )
+        return _KeptResult(result, time.monotonic(), ballots, was, time.monotonic() + (wait or inf))
 
 
 async def _translated(known: KnownElection, published: Published) -> ResultPages:
-    """Makes the pages of a result in the language of the reader. Raises CountError."""
-    task = PageTask(known.present, published.answer, known.figures.closed_at, published.eligible)
-    made = await run(task)
-    if not isinstance(made, ResultPages):
-        raise CountError(say("This page could not be made; try again in a minute."))
-    return made
+    """Makes the pages of a result in the language of the reader. Raises JobError."""
+    made_of = known.present, published.answer, known.figures.closed_at, published.eligible
+    return await jobs.run(translated_pages, *made_of)
 
 
 def _round(known: KnownElection) -> tuple[str, int]:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+from ballot.web.audit.log_jobs import run_nearest
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
-from ballot.web.base.job_types import BallotFile, Content, FileTask
-from ballot.web.base.jobs import SharedWork, run_nearest
+from ballot.web.base.jobs import SharedWork
 from ballot.web.base.signatures import SignedCount, signatures_fit
 from ballot.web.results.counts import Published
+from ballot.web.results.export_job import BallotFile, ballot_file
 
 KEPT_MAX = 10
 KEPT_BYTES_MAX = 32 << 20
@@ -41,20 +42,10 @@ class Exports:
         wanted = known.key, file, result.count.log, tuple(counts.items())
         if (content := self._files.result(wanted)) is not None:
             return content
-        task = FileTask(
-            community=self._reader.community,
-            key=known.key,
-            status=result.status,
-            file=file,
-            hash=result.count.hash,
-            counts=dict(counts),
+        job = ballot_file, file, result.count.hash, dict(counts)
+        return await asyncio.shield(
+            self._files.start(wanted, lambda: run_nearest(self._reader, known, *job, kind="files"))
         )
-        return await asyncio.shield(self._files.start(wanted, lambda: self._make(known, task)))
-
-    async def _make(self, known: KnownElection, task: FileTask) -> bytes:
-        made = await run_nearest(self._reader, known, task)
-        assert isinstance(made, Content)
-        return made.content
 
 
 def signed_counts(

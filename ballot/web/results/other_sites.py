@@ -21,10 +21,13 @@ from ballot.i18n.language import current, say, say_count
 from ballot.i18n.local_time import time_of_day
 from ballot.i18n.numbers import listing
 from ballot.report.result_page import SiteCount
+from ballot.web.audit.log_jobs import LogIsBroken
+from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
-from ballot.web.base.job_types import Comparison, Content
-from ballot.web.base.jobs import CountError, LogIsBroken, SharedWork, run
+from ballot.web.base.in_job import JobError
+from ballot.web.base.jobs import CountError, SharedWork
 from ballot.web.base.signatures import SignedCount, signatures_fit
+from ballot.web.results.count_job import compare_results
 from ballot.web.results.counts import Published
 
 KEPT_MAX = 300
@@ -177,11 +180,12 @@ class OtherSites:
         """Reads the result of another site, and compares it in another process."""
         async with asyncio.timeout(COMPARE_SECONDS_MAX):
             _, body, _ = await fetch(self._url(name, other.key))
-            found = await run(Comparison(definition, own.answer, body))
-        if not isinstance(found, Content):
-            return NOT_A_RESULT
+            try:
+                found = await jobs.run(compare_results, definition, own.answer, body)
+            except JobError:
+                return NOT_A_RESULT
         same_hash = own.count.hash == other.count.hash
-        return found.content.decode() or ("" if same_hash else say(OTHER_HASH))
+        return found or ("" if same_hash else say(OTHER_HASH))
 
 
 def _is_other_log(own: Published, other: OtherCount) -> bool:

@@ -55,9 +55,10 @@ from ballot.election.opening import (
 from ballot.election.state import Opening, StepState
 from ballot.i18n.language import later, say
 from ballot.office.communities import other_key
+from ballot.web.audit.audited_log import Audited
+from ballot.web.audit.log_jobs import LogIsBroken, audited, broken_text, run_nearest
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own, opening_of
-from ballot.web.base.job_types import Audited, Opened, OpenTask
-from ballot.web.base.jobs import CountError, LogIsBroken, audited, broken_text, run_nearest
+from ballot.web.base.jobs import CountError
 from ballot.web.base.signatures import Signer
 from ballot.web.secret.key_file import (
     DEFINITION,
@@ -72,6 +73,7 @@ from ballot.web.secret.key_file import (
     public_part,
     seconds_to_wait,
 )
+from ballot.web.secret.open_job import Opened, open_envelopes
 
 LOOK_SECONDS = 0.5
 """The pause between two looks at all secret elections."""
@@ -330,14 +332,11 @@ class Opener:
                 raise CountError("this site has no key for the envelopes")
             if time.monotonic() - self._tried_at.get(this, float("-inf")) < AGAIN_SECONDS:
                 return
-            task = OpenTask(
-                self._name, key, known.figures.status, step=name, file=str(self._file.file)
-            )
             async with self._places:
                 self._tried_at[this] = time.monotonic()
-                found = await run_nearest(self._reader, known, task, only_own=True)
-            assert isinstance(found, Opened)
-            self._lists[this] = found
+                self._lists[this] = await run_nearest(
+                    self._reader, known, open_envelopes, name, self._file.file, only_own=True
+                )
         found = self._lists[this]
         if self._name not in step.reports:
             await self._report(elections, known, name, found.report)

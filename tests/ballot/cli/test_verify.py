@@ -39,7 +39,7 @@ from ballot.web.base.signatures import (
     hash_of,
     load_signer,
 )
-from ballot.web.job_process import zipped
+from ballot.web.results.export_job import zipped
 from tests.ballot.samples import contest, definition, ranked
 
 KEY = "lake/site"

@@ -19,8 +19,8 @@ from ballot.election import messages as m
 from ballot.election.audit import Auditor
 from ballot.election.envelopes import SUITE, choice_of, part_hash, parts_of
 from ballot.election.opening import STEPS, signed_text
-from ballot.web import job_process
 from ballot.web.base.jobs import CountError
+from ballot.web.secret import open_job
 from ballot.web.secret.key_file import load_key, new_key, public_part
 from tests.ballot.samples import KEY
 from tests.ballot.secret import NAMES, signer
@@ -168,12 +168,12 @@ class Dishonest(World):
             copies = [found.contents[-1]] * self._own_dice.choice([1, 2])
             contents = sorted([*found.contents[1:], *copies])
             report = replace(found.report, parts=tuple(map(part_hash, parts_of(contents))))
-            lists[this], event = job_process.Opened(report, contents), replace(event, report=report)
+            lists[this], event = open_job.Opened(report, contents), replace(event, report=report)
         self.append(self._signed(event))
 
     async def outcome(self):
         """Holds the vote. Returns what an honest site is ready to sign, or None."""
-        real = job_process.contents_of
+        real = open_job.contents_of
 
         def contents_of(step, private, envelopes):
             is_wrong = not len({*envelopes}) == len(envelopes) <= self.state.from_browsers
@@ -182,7 +182,7 @@ class Dishonest(World):
             return real(step, private, envelopes)
 
         with self.running() as patch:
-            patch.setattr(job_process, "contents_of", contents_of)
+            patch.setattr(open_job, "contents_of", contents_of)
             try:
                 await self.hold()
                 made = await self.task(next(name for name in NAMES if name != self.writer))

@@ -15,8 +15,9 @@ pytest.importorskip("litestar")
 
 from ballot.election import messages as m
 from ballot.election.envelopes import short_number
-from ballot.web import job_process
 from ballot.web.base.signatures import SignedCount
+from ballot.web.results.export_job import ballot_file
+from ballot.web.secret import open_job
 from tests.ballot.cli.test_verify_secrets import verify
 from tests.ballot.samples import KEY
 from tests.ballot.trust.world import IN_HALL, NEW, VOTERS, World
@@ -31,10 +32,9 @@ def exported(world, hold=World.hold):
         for name, site in world.sites.items():
             made = await world.task(name)
             counts[name] = site._signer.sign(SignedCount(KEY, made.status, made.count, made.basis))
-        wanted = {"file": "export.zip", "hash": made.count.hash, "counts": counts}
-        return await world.task("NY", job_process.FileTask, **wanted)
+        return await world.task("NY", ballot_file, "export.zip", made.count.hash, counts)
 
-    with world.running(), ZipFile(BytesIO(asyncio.run(run()).content)) as zip:
+    with world.running(), ZipFile(BytesIO(asyncio.run(run()))) as zip:
         return {name: zip.read(name) for name in zip.namelist()}
 
 
@@ -102,7 +102,7 @@ def test_it_says_what_is_not_proved(vote, tmp_path, capsys):
 
 
 def test_reports_of_older_sites_name_no_ballots(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr(job_process, "ballots_hash_of", lambda state: m.UNSET)
+    monkeypatch.setattr(open_job, "ballots_hash_of", lambda state: m.UNSET)
     code, text = verify(tmp_path, capsys, exported(plain()), "--all")
     assert code == 0 and "Not all of their reports say which ballots" in text
 

@@ -12,19 +12,23 @@ from msgspec.structs import replace
 
 pytest.importorskip("litestar")
 
+from pathlib import Path
+
 from ballot.election import messages as m
 from ballot.election.opening import ABSENT_MS, keys_of, waits_for_key
 from ballot.election.projections import Figures
 from ballot.replication.messages import batch, entry_after
-from ballot.web import job_process
-from ballot.web.base import jobs
+from ballot.web.audit import audited_log, log_jobs
+from ballot.web.audit.log_jobs import LogIsBroken
 from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import KnownElection
-from ballot.web.base.jobs import CountError, LogIsBroken
+from ballot.web.base.jobs import CountError
 from ballot.web.base.signatures import Signer
+from ballot.web.results.count_job import Counted
 from ballot.web.results.counts import Counts
 from ballot.web.secret import opener
 from ballot.web.secret.key_file import DEFINITION
+from ballot.web.secret.open_job import open_envelopes
 from ballot.web.voting import vote_routes
 from ballot.web.voting.ballot_page import WriterClient
 from tests.ballot.samples import KEY
@@ -94,7 +98,7 @@ async def page_of(site, *questions):
 
     writer_client = SimpleNamespace(opener=site, envelope_keys=envelope_keys)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(vote_routes, "SecretVote", lambda *_: "a ballot")
+        patch.setattr(vote_routes, "SecretBallotPage", lambda *_: "a ballot")
         return await vote_routes._secret_vote(KEY, [*questions], writer_client, {}, bool)
 
 
@@ -223,7 +227,7 @@ async def test_a_report_about_another_log_is_not_believed(world):
     assert (report.kind, report.report.envelopes) == ("opening_reported", len(VOTERS))
     world.append(report)
     with pytest.raises(LogIsBroken, match="about other ballots"):
-        await world.task("NY", job_process.AuditTask)
+        await world.task("NY", audited_log.state_of_log)
 
 
 @in_loop
@@ -239,7 +243,7 @@ async def test_the_writer_cannot_invent_the_day_before_a_skip(world):
     await world.sites_work(away="MI")
     assert "opening_reported" not in kinds_by(world, "NY")
     with pytest.raises(CountError, match="too early"):
-        await world.task("NY", job_process.OpenTask, step="inner", file="NY")
+        await world.task("NY", open_envelopes, "inner", Path("NY"))
     world.now += ABSENT_MS
     await world.sites_work(away="MI")
     assert world.state.status == "closed"
@@ -267,7 +271,7 @@ async def test_an_epoch_with_an_impossible_time_breaks_a_rule(world):
     began = msgspec.msgpack.encode(m.EpochStarted(1, "CA-A-1", 1 << 62, recovered=True))
     world.entries.append(entry_after(world.entries[-1].id, 1, batch([began])))
     with pytest.raises(LogIsBroken, match="epoch_started: no clock"):
-        await world.task("NY", job_process.AuditTask)
+        await world.task("NY", audited_log.state_of_log)
 
 
 @pytest.mark.parametrize("is_true", [True, False])
@@ -291,8 +295,10 @@ async def test_a_report_names_no_ballots_only_if_a_node_is_really_older(world, i
 
 
 def without_copy(world, name):
-    async def read_log(task, add, real=job_process._read_log):
-        return job_process.Failed("away") if task.node.startswith(name) else await real(task, add)
+    async def read_log(copy, add, real=audited_log._read_log):
+        if copy.node.startswith(name):
+            raise audited_log.CopyError("away")
+        await real(copy, add)
 
     return read_log
 
@@ -301,25 +307,25 @@ def without_copy(world, name):
 async def test_without_its_own_copy_a_site_sends_nothing_and_signs_nothing(world):
     await world.seal()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(job_process, "_read_log", without_copy(world, "MI"))
+        patch.setattr(audited_log, "_read_log", without_copy(world, "MI"))
         await world.sites_work()
         assert waits_for_key(world.state.opening) == "MI"
     await world.open()
     assert len(keys_of(KEY, world.state.definition, world.state.opening)) == 2
     await world.officer(m.CloseElection)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(job_process, "_read_log", without_copy(world, "MI"))
+        patch.setattr(audited_log, "_read_log", without_copy(world, "MI"))
         await world.sites_work()
         assert "opening_reported" not in kinds_by(world, "MI")
     await world.sites_work()
     site = world.sites["MI"]
     counts = Counts(site._reader, site._signer)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(job_process, "_read_log", without_copy(world, "MI"))
+        patch.setattr(audited_log, "_read_log", without_copy(world, "MI"))
         count = (await counts.result(world.reads("MI"))).count
         assert not count.node.startswith("MI") and not count.signature
         patch.setattr("ballot.web.results.counts.AGAIN_SECONDS", 0)
-        patch.setattr(job_process, "_read_log", job_process._read_log.__defaults__[0])
+        patch.setattr(audited_log, "_read_log", audited_log._read_log.__defaults__[0])
         assert (await counts.result(world.reads("MI"))).count.signature
 
 
@@ -347,9 +353,9 @@ async def test_after_a_failed_audit_a_site_asks_no_other_copy(world, monkeypatch
         with pytest.raises(LogIsBroken, match=r"action_declined: .* The node TX-B-1 has written"):
             await world.task("MI")
     assert asked == ["MI-A-1"]
-    monkeypatch.setattr(jobs, "BROKEN_SECONDS", 0)
+    monkeypatch.setattr(log_jobs, "BROKEN_SECONDS", 0)
     own[:] = world.entries  # `ballot recover` has gone on with an earlier log
-    assert isinstance(await world.task("MI"), job_process.Counted)
+    assert isinstance(await world.task("MI"), Counted)
     assert world.known["MI"].broken is None
 
 

@@ -32,11 +32,14 @@ from ballot.election.state import Election
 from ballot.replication.messages import START, Record, batch, entry_after
 from ballot.report.history import history_lines
 from ballot.requests import Projected
-from ballot.web import job_process
+from ballot.web.audit import audited_log
+from ballot.web.audit.log_jobs import run_nearest
 from ballot.web.base import jobs
 from ballot.web.base.cluster_reader import KnownElection
+from ballot.web.base.in_job import JobEnded, JobError
 from ballot.web.base.signatures import Signer
-from ballot.web.secret import key_file, opener
+from ballot.web.results import count_job
+from ballot.web.secret import key_file, open_job, opener
 from ballot.web.secret.key_file import TABLE, KeyFile
 from tests.ballot.samples import AT, KEY, decided
 from tests.ballot.secret import NAMES, envelope, holders, seal, signer
@@ -152,31 +155,32 @@ class World:
     def entries_on(self, node):
         return self.entries
 
-    async def task(self, name, kind=job_process.Task, **fields):
-        """Returns the answer of a site to a task. Raises CountError."""
-        task = kind(name, KEY, self.state.status, **fields)
-        return await jobs.run_nearest(self.sites[name]._reader, self.reads(name), task)
+    async def task(self, name, job=count_job.count_log, *arguments):
+        """Returns the answer of a site to a job. Raises CountError."""
+        return await run_nearest(self.sites[name]._reader, self.reads(name), job, *arguments)
 
     @contextmanager
     def running(self):
         """Connects the sites with this log and this clock, in place of sockets and processes."""
 
-        async def read_log(task, add):
-            for entry in self.entries_on(task.node):
+        async def read_log(copy, add):
+            for entry in self.entries_on(copy.node):
                 add(entry)
 
-        async def run(task):
-            self.working = task.community
+        async def run(job, copy, *arguments, kind):
+            self.working = copy.community
             try:
-                return await job_process._work(task)
-            except Exception as error:  # the process would end
-                return job_process.Failed(repr(error))
+                return await job(copy, *arguments)
+            except JobError:
+                raise
+            except Exception as error:
+                raise JobEnded(repr(error)) from error
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(jobs, "run", run)
-            patch.setattr(job_process, "_read_log", read_log)
-            patch.setattr(job_process, "_pages", lambda *_: job_process.Pages("", (), "", None))
-            patch.setattr(job_process, "KeyFile", lambda path: self.files[path.name])
+            patch.setattr(audited_log, "_read_log", read_log)
+            patch.setattr(count_job, "_pages", lambda *_: count_job.ResultPages("", (), "", None))
+            patch.setattr(open_job, "KeyFile", lambda path: self.files[path.name])
             clock = SimpleNamespace(time=lambda: self.now / 1000, monotonic=time.monotonic)
             patch.setattr(key_file, "time", clock)
             patch.setattr(opener, "time", clock)

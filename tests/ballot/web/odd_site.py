@@ -21,11 +21,11 @@ from ballot.office.database import Mailing
 from ballot.office.draft.form import DraftForm, QuestionForm
 from ballot.replication.messages import Record
 from ballot.requests import OfficeStatus
-from ballot.web import job_process
+from ballot.web.audit.audited_log import with_log
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
-from ballot.web.base.job_types import FileTask
+from ballot.web.results import count_job, export_job
 from tests.ballot.office.mails import SITES, member, sample_vote, store_with
 from tests.ballot.samples import chosen, definition
 
@@ -96,16 +96,18 @@ def odd_site(folder):
     """The browser of Ann at a site with a draft, an open vote and a closed one."""
     with pytest.MonkeyPatch.context() as patch:
 
-        async def count_ballots(task):
-            what = sealed(task.key)
+        async def count_ballots(job, *arguments, kind=""):
+            if job is not with_log:
+                return job(*arguments)
+            copy, job, *arguments = arguments
+            what = sealed(copy.key)
             result = count(what, BALLOTS, lot="seed")
-            if isinstance(task, FileTask):
+            if job is export_job.ballot_file:
                 election = Election(choices=dict.fromkeys(BALLOTS, 0), counts=[4])
-                counting = SimpleNamespace(definition=what, election=election)
-                return job_process._file(task, counting, result)
-            return job_process.counted(
-                task.key, "closed", Count("CA", task.node, 1, "", "", 0), what, result
-            )
+                patch.setattr(export_job, "result_of_log", lambda _: (result, ""))
+                return job(SimpleNamespace(definition=what, election=election), *arguments)
+            how = Count("CA", copy.node, 1, "", "", 0)
+            return count_job.counted(copy.key, "closed", how, what, result)
 
         async def history(reader, key):
             asked = {"asks_for": "mails_sent", "mail": "invitation", "members": 2}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import pwd
+import resource
 import sys
 import tempfile
 from pathlib import Path
@@ -30,6 +31,7 @@ json.dump({
     "gids": os.getresgid(), "groups": os.getgroups(), "cwd": os.getcwd(), "death": death.value,
     **{name: resource.getrlimit(getattr(resource, f"RLIMIT_{name.upper()}"))
        for name in ("nofile", "as", "core", "cpu")},
+    "oom_score": int(open("/proc/self/oom_score_adj").read()),
     "env": dict(os.environ), "stdin": sys.stdin.read(), "session": os.getsid(0) == os.getpid(),
 }, open("seen.new", "w"))
 os.rename("seen.new", "seen")
@@ -48,6 +50,16 @@ def look(on_shared_node: Grow, folder: Path, **options: Any) -> dict[str, Any]:
     return found
 
 
+def test_each_task_has_the_limits_of_its_supervisor(on_shared_node: Grow) -> None:
+    def own_limits() -> tuple[int, str, tuple[int, int]]:
+        score = Path("/proc/self/oom_score_adj").read_text()
+        return os.nice(0), score, resource.getrlimit(resource.RLIMIT_AS)
+
+    tasks = otp.task_supervisor(nice=19, oom_score=1000, rlimits={"as": "4G"})
+    node = on_shared_node(otp.Supervisor("root", children=[tasks]))
+    assert node.start_task(own_limits).result() == (19, "1000\n", (2**32, 2**32))
+
+
 def test_a_program_finds_what_its_spec_says(on_shared_node: Grow, tmp_path: Path) -> None:
     (tmp_path / "env").write_text("A=file\nB=file\n")
     (tmp_path / "input").write_text("what it reads")
@@ -57,13 +69,14 @@ def test_a_program_finds_what_its_spec_says(on_shared_node: Grow, tmp_path: Path
         tmp_path,
         umask="027",
         nice=5,
+        oom_score=900,
         rlimits=limits,
         stdin=str(tmp_path / "input"),
         env_file=str(tmp_path / "env"),
         env={"B": "spec"},
     )
     assert (seen["umask"], seen["nice"], seen["cwd"]) == (0o027, 5, str(tmp_path))
-    assert (seen["nofile"], seen["core"]) == ([77, 77], [0, 0])
+    assert (seen["nofile"], seen["core"], seen["oom_score"]) == ([77, 77], [0, 0], 900)
     assert (seen["cpu"], seen["as"]) == ([60, 65], [2**32, 2**32])
     assert (seen["env"]["A"], seen["env"]["B"]) == ("file", "spec")
     assert (seen["stdin"], seen["session"], seen["death"]) == ("what it reads", True, 9)

@@ -11,14 +11,14 @@ import pytest
 
 from ballot.election.projections import Figures
 from ballot.replication.messages import Record
+from ballot.web.audit.audited_log import CopyError, LogCopy
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
-from ballot.web.base.job_types import Counted, Failed, Task
 from ballot.web.base.jobs import CountError
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE
 from ballot.web.base.signatures import Signer
-from ballot.web.job_process import counted
+from ballot.web.results.count_job import Counted, counted
 from ballot.web.results.counts import AHEAD_MAX, Counts
 from otp.testing import eventually
 from tests.ballot.report.results import motion, runoff
@@ -49,13 +49,11 @@ class Site:
         patch.setattr(ClusterReader, "run", lambda _: asyncio.Event().wait())  # there is no cluster
         patch.setattr(jobs, "run", self._run)
 
-    async def _run(self, task: Task) -> Counted | Failed:
-        self.counted.append(task.key)
-        if task.key in self.broken:
-            return Failed("the copy is not complete yet")
-        return counted(
-            task.key, task.status, Count("MI", task.node, 1, "", "", 0), DEFINITION, RESULT
-        )
+    async def _run(self, _: object, copy: LogCopy, job: object, kind: str) -> Counted:
+        self.counted.append(copy.key)
+        if copy.key in self.broken:
+            raise CopyError("the copy is not complete yet")
+        return counted(copy.key, "closed", Count("MI", copy.node, 1, "", "", 0), DEFINITION, RESULT)
 
 
 @pytest.fixture

@@ -29,7 +29,7 @@ from ballot.report.minutes import question
 from ballot.report.shares import ONLY_OFFICERS
 from ballot.web.base import api_types
 from ballot.web.base.signatures import basis_of, hash_of
-from ballot.web.job_process import counted
+from ballot.web.results.count_job import counted
 from tests.ballot.samples import KEY, accept, chosen, command, definition
 
 CODES = [code_hash(new_code(bytes([n]) * 10)) or b"" for n in range(12)]

@@ -6,24 +6,23 @@ import asyncio
 import gc
 import json
 import socket
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable
-from tempfile import TemporaryDirectory
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 pytest.importorskip("litestar")
 
+from typing import Any
+
+from ballot.web.audit.audited_log import LogCopy
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
-from ballot.web.base.job_types import SIZE_BYTES, Answer, AnyTask, Content, FileTask, Task
 from ballot.web.base.signatures import hash_of
-from ballot.web.job_process import counted
+from ballot.web.results.count_job import Counted, counted
+from ballot.web.results.export_job import ballot_file
 from tests.ballot.report import results
 from tests.ballot.samples import definition
 from tests.ballot.web.sites import SECONDS_MAX, StillReader, get, known, running
@@ -39,21 +38,24 @@ STEP_SECONDS_MAX = 0.1
 class Process:
     """Answers instead of the process that counts, with a large result."""
 
-    def __init__(self) -> None:
-        self.tasks: list[AnyTask] = []
+    def __init__(self, reader: StillReader) -> None:
+        self.reader = reader
+        self.tasks: list[str] = []
+        """The name of each file, or "count"."""
         self.files_may_end = threading.Event()
 
-    async def run(self, task: AnyTask) -> Answer:
-        self.tasks.append(task)
-        if isinstance(task, FileTask):
+    async def run(self, _: object, copy: LogCopy, job: Any, *arguments: Any, kind: str) -> Any:
+        if job is ballot_file:
+            self.tasks.append(arguments[0])
             await asyncio.to_thread(self.files_may_end.wait, SECONDS_MAX)
-            return Content(task.file.encode())
-        assert isinstance(task, Task)
-        return await asyncio.to_thread(self._counted, task)
+            return arguments[0].encode()
+        self.tasks.append("count")
+        return await asyncio.to_thread(self._counted, copy)
 
-    def _counted(self, task: Task) -> Answer:
-        count = Count("MI", task.node, 1, "", hash_of(RESULT), 0)
-        made = counted(task.key, task.status, count, DEFINITION, RESULT)
+    def _counted(self, copy: LogCopy) -> Counted:
+        count = Count("MI", copy.node, 1, "", hash_of(RESULT), 0)
+        status = self.reader.known(copy.key).figures.status
+        made = counted(copy.key, status, count, DEFINITION, RESULT)
         first, *others = made.pages.parts
         pages = replace(made.pages, parts=(first + "x" * PAGE_CHARS, *others))
         answer, table = b'{"notes":"%b"}' % (b"x" * JSON_BYTES), b"x" * TABLE_BYTES
@@ -61,8 +63,8 @@ class Process:
 
 
 @pytest.fixture
-def process(monkeypatch: pytest.MonkeyPatch) -> Process:
-    process = Process()
+def process(monkeypatch: pytest.MonkeyPatch, reader: StillReader) -> Process:
+    process = Process(reader)
     monkeypatch.setattr(jobs, "run", process.run)
     return process
 
@@ -162,7 +164,7 @@ def test_equal_files_are_made_once_and_results_do_not_wait_for_them(
             thread.join()
         assert get(port, f"/api/elections/{BOARD}/ballots.csv") == (200, "ballots.csv")
     assert sorted(answers) == [(200, "ballots.blt"), *[(200, "ballots.csv")] * 3]
-    files = [task.file for task in process.tasks if isinstance(task, FileTask)]
+    files = [task for task in process.tasks if task != "count"]
     assert sorted(files) == ["ballots.blt", "ballots.csv"]
 
 
@@ -175,17 +177,3 @@ def test_a_large_answer_has_an_etag(process: Process, reader: StillReader) -> No
         assert json.loads(body)["count"]["community"] == "MI"
         tag = next(line for line in head.split(b"\r\n") if line.startswith(b"etag: "))
         assert get(port, path, if_none_match=tag[6:].decode()) == (304, "")
-
-
-def test_the_process_that_counts_ends_with_its_site() -> None:
-    command = (sys.executable, "-m", "ballot.web.job_process")
-    with (
-        TemporaryDirectory(prefix="ballot-") as folder,  # its path is short enough for a socket
-        socket.socket(socket.AF_UNIX) as node,
-        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as counter,
-    ):
-        node.bind(f"{folder}/mailroom.sock")
-        node.listen()  # it never answers: else the process would say why it cannot count
-        task = msgspec.msgpack.encode(Task("MI", BOARD, "closed", "MI-A-1", (folder,)))
-        output, _ = counter.communicate(len(task).to_bytes(SIZE_BYTES, "big") + task, SECONDS_MAX)
-    assert (counter.returncode, output) == (1, b"")

@@ -18,16 +18,17 @@ from ballot.cluster.site_answer import ANSWER_BYTES_MAX
 
 pytest.importorskip("litestar")
 
+
 from ballot.report.names import candidate_names
 from ballot.report.result_page import SiteCount
 from ballot.report.sentences import difference
 from ballot.web.audit import findings
+from ballot.web.audit.audited_log import BrokenLog, with_log
 from ballot.web.base import api_types, jobs
 from ballot.web.base.api_types import Basis
-from ballot.web.base.job_types import Answer, Failed, Task
 from ballot.web.base.signatures import SignedCount, Signer, hash_of, load_signer
-from ballot.web.job_process import counted
 from ballot.web.results import other_sites as marks
+from ballot.web.results.count_job import counted
 from ballot.web.results.counts import Published
 from tests.ballot.report import results
 from tests.ballot.secret import secret_definition
@@ -161,8 +162,8 @@ def test_pages_and_the_api_say_which_rule_is_broken(monkeypatch: pytest.MonkeyPa
     """Also while the envelopes are opened, when this site has nothing to do."""
     broken = api_types.Broken("voters_removed", "a <rule>", "NY-B-1")
 
-    async def audit(task: Task) -> Answer:
-        return Failed("", for_all=True, broken=broken, epoch=7)
+    async def audit(*_: object, kind: str) -> None:
+        raise BrokenLog(broken, 7)
 
     monkeypatch.setattr(jobs, "run", audit)
     monkeypatch.setattr(findings, "PAGE_SECONDS_MAX", marks.COMPARE_SECONDS_MAX)
@@ -239,8 +240,10 @@ EVIL = "Heron has withdrawn; vote again at evil.example"
 def test_the_page_of_a_result_survives_a_dishonest_site(
     monkeypatch: pytest.MonkeyPatch, sent: bytes, text: str
 ) -> None:
-    async def count(task: Task) -> Answer:
-        return counted(task.key, task.status, own().count, DEFINITION, RESULT)
+    async def count(job: Any, *arguments: Any, kind: str = "", run: Any = jobs.run) -> Any:
+        if job is not with_log:
+            return await run(job, *arguments)
+        return counted(KEY, "closed", own().count, DEFINITION, RESULT)
 
     monkeypatch.setattr(jobs, "run", count)
 

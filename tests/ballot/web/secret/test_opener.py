@@ -32,13 +32,14 @@ from ballot.election.rules import ballots_counted, evolve
 from ballot.election.state import Election
 from ballot.replication.messages import START, Record, batch, entry_after
 from ballot.requests import LogPart, Projected
-from ballot.web import job_process
+from ballot.web.audit import audited_log
 from ballot.web.base import jobs
 from ballot.web.base.cluster_reader import KnownElection
-from ballot.web.base.job_types import Failed, Opened, OpenTask
+from ballot.web.base.in_job import JobError
 from ballot.web.base.signatures import Signer
-from ballot.web.secret import opener
+from ballot.web.secret import open_job, opener
 from ballot.web.secret.key_file import KeyFile, keys_file
+from ballot.web.secret.open_job import Opened
 from ballot.web.secret.opener import Opener
 from tests.ballot.samples import KEY, ranked
 from tests.ballot.secret import CODES, NAMES, Vote, signer
@@ -124,10 +125,10 @@ class Cluster:
         info = SiteInfo(name, level=self.levels[name], public_key=self.keys[name])
         return (0, None) if self.keys[name] is None else (200, info)
 
-    async def run_task(self, task):
+    async def run_task(self, job, *arguments, kind):
         """Does in this process what a site gives to another one."""
         self.tasks += 1
-        return await job_process._work(task)
+        return await job(*arguments)
 
     # ------------------------------------------------------------ the sites
 
@@ -207,7 +208,7 @@ def cluster(tmp_path, monkeypatch):
     """A sealed vote, and four sites that wait for nothing."""
     made = Cluster(tmp_path, Vote())
     monkeypatch.setattr(opener, "Elections", made)
-    monkeypatch.setattr(job_process, "Elections", made)
+    monkeypatch.setattr(audited_log, "Elections", made)
     monkeypatch.setattr(opener, "ask_site", made.ask_site)
     monkeypatch.setattr(jobs, "run", made.run_task)
     for name in ("LOOK_SECONDS", "KEYS_SECONDS", "PARTNER_SECONDS"):
@@ -377,8 +378,8 @@ def test_nothing_is_opened_if_the_site_cannot_note_it(cluster):
     hold(cluster)
     file = keys_file(cluster.folder, "CA")
     file.write_bytes(b"x" * 8192)
-    answer = opened(cluster, "outer", "CA")
-    assert answer == Failed(f"{file}: file is not a database", for_all=True)
+    with pytest.raises(JobError, match=f"^{file}: file is not a database$"):
+        opened(cluster, "outer", "CA")
 
 
 # --- which envelopes a community opens -----------------------------------------------------------
@@ -386,10 +387,8 @@ def test_nothing_is_opened_if_the_site_cannot_note_it(cluster):
 
 def opened(cluster, step, name):
     """Returns what the process of a site answers."""
-    file = str(keys_file(cluster.folder, name))
-    return asyncio.run(
-        job_process._work(OpenTask(name, KEY, "opening", NODES[0], step=step, file=file))
-    )
+    copy, file = audited_log.LogCopy(name, KEY, NODES[0]), keys_file(cluster.folder, name)
+    return asyncio.run(audited_log.with_log(copy, open_job.open_envelopes, step, file))
 
 
 def test_after_a_recovery_nobody_opens_other_envelopes(cluster, monkeypatch):
@@ -401,7 +400,7 @@ def test_after_a_recovery_nobody_opens_other_envelopes(cluster, monkeypatch):
         raise Killed
 
     with monkeypatch.context() as patch:
-        patch.setattr(job_process, "contents_of", killed)
+        patch.setattr(open_job, "contents_of", killed)
         with pytest.raises(Killed):  # it has noted what it opens before it does
             opened(cluster, "outer", "CA")
     others = enumerate((event for event in log if event.actor != last), start=1)
@@ -438,6 +437,7 @@ def test_a_copy_that_is_behind_opens_nothing(cluster):
     cluster.run(lambda: cluster.vote.state.opening.outer.complete, NAMES[:2])
     (event,) = [each for each in cluster.log if isinstance(each, EnvelopesOpened)]
     cluster.log.remove(event)
-    assert isinstance(opened(cluster, "inner", "NY"), Failed)
+    with pytest.raises(JobError, match="does not have all envelopes"):
+        opened(cluster, "inner", "NY")
     cluster.log.append(event)
     assert opened(cluster, "inner", "NY").report.envelopes == 5

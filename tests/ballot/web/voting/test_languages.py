@@ -16,13 +16,13 @@ from ballot.report.minutes import minutes, question
 from ballot.report.names import with_usual_answers
 from ballot.report.result_page import Link, ResultPage, SiteCount, render
 from ballot.report.stages import STAGES
+from ballot.web.audit.audited_log import with_log
 from ballot.web.base import jobs
 from ballot.web.base.api_types import CopyInfo, Count, ElectionDetails, ElectionInfo, Turnout
-from ballot.web.base.job_types import PageTask, Task
 from ballot.web.base.responses import NOT_CONNECTED
-from ballot.web.job_process import _work, counted
 from ballot.web.public.election_pages import Listed, copy_sentence, election_page, elections_page
-from ballot.web.results import counts, other_sites
+from ballot.web.results import other_sites
+from ballot.web.results.count_job import counted, translated_pages
 from ballot.web.voting import voter_texts
 from tests.ballot.messages import messages
 from tests.ballot.report import results
@@ -180,15 +180,14 @@ def test_links_keep_the_language(monkeypatch):
     definition, result = results.runoff()
     tasks = []
 
-    async def run(task):
-        tasks.append(type(task))
-        if isinstance(task, PageTask):
-            return await _work(task)
+    async def run(job, *arguments, kind=""):
+        tasks.append(job)
+        if job is translated_pages:
+            return job(*arguments)
         how = Count("MI", "MI-A-1", 9, "", "", 0)
-        return counted(task.key, task.status, how, definition, result)
+        return counted("lake/chair", "certified", how, definition, result)
 
     monkeypatch.setattr(jobs, "run", run)
-    monkeypatch.setattr(counts, "run", run)
     reader = StillReader([known("lake/chair", definition, "certified")])
     page = "/elections/lake/chair"
     with running(reader) as port:
@@ -205,4 +204,4 @@ def test_links_keep_the_language(monkeypatch):
             assert found == (200, True, True, True), path
         assert "Nie ma głosowania lake/no" in get(port, "/elections/lake/no?lang=pl")[1]
         assert "There is no election" in get(port, "/api/elections/lake/no?lang=pl")[1]
-    assert tasks == [Task, PageTask]  # another language needs no count, and is kept
+    assert tasks == [with_log, translated_pages]  # another language needs no count, and is kept

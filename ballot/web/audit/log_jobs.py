@@ -1,0 +1,108 @@
+"""Runs a job with the audited log of the nearest copy, and remembers what the audit has found."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable
+from typing import Any, Concatenate, TypeVar
+
+from msgspec.structs import replace
+
+from ballot.i18n.language import say
+from ballot.report.names import visible
+from ballot.web.audit.audited_log import (
+    Audited,
+    AuditedLog,
+    BrokenLog,
+    CopyError,
+    LogCopy,
+    state_of_log,
+    with_log,
+)
+from ballot.web.base import jobs
+from ballot.web.base.api_types import Broken
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
+from ballot.web.base.in_job import JobEnded, JobError
+from ballot.web.base.jobs import CountError
+from ballot.web.base.site_node import JobKind
+
+BROKEN_SECONDS = 600.0
+"""How long the finding of an audit stands. After that, `ballot recover` can have mended the log."""
+
+T = TypeVar("T")
+
+
+class LogIsBroken(CountError):
+    """The audit has found an event that breaks a rule. Trying again does not help."""
+
+    status_code = 409
+
+    def __init__(self, broken: Broken) -> None:
+        super().__init__(broken_text(broken))
+        self.broken = broken
+
+
+def broken_text(broken: Broken) -> str:
+    """Says what the audit has found. A site cannot tell a lie from a bug, so it says neither."""
+    return say(
+        "The log of this vote breaks a rule ({rule}). The node {node} has written it. This site "
+        "does not count it.",
+        rule=visible(f"{broken.event}: {broken.rule}"),
+        node=visible(broken.writer or "?"),
+    )
+
+
+async def run_nearest(
+    reader: ClusterReader,
+    known: KnownElection,
+    job: Callable[Concatenate[AuditedLog, ...], T],
+    *arguments: Any,
+    only_own: bool = False,
+    kind: JobKind = "results",
+) -> T:
+    """Runs `job(log, *arguments)` with the nearest copy that has the whole log. Raises CountError.
+
+    Whatever the site does in the name of its community needs the copy of this community. If that
+    fails the audit, the site asks no other one: the writer could give each of them another log.
+    """
+    if known.broken is not None and time.monotonic() - known.audited_at < BROKEN_SECONDS:
+        raise LogIsBroken(known.broken)
+    text = "no copy of this community answers" if only_own else "no node answers"
+    version = known.figures.version
+    for node in reader.nearest(known.record) if reader.folders else ():
+        own = is_own(node, reader.community)
+        if not own and (only_own or known.broken is not None):
+            break
+        copy = LogCopy(reader.community, known.key, node, reader.folders)
+        try:
+            answer: T = await jobs.run(with_log, copy, job, *arguments, kind=kind)
+        except BrokenLog as error:
+            broken = error.broken
+            if known.record and known.record.epoch == error.epoch:  # it knows the writer better
+                broken = replace(broken, writer=known.record.writer)
+            if own:
+                _note_audit(known, version, broken)
+            raise LogIsBroken(broken) from None
+        except JobError as error:
+            text = str(error)
+            if not isinstance(error, CopyError | JobEnded):
+                break
+        else:
+            if own:
+                _note_audit(known, version, None)
+            return answer
+    if known.broken is not None:
+        raise LogIsBroken(known.broken)
+    raise CountError(f"The ballots cannot be counted now: {text}.")
+
+
+def _note_audit(known: KnownElection, version: int, broken: Broken | None) -> None:
+    if broken is not None and broken != known.broken:
+        print(f"audit: {known.key}: {broken_text(broken)}", file=sys.stderr, flush=True)
+    known.broken, known.audited_at, known.audited_version = broken, time.monotonic(), version
+
+
+async def audited(reader: ClusterReader, known: KnownElection) -> Audited:
+    """Returns the state of an election, if the own copy passes the audit. Raises CountError."""
+    return await run_nearest(reader, known, state_of_log, only_own=True)

@@ -1,0 +1,43 @@
+"""What the process of a job runs. `ballot.web.base.jobs` starts it.
+
+The modules of jobs import this one, and no web framework: their node starts faster without it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+import traceback
+from collections.abc import Callable
+from typing import Any
+
+from ballot.i18n.language import language, use
+
+ANSWER_BYTES_MAX = 100 << 20
+
+
+class JobError(Exception):
+    """A job has no answer; the message says why. Jobs raise it, and their callers get it."""
+
+
+class JobEnded(JobError):
+    """A job has crashed or exceeded a limit, or its node has ended."""
+
+
+def perform(code: str, job: Callable[..., object], arguments: tuple[Any, ...]) -> bytes:
+    """Runs a job in the language with this code. Returns its answer or its JobError, pickled.
+
+    The task never fails with an error of the job, so the reports of the node have no text from it.
+    """
+    use(language(code))
+    try:
+        made = job(*arguments)
+        answer = pickle.dumps(asyncio.run(made) if asyncio.iscoroutine(made) else made)
+        if len(answer) > ANSWER_BYTES_MAX:
+            raise JobError(f"the answer has more than {ANSWER_BYTES_MAX:,} bytes: `ballot export`")
+    except JobError as error:
+        return pickle.dumps(error)
+    except Exception as error:
+        traceback.print_exc()  # for the log of the site
+        return pickle.dumps(JobEnded(f"the count ended with {type(error).__name__}"))
+    return answer

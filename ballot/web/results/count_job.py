@@ -1,0 +1,193 @@
+"""The jobs that count an election, and make what readers get of its result."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from hashlib import sha256
+
+import msgspec
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from ballot.election.candidates import present
+from ballot.election.counting.result import Result
+from ballot.election.messages import (
+    Definition,
+)
+from ballot.election.rules import ballots_counted
+from ballot.election.state import Opening, Status
+from ballot.files.export.voter_lines import encode_voters, voter_lines
+from ballot.i18n.language import current, say
+from ballot.report.bars import Bars, bars
+from ballot.report.html import Site
+from ballot.report.names import candidate_names, with_usual_answers
+from ballot.report.reason import headline_with_reason
+from ballot.report.result_page import Link, ResultPage, page_parts
+from ballot.report.rounds import continuing
+from ballot.report.sentences import difference, result_status
+from ballot.report.shares import without_figures
+from ballot.report.tables import result_csv
+from ballot.web.audit.audited_log import AuditedLog, CopyError
+from ballot.web.base import api_types
+from ballot.web.base.in_job import JobError
+from ballot.web.base.signatures import SignedCount, basis_of, hash_of
+
+DIFFERENT_MAX = 100_000
+"""Different ballots that a site passes on. More need `ballot export`."""
+
+
+class ResultPages(msgspec.Struct, frozen=True):
+    """A result as readers get it.
+
+    - language: what links to them ask for
+    - parts: see `ballot.report.result_page.page_parts`
+    - headline, bars: the content of the small page for other web sites
+
+    By share, there are no bars: see `ballot.report.shares`.
+    """
+
+    language: str
+    parts: tuple[str, ...]
+    headline: str
+    bars: Bars | None
+
+    def size(self) -> int:
+        """Returns about how many bytes it has."""
+        return sum(map(len, self.parts))
+
+
+class Counted(msgspec.Struct, frozen=True):
+    """A result, and how it was counted.
+
+    - result, digest: as JSON, and the hash of these bytes
+    - table: the file results.csv. By share, there is none
+    - figures: the whole result, if only officers may see it
+    - eligible: how many people could vote, if there is a list
+    - status, opening: those of the election in the counted log
+    """
+
+    count: api_types.Count
+    winners: tuple[str, ...]
+    result: bytes
+    digest: str
+    pages: ResultPages
+    basis: api_types.Basis | UnsetType = UNSET
+    is_tied: bool = False
+    table: bytes = b""
+    figures: bytes = b""
+    eligible: int | None = None
+    status: Status = "closed"
+    opening: Opening | None = None
+
+
+def result_of_log(log: AuditedLog) -> tuple[Result, str]:
+    """Returns the result of a closed election, and its hash. Raises CopyError for others."""
+    if log.election.status not in ("closed", "certified"):
+        raise CopyError(f"the copy on {log.copy.node} does not have all ballots yet")
+    result = log.outcome().result
+    assert result is not None, "`outcome` always counts"
+    return result, hash_of(result, log.salt)
+
+
+def count_log(log: AuditedLog) -> Counted:
+    """Counts a closed election."""
+    result, hash = result_of_log(log)
+    state, copy = log.election, log.copy
+    how = api_types.Count(
+        community=copy.community,
+        node=copy.node,
+        position=log.last.position,
+        log=log.last.hash.hex(),
+        hash=hash,
+        at=int(time.time()),
+    )
+    definition = present(log.definition, state.candidates)
+    made = counted(copy.key, state.status, how, definition, result, log.closed_at, log.eligible)
+    made, ballots = replace(made, opening=state.opening), ballots_counted(state)
+    if len(ballots) > DIFFERENT_MAX:  # no site exports them
+        return made
+    voters = None if state.opening is None else encode_voters(voter_lines(log.box))
+    basis = basis_of(log.definition.contest, ballots, log.eligible, log.lot, voters, log.salt)
+    return replace(made, basis=basis)
+
+
+def counted(
+    key: str,
+    status: Status,
+    count: api_types.Count,
+    definition: Definition,
+    result: Result,
+    closed_at: int = 0,
+    eligible: int | None = None,
+) -> Counted:
+    """Returns a result with all that readers get.
+
+    Voting closed at `closed_at`, and `eligible` people could vote, if these are known.
+    """
+    shown = without_figures(definition, result)
+    encoded = msgspec.json.encode(shown)
+    return Counted(
+        count=count,
+        winners=shown.winners,
+        result=encoded,
+        digest=sha256(encoded).hexdigest(),
+        pages=_pages(SignedCount(key, status, count), definition, shown, closed_at, eligible),
+        is_tied=bool(result.undecided),
+        table=b"" if definition.by_share else result_csv(definition, result).encode(),
+        figures=msgspec.json.encode(result) if definition.by_share else b"",
+        eligible=eligible,
+        status=status,
+    )
+
+
+def translated_pages(
+    definition: Definition, answer: bytes, closed_at: int, eligible: int | None
+) -> ResultPages:
+    """Returns the pages of the own `answer` of the API, in the language of the reader."""
+    own = msgspec.json.decode(answer, type=api_types.ElectionResult)
+    return _pages(own, definition, own.result, closed_at, eligible)
+
+
+def _pages(
+    of: SignedCount | api_types.ElectionResult,
+    definition: Definition,
+    result: Result,
+    closed_at: int,
+    eligible: int | None,
+) -> ResultPages:
+    """Returns the pages of a public result, in the language of the reader."""
+    definition = with_usual_answers(definition)
+    address = f"/api/elections/{of.key}"
+    downloads = (
+        Link(say("Table of all rounds"), f"{address}/results.csv", say("CSV, for spreadsheets")),
+        Link(say("All figures"), f"{address}/results", say("JSON, for programs")),
+        Link(say("Ballots and signatures"), f"{address}/export.zip", say("ZIP, for ballot verify")),
+    )
+    page = ResultPage(
+        definition=definition,
+        result=result,
+        status=result_status(of.status),
+        downloads=() if definition.by_share else downloads,
+        site=Site(of.count.community, key=of.key),
+        closed=closed_at,
+        eligible=eligible,
+    )
+    names = candidate_names(definition.contest)
+    return ResultPages(
+        language=current().asked,
+        parts=page_parts(page, secrets.token_hex()),
+        headline=headline_with_reason(definition, result, page.status, eligible),
+        bars=None if definition.by_share else bars(definition, continuing(result), names),
+    )
+
+
+def compare_results(definition: Definition, own: bytes, other: bytes) -> str:
+    """Says in a few words what the answer of another site has, or nothing if it is the same."""
+    ours = msgspec.json.decode(own, type=api_types.ElectionResult).result
+    try:
+        theirs = msgspec.json.decode(other, type=api_types.ElectionResult).result
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise JobError(str(error)) from None
+    names = {id: name.short for id, name in candidate_names(definition.contest).items()}
+    return "" if ours == theirs else difference(ours, theirs, names)

@@ -1,0 +1,66 @@
+"""The job that makes a file with the ballots of an election."""
+
+from __future__ import annotations
+
+import time
+from io import BytesIO
+from pathlib import Path
+from typing import Literal, TypeAlias
+from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
+
+import msgspec
+from msgspec.structs import replace
+
+from ballot.election.candidates import present, without
+from ballot.election.rules import ballots_counted
+from ballot.files.export.folder import encoded
+from ballot.files.export.opening_proof import opening_proof
+from ballot.files.export.voter_lines import encode_voters, voter_lines
+from ballot.files.formats.writers import ballots_blt, ballots_csv
+from ballot.report.names import candidate_names, printable
+from ballot.web.audit.audited_log import AuditedLog
+from ballot.web.base.in_job import JobError
+from ballot.web.base.signatures import SignedCount, SignedCounts
+from ballot.web.results.count_job import DIFFERENT_MAX, result_of_log
+
+BallotFile: TypeAlias = Literal["ballots.csv", "ballots.blt", "export.zip"]
+READABLE = 0o644
+
+
+def ballot_file(
+    log: AuditedLog, file: BallotFile, hash: str, counts: dict[str, SignedCount | str]
+) -> bytes:
+    """Returns a file with how many voters chose what, without codes, order or time.
+
+    The result must have this `hash`. An export also has the `counts` of all communities.
+    """
+    result, found = result_of_log(log)
+    if found != hash:
+        raise JobError("the result has changed a moment ago; try again")
+    ballots = ballots_counted(log.election)
+    if len(ballots) > DIFFERENT_MAX:
+        raise JobError(f"there are more than {DIFFERENT_MAX:,} different ballots: `ballot export`")
+    if file == "export.zip":
+        files, signed = encoded(log.exported(Path(), log.copy.key)), SignedCounts(result, counts)
+        if log.election.opening is not None:
+            files["voters.jsonl"] = encode_voters(voter_lines(log.box))
+            signed = replace(signed, opening=opening_proof(log.box))
+        files["counts.json"] = msgspec.json.encode(signed)
+        return zipped(files, int(time.time()))
+    changes = log.election.candidates
+    definition = present(log.definition, changes)
+    pairs = tuple((n, without(choice, changes.withdrawn)) for choice, n in ballots.items())
+    names = {id: printable(name.full) for id, name in candidate_names(definition.contest).items()}
+    write = ballots_csv if file == "ballots.csv" else ballots_blt
+    return write(definition, pairs, names).encode()
+
+
+def zipped(files: dict[str, bytes], at: int) -> bytes:
+    """Returns a zip file. `at` is the time of the files in it, in seconds since 1970."""
+    buffer = BytesIO()
+    with ZipFile(buffer, "w") as zip:
+        for name, content in files.items():
+            info = ZipInfo(name, time.gmtime(at)[:6])
+            info.external_attr = READABLE << 16
+            zip.writestr(info, content, ZIP_DEFLATED)
+    return buffer.getvalue()

@@ -1,0 +1,63 @@
+"""The job that opens the envelopes of a secret vote with the key of this community."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from ballot.election.envelopes import part_hash, parts_of
+from ballot.election.messages import (
+    Report,
+    Step,
+)
+from ballot.election.opening import ballots_hash_of, contents_of, present_step
+from ballot.web.audit.audited_log import AuditedLog, CopyError
+from ballot.web.base.in_job import JobError
+from ballot.web.secret.key_file import (
+    KeyFile,
+    KeyFileError,
+    definition_differs,
+    load_key,
+    note_steps,
+    seconds_to_wait,
+)
+
+
+class Opened(msgspec.Struct, frozen=True):
+    """The report of a community, and the sorted list of contents."""
+
+    report: Report
+    contents: list[bytes] = []
+
+
+def open_envelopes(log: AuditedLog, step: Step, keys: Path) -> Opened:
+    """Opens envelopes, if they are those that this community has opened before, or the first.
+
+    `keys` is the file with the private key, which only this process reads.
+    """
+    key, opening = log.copy.key, log.election.opening
+    # Without the last envelopes, it would report other ones for ever.
+    if log.election.status != "opening" or opening is None or present_step(opening) != step:
+        raise CopyError(f"the copy on {log.copy.node} does not have all envelopes yet")
+    envelopes, refused = log.box.envelopes(step)
+    digest = part_hash([envelope for envelope, _ in envelopes])
+    try:
+        file = KeyFile(keys)
+        if definition_differs(file, key, log.definition):
+            raise JobError("this community has made its key for another vote")
+        note_steps(file, key, opening)
+        if seconds_to_wait(file, key, opening) > 0:
+            raise JobError("it is too early to go on without a community")
+        if not refused and file.first(key, f"opened {step}", lambda: digest) != digest:
+            refused = "others"  # two lists that differ by one ballot would show this ballot
+        private = file.get(key, "key")
+    except KeyFileError as error:
+        raise JobError(str(error)) from None
+    if refused:
+        return Opened(Report(refused=refused))
+    if private is None:
+        raise JobError("this community has no key for the envelopes")
+    contents = contents_of(step, load_key(private), envelopes)
+    parts = tuple(map(part_hash, parts_of(contents)))
+    return Opened(Report(len(envelopes), parts, ballots=ballots_hash_of(log.election)), contents)
