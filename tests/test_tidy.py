@@ -11,6 +11,7 @@ SUPPRESSES_ALL = re.compile(r"\bsuppress\(.*\b(Base)?Exception\b")
 CLASS = re.compile(r"^class (\w+)", re.M)
 MODULES_MAX = 24
 """More modules than this are hard to survey: move some of them into a folder by subject."""
+TEMPLATE_LINE_CHARS_MAX = 120
 
 
 def modules(*folders: str) -> list[Path]:
@@ -43,3 +44,15 @@ def test_no_two_classes_of_ballot_have_the_same_name() -> None:
             places[name].append(str(file.relative_to(ROOT)))
     assert len(places) > 100
     assert {name: files for name, files in places.items() if len(files) > 1} == {}
+
+
+def test_templates_have_short_lines() -> None:
+    templates = [file for name in ("otp", "ballot") for file in (ROOT / name).rglob("*.html")]
+    assert len(templates) > 30
+    found = [
+        f"{file.relative_to(ROOT)}:{number}"
+        for file in templates
+        for number, line in enumerate(file.read_text(encoding="utf-8").splitlines(), 1)
+        if len(line) > TEMPLATE_LINE_CHARS_MAX
+    ]
+    assert found == []

@@ -41,5 +41,13 @@ class ExactFields(Extension):
                 yield Token(token.lineno, "lparen", "(")
 
 
+class Unindented(Extension):
+    """Leaves out the indentation of templates, so that it costs no bytes and adds no spaces."""
+
+    def preprocess(self, source: str, name: str | None, filename: str | None = None) -> str:
+        """Returns the source of a template without spaces at the start of its lines."""
+        return re.sub(r"(?m)^ +", "", source)
+
+
 exact = escape
 """HTML that the browser reads as exactly this text."""

@@ -90,7 +90,7 @@ def environment() -> Environment:
     try:
         from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined
 
-        from ballot.report.exact_fields import FILTER, ExactFields, exact
+        from ballot.report.exact_fields import FILTER, ExactFields, Unindented, exact
     except ImportError:
         raise PackageMissing from None
     templates = Environment(
@@ -100,7 +100,7 @@ def environment() -> Environment:
         trim_blocks=True,
         lstrip_blocks=True,
         finalize=shown,
-        extensions=[ExactFields],
+        extensions=[ExactFields, Unindented],
     )
     templates.filters[FILTER] = exact
     templates.filters["join"] = _joined
