@@ -6,9 +6,16 @@ before it gets them, and the sentences after that.
 
 from __future__ import annotations
 
+import hashlib
 import io
 import re
+import sys
+from contextlib import suppress
+from importlib.util import cache_from_source
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 if TYPE_CHECKING:
     from babel import Locale
@@ -44,6 +51,32 @@ class LanguageFile(NamedTuple):
     name: str
     is_checked: bool
     faults: list[str]
+
+
+def load_language(locale: Locale, file: Path) -> LanguageFile:
+    """Like `read_language`, but keeps the result in `__pycache__`, where Python keeps modules.
+
+    Parsing all languages takes a second, which each process of a site would need when it starts.
+    """
+    from babel import __version__
+
+    content, cached = file.read_bytes(), Path(cache_from_source(file)).with_suffix(".catalog")
+    source = content + Path(__file__).read_bytes() + __version__.encode()
+
+    def checksum(packed: bytes) -> bytes:
+        return hashlib.sha256(source + packed).digest()
+
+    with suppress(OSError, msgspec.DecodeError):
+        saved, packed = msgspec.msgpack.decode(cached.read_bytes(), type=tuple[bytes, bytes])
+        if saved == checksum(packed):  # else it is outdated, or another process is writing it
+            return msgspec.msgpack.decode(packed, type=LanguageFile)
+    found = read_language(locale, content)
+    if not sys.dont_write_bytecode:
+        packed = msgspec.msgpack.encode(found)
+        with suppress(OSError):  # the folder may be read-only
+            cached.parent.mkdir(parents=True, exist_ok=True)
+            cached.write_bytes(msgspec.msgpack.encode((checksum(packed), packed)))
+    return found
 
 
 def read_language(locale: Locale, content: bytes) -> LanguageFile:

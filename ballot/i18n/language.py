@@ -17,11 +17,12 @@ from functools import cache, cached_property
 from importlib.resources import files
 from importlib.resources.abc import Traversable
 from importlib.util import find_spec
+from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Final
 
 from ballot.election.counting.result import Votes
-from ballot.i18n.catalog import PLACEHOLDER, LanguageFile, read_language
+from ballot.i18n.catalog import PLACEHOLDER, LanguageFile, load_language
 from ballot.i18n.local_time import moment
 from ballot.i18n.rounding import rounded
 
@@ -292,7 +293,7 @@ def _language(code: str) -> Language | None:
 
     try:
         locale = Locale.parse(code, sep="-")
-        found = read_language(locale, file.read_bytes())
+        found = load_language(locale, Path(str(file)))
     except (UnknownLocaleError, ValueError, OSError) as error:
         print(f"{FOLDER}/{file.name}: {error}; it is left out", file=sys.stderr, flush=True)
         return None

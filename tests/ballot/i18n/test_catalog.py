@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 from babel import Locale
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ballot.i18n.catalog import read_language
+from ballot.i18n import catalog
+from ballot.i18n.catalog import load_language, read_language
 from ballot.i18n.language import Translated
 
 POLISH = Locale.parse("pl")
@@ -143,3 +146,35 @@ def test_a_language_has_the_name_of_its_file_or_else_that_of_unicode():
         "Po polsku",
         "Polski",
     ]
+
+
+@pytest.fixture
+def file(tmp_path, monkeypatch):
+    """The file of a language with one fault. Its cache is beside it."""
+    monkeypatch.setattr(sys, "dont_write_bytecode", False)
+    monkeypatch.setattr(sys, "pycache_prefix", None)
+    (tmp_path / "pl.po").write_text(changed("{n} osoby", ""))
+    return tmp_path / "pl.po"
+
+
+def test_a_file_is_parsed_once_and_again_after_a_change(file, monkeypatch):
+    first = load_language(POLISH, file)
+    with monkeypatch.context() as patch:
+        patch.delattr(catalog, "read_language")
+        assert load_language(POLISH, file) == first and first.faults
+    file.write_text(FILE)
+    assert said(load_language(POLISH, file)) == (GREETING, PEOPLE)
+
+
+def test_a_damaged_cache_is_not_used(file):
+    first = load_language(POLISH, file)
+    (cached,) = file.with_name("__pycache__").iterdir()
+    whole = cached.read_bytes()
+    for damaged in (b"", whole[:-1], whole.replace(b"dobry", b"dobra")):
+        cached.write_bytes(damaged)
+        assert load_language(POLISH, file) == first
+
+
+def test_a_language_loads_where_no_cache_can_be_written(file):
+    file.with_name("__pycache__").touch()
+    assert load_language(POLISH, file) == read(file.read_text())
