@@ -372,12 +372,22 @@ class Elections:
         client = self._client(self._next_node())
         return await client.call(address, GetCopy(key), timeout=ATTEMPT_SECONDS)
 
+    async def read_copy(
+        self, key: str, node: str, name: str = SUMMARY, bytes_max: int = 0
+    ) -> Projected | None:
+        """A projection as one copy knows it, however late, or None. One attempt, as with `copy`.
+
+        It names no position that it has seen: a copy that lacks it would ask the writer.
+        """
+        client = self._client(self._next_node())
+        request = GetProjection(key, name, 0, bytes_max)
+        answer = await client.call(copy_address(key, node), request, timeout=ATTEMPT_SECONDS)
+        return answer if isinstance(answer, Projected) else None
+
     async def figures(self, key: str, node: str) -> Figures | None:
         """The public figures as one copy knows them, or None. One attempt, as with `copy`."""
-        client = self._client(self._next_node())
-        request = GetProjection(key, SUMMARY)
-        answer = await client.call(copy_address(key, node), request, timeout=ATTEMPT_SECONDS)
-        return msgspec.convert(answer.value, Figures) if isinstance(answer, Projected) else None
+        answer = await self.read_copy(key, node)
+        return None if answer is None else msgspec.convert(answer.value, Figures)
 
     async def present(self, key: str, node: str, voter: bytes) -> bytes | None:
         """The id of the ballot of a voter that counts, as one copy knows it. Raises like `copy`.
@@ -395,10 +405,13 @@ class Elections:
         client = self._client(self._next_node())
         return await client.call(address, GetLog(key, after), timeout=ATTEMPT_SECONDS)
 
-    async def changes(self, since: int) -> Changes:
-        """The records that changed after a version, if a node has noticed. Raises like `copy`."""
+    async def changes(self, since: int, *, noticed: bool = True) -> Changes:
+        """The records that changed after a version. Raises like `copy`.
+
+        With `noticed`, only those that a node has noticed, which spares the record store.
+        """
         client = self._client(self._next_node())
-        request = GetChanges(since, noticed=True)
+        request = GetChanges(since, noticed)
         return await client.call(COORDINATION, request, timeout=ATTEMPT_SECONDS)
 
     async def node_info(self, node: str) -> NodeInfo | None:

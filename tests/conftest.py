@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import os
 import signal
 from collections.abc import Iterator
 from pathlib import PurePath
@@ -34,6 +35,9 @@ for name, examples, steps in (("quick", 20, 20), ("thorough", 200, 40)):
         suppress_health_check=[HealthCheck.too_slow, HealthCheck.filter_too_much],
     )
 settings.load_profile("quick")  # --hypothesis-profile=thorough replaces it
+
+# On a busy machine, a writer that works can need longer than a site waits for it.
+os.environ.setdefault("BALLOT_WRITER_SECONDS", "3")
 
 
 def pytest_configure() -> None:

@@ -35,6 +35,7 @@ from ballot.report.html import (
     vote_style,
 )
 from ballot.web.base.cluster_reader import ClusterReader
+from ballot.web.base.fresh import FreshReads, noting
 from ballot.web.base.guard import BODY_BYTES_MAX, Guard
 from ballot.web.base.lookup import SCHEMA, find
 from ballot.web.base.responses import html, message_page
@@ -205,7 +206,7 @@ def application(
         ),
     )
     if isinstance(office, OfficeProcess):
-        site = office.before(site)
+        site = noting(reader, office.before(site))
     return Guard(
         site,
         public_name=public_name,
@@ -273,6 +274,7 @@ def pages(
             "officer": Provide(signed_in),
             "vote": Provide(signed_in_vote),
         },
+        middleware=[FreshReads(reader).waiting],
         before_request=_before,
         exception_handlers={
             NotAdmitted: _not_admitted,

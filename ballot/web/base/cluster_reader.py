@@ -1,17 +1,19 @@
 """What a site knows of the elections. It reads the copies in its own data centre.
 
 The reader asks for changes at intervals, the longest unread election first. So many elections cause
-no more requests than a few.
+no more requests than a few. Before a route runs, `fresh` reads what its request must see.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import msgspec
 from litestar.exceptions import ServiceUnavailableException
@@ -19,6 +21,7 @@ from msgspec import UNSET, UnsetType
 
 import otp
 from ballot.client import RETRYABLE, Elections
+from ballot.cluster.records import CoordinationError
 from ballot.cluster.topology import parse_node
 from ballot.election.audit import time_fault
 from ballot.election.candidates import present
@@ -29,10 +32,11 @@ from ballot.election.projections import SUMMARY, Figures
 from ballot.election.state import Opening
 from ballot.i18n.language import say
 from ballot.i18n.numbers import listing
+from ballot.office.loops import Loops
 from ballot.replication.messages import Record
 from ballot.report.names import visible
 from ballot.report.stages import STAGES, Stage, stage_of
-from ballot.requests import HOST, CopyStatus, Projected
+from ballot.requests import HOST, CopyStatus, Outcome, Projected, question_key
 from ballot.web.base.api_types import Broken, CopyInfo, ElectionInfo, Turnout
 from ballot.web.base.streams import Feed, Streams
 
@@ -42,6 +46,13 @@ READS_AT_ONCE = 32
 READ_SECONDS_MAX = 1.0
 """How long one copy may take to answer."""
 COPIES_ASKED_MAX = 3
+WRITER_SECONDS_USUAL = 0.18
+WRITER_SECONDS_MAX = float(os.environ.get("BALLOT_WRITER_SECONDS", WRITER_SECONDS_USUAL))
+"""How long a writer may take to answer, until the own copy has what it has named. Another value is
+for tests on a busy machine."""
+SILENT_SECONDS_MAX = 0.03
+"""How long the copy of a writer may take to answer, if it has just been silent."""
+CATCH_UP_PAUSE_SECONDS = 0.005
 TURNOUT_SECONDS = 60
 """While voting is open, turnout is public at most once a minute, in steps. A more exact one would
 show who has voted when."""
@@ -54,7 +65,7 @@ LAG_MAX = 1_000
 KEYS_SHOWN_MAX = 60
 """More than the questions of one vote, so that one of another vote is among them."""
 
-UNANSWERED = (*RETRYABLE, otp.Undecodable)
+UNANSWERED = (*RETRYABLE, CoordinationError, otp.Undecodable)
 """What a request raises without an answer, or with one that only a newer version can read."""
 LONG_AGO = float("-inf")
 
@@ -71,10 +82,10 @@ class KnownElection(msgspec.Struct):
     turnout: Turnout | None = None
     node: str = ""
     read_at: float = LONG_AGO
-    last_change: str = ""
-    """The id of the last change in its history, as the site has read it."""
-    changed_at: float = LONG_AGO
-    """When the site has read of this change: an older status may lack it."""
+    noted_at: float = LONG_AGO
+    """When it can last have changed through this site."""
+    silent_at: float = LONG_AGO
+    """When its writer has not answered in time, unless it has answered since."""
     copy: CopyInfo | None = None
     copy_read_at: float = LONG_AGO
     minute: int = 0
@@ -91,7 +102,8 @@ class KnownElection(msgspec.Struct):
     audited_at: float = LONG_AGO
     """The version of the election before that audit, and its time."""
     reading: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
-    """Many requests at the same time cause one request to the cluster."""
+    comparing: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
+    """One task at a time reads its figures, and one compares its copies."""
 
     @property
     def is_unread(self) -> bool:
@@ -159,7 +171,7 @@ def _claim(known: KnownElection, key: str) -> Paper | UnsetType | None:
 
 def _first_questions(key: str) -> tuple[str, str]:
     """Returns the key of the first question of a paper: if it is the only one, and if not."""
-    return key, f"{key}-1"
+    return key, question_key(key, 1)
 
 
 class ClusterReader:
@@ -173,15 +185,20 @@ class ClusterReader:
         self.community, self.live = community, live
         self.streams = Streams()
         self.feed = Feed(self.streams)
+        self.loops = Loops()
+        """Those of this process. The reader wakes them at a change, except within open voting."""
         self.connected: bool | None = None
         """Whether the cluster answered the last time; None before the first time."""
+        self.unknown_at = time.monotonic()
+        """When this site can last have sealed a vote that the reader does not know."""
         self._sockets = sockets
         self.folders: tuple[str, ...] = ()
         """The folders of the nodes on this machine, those of the own community first."""
-        self._near = self._far = Elections([])
+        self._clients: dict[str, Elections] = {}
+        """By node. The one that has failed last is at the end."""
         self._known: dict[str, KnownElection] = {}
         self._version = 0
-        self._first_minute = self._minute()
+        self._first_minute = self.loops.clock() // 1000 // TURNOUT_SECONDS
 
     # ------------------------------------------------------------ what pages ask
 
@@ -206,13 +223,22 @@ class ClusterReader:
             raise Contested([known.key for known, _ in running])
         return next((paper or None for _, paper in running or claims), None)
 
-    async def find_paper(self, key: str) -> Paper | None:
-        """Returns the paper with this key, also if the site has just learnt of its questions."""
-        unread = self._unread(key)
-        if unread and self.paper(key) is not None:
-            unread = [known for known in unread if known.key in _first_questions(key)]
-        await asyncio.gather(*(self.election(known.key) for known in unread))
-        return self.paper(key)
+    def questions(self, key: str) -> tuple[list[KnownElection], bool]:
+        """Returns the elections that a page with this key can show, and whether these are all."""
+        found, named = [], set[str]()
+        for each, known in self._known.items():
+            paper = known.definition.paper if known.definition else None
+            if paper and paper.key == key:
+                named.update(paper.questions)
+            elif key not in (each, each.rpartition("-")[0]) or (known.definition and each != key):
+                continue  # an election that was never read is judged by its key
+            found.append(known)
+        is_read = bool(found) and all(known.definition for known in found)
+        return found, is_read and named <= self._known.keys()
+
+    def noted(self) -> list[KnownElection]:
+        """Returns the elections that can have changed through this site, also unread ones."""
+        return [known for known in self._known.values() if known.noted_at > LONG_AGO]
 
     def may_be_contested(self, key: str) -> bool:
         """Returns whether the first question of a paper with this key was never read."""
@@ -232,29 +258,14 @@ class ClusterReader:
             if known.is_unread and (each == key or each.startswith(f"{key}-"))
         ]
 
-    @property
-    def has_read_all(self) -> bool:
-        """Returns whether each election of the cluster was read at least once."""
-        return self.connected is True and not any(k.is_unread for k in self._known.values())
-
     async def election(self, key: str) -> KnownElection | None:
-        """Returns an election as it is now, or None."""
+        """Returns an election that a copy has described, or None."""
         known = self._known.get(key)
-        if known is None:
-            return None
-        async with known.reading:
-            old = time.monotonic() - POLL_SECONDS
-            if known.read_at < max(old, known.changed_at):
-                await self._read(known)
-        return None if known.definition is None else known
+        return known if known and known.definition else None
 
     async def copy(self, key: str, node: str) -> CopyStatus | None:
         """Returns the status of one copy, or None if it does not answer."""
-        try:
-            async with asyncio.timeout(READ_SECONDS_MAX):
-                return await self._ask(lambda elections: elections.copy(key, node))
-        except (*UNANSWERED, TimeoutError):
-            return None
+        return await self._ask_copy(key, node, lambda elections: elections.copy(key, node))
 
     async def history(self, key: str) -> list[Change]:
         """Returns what has happened to an election; nothing if no copy answers."""
@@ -264,17 +275,15 @@ class ClusterReader:
         for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
             answer = await self._project(key, HISTORY, node)
             changes = _converted(known, answer, list[Change])
-            if changes is None or not all(map(_has_dates, changes)):
-                continue
-            if changes and changes[-1].id != known.last_change:
-                known.last_change, known.changed_at = changes[-1].id, time.monotonic()
-            return changes
+            if changes is not None and all(map(_has_dates, changes)):
+                return changes
         return []
 
     async def copy_info(self, known: KnownElection) -> CopyInfo | None:
         """Returns how current the copy is that the site reads; None if it does not answer."""
-        async with known.reading:
-            if time.monotonic() - known.copy_read_at > POLL_SECONDS:
+        async with known.comparing:
+            changed = known.version_at if known.closed else LONG_AGO
+            if known.copy_read_at < max(time.monotonic() - POLL_SECONDS, changed):
                 known.copy = await self._copy_info(known)
                 known.copy_read_at = time.monotonic()
         return known.copy
@@ -304,79 +313,142 @@ class ClusterReader:
     async def run(self) -> None:
         """Reads changes until it is cancelled."""
         try:
-            while True:
-                try:
-                    await self._poll()
-                    self.connected = True
-                except UNANSWERED as error:
-                    if self.connected is not False:  # else it has said so
-                        print(f"cannot read the cluster: {error}", file=sys.stderr, flush=True)
-                    self.connected = False
-                await asyncio.sleep(POLL_SECONDS)
+            await self.loops.start(self.step)
         finally:
             self.streams.close()
-            await self._disconnect()
+            self._disconnect()
 
-    async def _poll(self) -> None:
-        await self._connect()
-        changes = await self._ask(lambda elections: elections.changes(self._version))
-        self._version = changes.version
-        for key, record in changes.records:
-            if known := self._known.get(key):
-                known.record = record
-            else:
-                self._known[key] = KnownElection(key, record)
-        turnout = _may_read_turnout()  # at the start of a minute, old turnouts come first
+    async def step(self, now: int) -> float:
+        """Reads the new records, and the elections that were not read for the longest time."""
+        self._connect()
+        began = time.monotonic()
+        try:
+            await self.read_records()
+        except UNANSWERED as error:
+            if self.connected is not False:  # else it has said so
+                print(f"cannot read the cluster: {error}", file=sys.stderr, flush=True)
+            self.connected = False
+            return POLL_SECONDS
+        turnout = _may_read_turnout(now / 1000)  # then old turnouts come first
         order = sorted(
             self._known.values(), key=lambda known: (known.minute if turnout else 0, known.read_at)
         )
-        await asyncio.gather(*(self.election(known.key) for known in order[:READS_AT_ONCE]))
+        await asyncio.gather(*(self._read(known, began) for known in order[:READS_AT_ONCE]))
+        return POLL_SECONDS
 
-    async def _connect(self) -> None:
+    async def read_records(self, *, noticed: bool = True) -> None:
+        """Learns where the copies are, and reads new elections. Raises UNANSWERED.
+
+        With `noticed`, the record store is asked only if a node has noticed a change.
+        """
+        changes = await self._ask(lambda each: each.changes(self._version, noticed=noticed))
+        if changes.version >= self._version:  # else a later answer was faster
+            self._version = changes.version
+            noted_at = LONG_AGO if self.connected is None else time.monotonic()
+            for key, record in changes.records:
+                new = KnownElection(key, record, noted_at=noted_at)
+                self._known.setdefault(key, new).record = record
+        self.connected = True
+        unread = [known for known in self._known.values() if known.read_at == LONG_AGO]
+        for start in range(0, len(unread), READS_AT_ONCE):
+            await asyncio.gather(*(self._read(k, 0) for k in unread[start : start + READS_AT_ONCE]))
+
+    async def catch_up(self, key: str) -> None:
+        """Reads an election until the nearest copy has all that the writer has confirmed.
+
+        A writer that is silent or lies only makes this take `WRITER_SECONDS_MAX` longer.
+        """
+        known, end = self._known[key], time.monotonic() + WRITER_SECONDS_MAX
+        version = await self._writer_version(known, end)
+        known.silent_at = time.monotonic() if version is None else LONG_AGO
+        await self._read(known, time.monotonic())
+        while known.figures.version < (version or 0) and time.monotonic() < end:
+            await asyncio.sleep(CATCH_UP_PAUSE_SECONDS)
+            await self._writer_version(known, end)
+            await self._read(known, time.monotonic())
+
+    async def _writer_version(self, known: KnownElection, end: float) -> int | None:
+        """Returns the version that the writer has confirmed, None without an answer until `end`.
+
+        The writer first asks its followers whether it still is the writer. This message tells them
+        what is committed, which they would otherwise learn only with the next ballot or tick.
+        """
+        seconds = end - time.monotonic()
+        with suppress(Exception):  # a dishonest writer can answer with any error
+            found = await self._ask(lambda e: e.outcome(known.key, timeout=seconds), known.node)
+            return found.status.version if isinstance(found, Outcome) else 0
+        return None
+
+    def _connect(self) -> None:
         """Connects to the nodes of this machine, those of the own community first."""
         exist = self._sockets.is_dir()
         nodes = sorted(p.name for p in self._sockets.iterdir() if p.name != HOST) if exist else []
-        near = [node for node in nodes if parse_node(node).data_centre == self.community]
-        far = [node for node in nodes if node not in near]
-        folders = tuple(str(self._sockets / node) for node in (*near, *far))
+        nodes.sort(key=lambda node: not is_own(node, self.community))
+        folders = tuple(str(self._sockets / node) for node in nodes)
         if folders != self.folders:
-            await self._disconnect()
-            self._near = Elections(folders[: len(near)] or folders)
-            self._far = Elections(folders[len(near) :] or folders)
+            self._disconnect()
+            self._clients = {node: Elections([str(self._sockets / node)]) for node in nodes}
             self.folders = folders
 
-    async def _disconnect(self) -> None:
-        for elections in (self._near, self._far):
-            async with elections:  # closes it
-                pass
+    def _disconnect(self) -> None:
+        for elections in self._clients.values():
+            elections.close()
 
-    async def _ask(self, action: Callable[[Elections], Awaitable[T]]) -> T:
-        """Asks a node of the own community, or else another one. Raises RETRYABLE."""
-        if not self.folders:
-            raise otp.NotRunning(where=str(self._sockets), problem="there is no socket")
-        try:
-            return await action(self._near)
-        except RETRYABLE:
-            return await action(self._far)
+    async def _ask(self, action: Callable[[Elections], Awaitable[T]], first: str = "") -> T:
+        """Sends a request through a node of this machine. Raises RETRYABLE.
 
-    async def _read(self, known: KnownElection) -> None:
-        """Reads the status of an election from the nearest copy that answers."""
-        began = time.monotonic()
-        for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
-            figures = _converted(known, await self._project(known.key, SUMMARY, node), Figures)
-            if figures is None:
-                continue
-            is_nearer = is_own(node, self.community) and not is_own(known.node, self.community)
-            if known.definition is None or is_nearer:  # another community could have changed it
-                answer = await self._project(known.key, "definition", node)
-                if (definition := _converted(known, answer, Definition)) is None:
-                    known.absent = figures.status == "absent"
-                    continue
-                known.definition = definition
-            known.node, known.unreadable = node, ""
-            self._update(known, figures)
-            break
-        known.read_at = began
+        It begins with the node `first`, which has the copy, so that no other node can delay it.
+        """
+        error: Exception = otp.NotRunning(where=str(self._sockets), problem="there is no socket")
+        clients = self._clients
+        order = sorted(clients, key=lambda node: (node != first, not is_own(node, self.community)))
+        for node in order:
+            try:
+                return await action(clients[node])
+            except RETRYABLE as failure:
+                error, clients[node] = failure, clients.pop(node)
+        raise error
+
+    async def _ask_copy(
+        self, key: str, node: str, action: Callable[[Elections], Awaitable[T]]
+    ) -> T | None:
+        """Returns the answer of the copy on a node, or None if there is none in time."""
+        known, seconds = self._known[key], READ_SECONDS_MAX
+        if node == known.record.writer and time.monotonic() - known.silent_at < READ_SECONDS_MAX:
+            seconds = SILENT_SECONDS_MAX  # no page waits twice for it
+        with suppress(*UNANSWERED, TimeoutError):
+            async with asyncio.timeout(seconds):
+                return await self._ask(action, node)
+        return None
+
+    async def _read(self, known: KnownElection, since: float) -> None:
+        """Reads an election from the nearest copy, unless a read has begun since this time."""
+        async with known.reading:
+            if known.read_at < since:
+                began = time.monotonic()
+                for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
+                    if await self._read_from(known, node):
+                        break
+                known.read_at = began
+
+    async def _read_from(self, known: KnownElection, node: str) -> bool:
+        """Reads the status of an election from one copy. Returns whether it has answered."""
+        figures = _converted(known, await self._project(known.key, SUMMARY, node), Figures)
+        if figures is None:
+            return False
+        is_nearer = is_own(node, self.community) and not is_own(known.node, self.community)
+        is_recent = time.monotonic() - known.version_at < READ_SECONDS_MAX
+        if known.definition is None or is_nearer:  # another community could have changed it
+            answer = await self._project(known.key, "definition", node)
+            if (definition := _converted(known, answer, Definition)) is None:
+                known.absent = figures.status == "absent"
+                return False
+            known.definition = definition
+        elif figures.version < known.figures.version and node != known.node and is_recent:
+            return True  # this copy is a moment behind the last one: pages must not go back
+        known.node, known.unreadable = node, ""
+        self._update(known, figures)
+        return True
 
     async def project(
         self, known: KnownElection, name: str, *, bytes_max: int = 0, only_own: bool = False
@@ -392,17 +464,14 @@ class ClusterReader:
     async def _project(
         self, key: str, name: str, node: str, bytes_max: int = 0
     ) -> Projected | None:
-        options: Any = {"node": node, "timeout": READ_SECONDS_MAX, "bytes_max": bytes_max}
-        try:
-            answer = await self._ask(lambda elections: elections.projection(key, name, **options))
-        except (*UNANSWERED, TimeoutError):
-            return None
-        return answer if isinstance(answer, Projected) else None
+        return await self._ask_copy(key, node, lambda e: e.read_copy(key, node, name, bytes_max))
 
     def _update(self, known: KnownElection, figures: Figures) -> None:
         before = known.info()
         if known.figures.version != figures.version:
             known.version_at = time.monotonic()
+            if not figures.status == known.figures.status == "open":
+                self.loops.wake()
         known.figures = figures
         known.turnout = self._turnout(known)
         if known.info() != before:
@@ -410,7 +479,8 @@ class ClusterReader:
 
     def _turnout(self, known: KnownElection) -> Turnout | None:
         """Returns what is public of the turnout now."""
-        ballots, now, minute = known.figures.casted_ballots, int(time.time()), self._minute()
+        ballots, now = known.figures.casted_ballots, self.loops.clock() // 1000
+        minute = now // TURNOUT_SECONDS
         if known.figures.status != "open" or self.live:
             known.minute = minute
         if known.figures.status in ("absent", "sealed"):
@@ -419,16 +489,12 @@ class ClusterReader:
             if known.turnout and known.turnout.exact and known.turnout.ballots == ballots:
                 return known.turnout
             return Turnout(ballots, now, exact=True)
-        if minute in (known.minute, self._first_minute) or not _may_read_turnout():
+        if minute in (known.minute, self._first_minute) or not _may_read_turnout(now):
             # Another site, or this one before a restart, may have published it in this minute.
             return None if known.turnout and known.turnout.exact else known.turnout
         known.minute = minute
         rounded = ballots - ballots % TURNOUT_STEP
         return Turnout(rounded, minute * TURNOUT_SECONDS, exact=False)
-
-    @staticmethod
-    def _minute() -> int:
-        return int(time.time()) // TURNOUT_SECONDS
 
 
 def is_own(node: str, community: str) -> bool:
@@ -468,5 +534,5 @@ def _has_dates(change: Change) -> bool:
     return not (time_fault(change.at) or time_fault(change.closes))
 
 
-def _may_read_turnout() -> bool:
-    return time.time() % TURNOUT_SECONDS < TURNOUT_READ_SECONDS
+def _may_read_turnout(seconds: float) -> bool:
+    return seconds % TURNOUT_SECONDS < TURNOUT_READ_SECONDS

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from collections.abc import Sequence
 from typing import Any, cast
 from urllib.parse import unquote
@@ -27,7 +26,6 @@ from ballot.office.database import OfficeError, StoredVote
 from ballot.office.draft.form import form_of
 from ballot.office.member_changes import settle
 from ballot.requests import OfficeStatus
-from ballot.web.base.cluster_reader import POLL_SECONDS
 from ballot.web.base.forms import field, form_data
 from ballot.web.base.guard import RESTORE_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download
@@ -159,9 +157,7 @@ async def _link_first(request: Request[Any, Any, Any]) -> tuple[str, Request[Any
 
 async def _is_officer(office: Office, token: str) -> bool:
     """Returns whether somebody with this token runs an election."""
-    hashed, end = credential_hash(token), time.monotonic() + ASK_SECONDS_MAX
-    while not office.reader.has_read_all and time.monotonic() < end:
-        await asyncio.sleep(POLL_SECONDS / 10)  # the office has just started
+    hashed = credential_hash(token)
     elections = sorted(office.reader.elections(), key=lambda known: -known.figures.closes)
     with_officers = [known for known in elections if token and known.sealed.officers]
     if any(hashed == each.token for known in with_officers for each in known.sealed.officers or ()):

@@ -37,7 +37,6 @@ from ballot.election.messages import (
 )
 from ballot.election.opening import STEPS, keys_of, waits_for_key
 from ballot.election.paper_ballots import ON_PAPER
-from ballot.election.projections import Figures
 from ballot.election.state import Status
 from ballot.i18n.language import Spoken, address, current, say
 from ballot.office.draft.form import texts_about
@@ -45,9 +44,8 @@ from ballot.report.html import Site, fill
 from ballot.report.names import with_usual_answers
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES, Stage
-from ballot.requests import Outcome, VoterStatus
+from ballot.requests import VoterStatus
 from ballot.web.base.cluster_reader import (
-    LONG_AGO,
     ClusterReader,
     KnownElection,
     is_own,
@@ -70,10 +68,6 @@ from ballot.web.voting.ballot_form import (
 
 WRITER_SECONDS_MAX = 8.0
 """How long a request waits for the writers. Then the voter learns that the outcome is not known."""
-WRITER_SECONDS_FIRST = 1.0
-"""The same for a page that waits for the opening: the site knows nearly as much."""
-FRESH_SECONDS = 0.3
-"""Members who wait for the opening share the answer of the writer for this time."""
 VOTER = "voter"
 """The actor of commands from this page. The log has the hash of the code instead."""
 
@@ -92,7 +86,6 @@ class WriterClient:
         self.community, self._sites = reader.community, sites
         self._folders: tuple[str, ...] = ()
         self._elections = Elections([])
-        self._asked: dict[str, tuple[float, Figures]] = {}
 
     def elections(self) -> Elections:
         """Returns a client of all nodes on this machine. Raises ServiceUnavailableException."""
@@ -103,17 +96,6 @@ class WriterClient:
             self._folders = self._reader.folders
             self._elections = Elections(self._folders)
         return self._elections
-
-    async def figures(self, known: KnownElection) -> Figures:
-        """Returns what the writer says of an election, for some moments, or what the site knows."""
-        at, figures = self._asked.get(known.key, (LONG_AGO, known.figures))
-        if time.monotonic() - at > FRESH_SECONDS:
-            with suppress(CommandTimeout, ServiceUnavailableException):
-                answer = await self.elections().outcome(known.key, timeout=WRITER_SECONDS_FIRST)
-                if isinstance(answer, Outcome):
-                    figures = answer.status
-            self._asked[known.key] = (time.monotonic(), figures)
-        return figures
 
     async def envelope_keys(self, known: KnownElection) -> tuple[dict[Step, bytes], str]:
         """Returns the public keys of the envelopes, or the community whose part is missing."""
@@ -279,13 +261,6 @@ class BallotPage:
         found = question(asked.number, asked.present, self._form, self._seed)
         changes = sentences(asked.sealed, asked.known.figures.candidates, say)
         return msgspec.structs.replace(found, rules=(*changes, *found.rules))
-
-    async def look_again(self) -> None:
-        """Asks the writers whether voting has opened meanwhile: the site hears of it later."""
-        for each in self.questions:
-            if each.stage.group == "Not yet open":
-                figures = await self._booth.figures(each.known)
-                each.follow(figures.status, figures.closes)
 
     async def answer(self, step: str) -> Response[str]:
         """Returns the page after the button `check`, `cast` or `status`, or else the first one."""

@@ -40,9 +40,6 @@ from ballot.web.voting.ballot_page import (
     note_of,
 )
 
-ARRIVES_SECONDS = 0.3
-ARRIVES_TRIES = 10
-"""A ballot that was just cast can reach the copy of this community a moment later."""
 MARK_MAX = 255
 """A mark in an envelope is one byte."""
 _PUBLIC_KEY = re.compile("[0-9a-f]{64}")
@@ -131,12 +128,6 @@ class SecretBallotPage(BallotPage):
                 await self._voters()  # whether voting has opened or closed
         # After the close, nobody can look into an envelope, or vote again.
         cast = [self._bytes("id", q.number) if q.stage.is_open else b"" for q in self.questions]
-        present = await asyncio.gather(
-            *(
-                self._arrived(each, voter, found, wanted)
-                for each, found, wanted in zip(self.questions, present, cast, strict=True)
-            )
-        )
         self._numbers = [
             Number(each.number, each.sealed.title, short_number(id))
             for each, id in zip(self.questions, present, strict=True)
@@ -151,17 +142,6 @@ class SecretBallotPage(BallotPage):
         """Returns the id of the ballot that counts in the own copy, or nothing."""
         found = await self._booth.present(question.known, voter)
         return b"" if found == ON_PAPER else found
-
-    async def _arrived(
-        self, question: BallotQuestion, voter: bytes, found: bytes, wanted: bytes
-    ) -> bytes:
-        """Returns the same, but waits a moment if another ballot is wanted than was found."""
-        for _ in range(ARRIVES_TRIES):
-            if not wanted or found == wanted:
-                break
-            await asyncio.sleep(ARRIVES_SECONDS)
-            found = await self._ballot(question, voter)
-        return found
 
     async def _check(self) -> Response[str]:
         """The second step. The browser adds what it has to show, and the envelopes."""

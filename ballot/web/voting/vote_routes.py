@@ -37,7 +37,7 @@ async def find_vote(
     is_counted: Callable[[KnownElection], bool] = lambda known: True,
 ) -> BallotPage | str:
     """Returns the questions of a paper, or why nobody can vote on them now."""
-    paper = await reader.find_paper(key)
+    paper = reader.paper(key)
     keys = paper.questions if paper is not None else (key,)
     found = [known for each in keys if (known := await reader.election(each)) is not None]
     unread = len(found) < len(keys) and any(map(reader.has_unread, keys))
@@ -118,8 +118,6 @@ async def ballot_page(
     if action == "link" and vote.can_send_link:
         links.add(vote.key, "".join(form.get("email", ())[:1]))
         return _message(reader, say(texts.LINK_ASKED))
-    if request.method == "GET":
-        await vote.look_again()
     return await vote.answer(action)
 
 

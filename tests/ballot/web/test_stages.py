@@ -17,7 +17,7 @@ from ballot.office.background import _tell_members
 from ballot.office.database import MailKind
 from ballot.office.mail.smtp import _is_outdated
 from ballot.report.stages import ABOUT_BALLOTS, ABOUT_VOTE, STAGES, Name
-from ballot.requests import Outcome, VoterStatus
+from ballot.requests import VoterStatus
 from tests.ballot.office.mails import KEY, START, member, sample_vote, store_with
 from tests.ballot.samples import definition
 
@@ -28,7 +28,7 @@ from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.public.election_pages import Listed, elections_page
 from ballot.web.public.page_routes import _time_of
-from ballot.web.voting.ballot_page import BallotPage, WriterClient
+from ballot.web.voting.ballot_page import BallotPage
 from tests.ballot.web.sites import RECORD
 
 OPENS, CLOSES, LATER, CLOSED = (START + hours * 3_600_000 for hours in (1, 2, 3, 4))
@@ -151,20 +151,6 @@ def test_lists_name_the_stage(stage: Name) -> None:
     group, status = LISTS[stage]
     assert re.findall(r"<h2.*?>(.*?)</h2>", shown) == [group]
     assert f">{status}</span>" in shown
-
-
-def test_a_page_shows_the_ballot_as_soon_as_the_writer_has_opened_voting() -> None:
-    """The site hears of it later, and members wait for the page."""
-    asked, opened = known("sealed"), Outcome(Figures("open", closes=CLOSES))
-    writer_client = WriterClient(SimpleNamespace(community="MI"), {})  # type: ignore[arg-type]
-
-    async def outcome(key: str, *, timeout: float) -> Outcome:
-        return opened
-
-    writer_client.elections = lambda: SimpleNamespace(outcome=outcome)  # type: ignore[method-assign, assignment]
-    vote = BallotPage(asked.key, [asked], writer_client, {})
-    asyncio.run(vote.look_again())
-    assert 'value="check"' in vote.choose().content
 
 
 def test_the_page_of_an_election_says_when_voting_opens_or_closes() -> None:

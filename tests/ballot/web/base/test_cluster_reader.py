@@ -7,11 +7,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 from ballot.election.history import HISTORY, Change
-from ballot.election.messages import Paper
 from ballot.election.projections import SUMMARY, Figures
 from ballot.election.state import Status
 from ballot.replication.messages import Record
@@ -30,7 +28,7 @@ class Site:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, live: bool = False) -> None:
         self.now = NOON
-        monkeypatch.setattr(time, "time", lambda: self.now)
+        monkeypatch.setattr(time, "time_ns", lambda: self.now * 10**9)
         self.reader = ClusterReader("MI", Path("nowhere"), live=live)
         self.known = KnownElection("lake/site", RECORD)
 
@@ -39,53 +37,6 @@ class Site:
         self.now = NOON + second
         self.reader._update(self.known, Figures(status, casted_ballots=ballots))
         return self.known.info().turnout
-
-
-def test_after_a_change_nobody_gets_the_old_status(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Not even those who ask a moment after somebody else."""
-    reader, status = ClusterReader("MI", Path("nowhere")), "closed"
-    known = reader._known["lake/site"] = KnownElection(
-        "lake/site", RECORD, definition("irv", "a b")
-    )
-    change = {"number": 1, "id": "a", "at": 1, "kind": "election_validated"}
-
-    async def project(key: str, name: str, node: str) -> Projected:
-        return Projected(1, [change] if name == HISTORY else {"status": status})
-
-    monkeypatch.setattr(reader, "_project", project)
-
-    def seen() -> str:
-        asyncio.run(reader.election("lake/site"))
-        return known.figures.status
-
-    assert seen() == "closed"
-    status = "certified"
-    assert seen() == "closed"
-    asyncio.run(reader.history("lake/site"))
-    assert seen() == "certified"
-    status = "voided"
-    asyncio.run(reader.history("lake/site"))  # nothing new: no further request to the cluster
-    assert seen() == "certified"
-
-
-def test_the_first_member_sees_a_vote_that_the_site_has_just_learnt_of(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    reader, paper = (
-        ClusterReader("MI", Path("nowhere")),
-        Paper("lake/day", ("lake/day-1", "lake/day-2"), 0, b""),
-    )
-    what = msgspec.structs.replace(definition("irv", "a b"), paper=paper)
-    values = {SUMMARY: {"status": "open"}, "definition": msgspec.to_builtins(what)}
-    for key in paper.questions:
-        reader._known[key] = KnownElection(key, RECORD)
-
-    async def project(key: str, name: str, node: str) -> Projected:
-        return Projected(1, values[name])
-
-    monkeypatch.setattr(reader, "_project", project)
-    assert asyncio.run(reader.find_paper(paper.key)) == paper
-    assert not reader.has_unread(paper.key)
 
 
 def test_a_copy_whose_projection_has_stopped_is_like_one_that_does_not_answer(
@@ -102,7 +53,8 @@ def test_a_copy_whose_projection_has_stopped_is_like_one_that_does_not_answer(
         return Projected(1, values[name])
 
     monkeypatch.setattr(reader, "_project", project)
-    known = asyncio.run(reader.election("lake/site"))
+    asyncio.run(reader.catch_up("lake/site"))
+    known = reader.known("lake/site")
     assert known is not None and known.figures.status == "closed"
     assert asyncio.run(reader.history("lake/site")) == [Change(1, "a", 1, "election_created")]
     stopped |= {*MEMBERS}
@@ -132,12 +84,10 @@ def test_an_election_that_the_site_cannot_read_does_not_stop_the_others(
 
     monkeypatch.setattr(reader, "_project", project)
     monkeypatch.setattr(reader, "_ask", nothing)
-    reader.connected = True
 
     async def read() -> None:
-        await reader._poll()
-        reader._known["lake/new"].read_at = float("-inf")
-        await reader._poll()
+        await reader.step(0)
+        await reader.step(0)
         with pytest.raises(ServiceUnavailableException, match="cannot read lake/new"):
             await find(reader, "lake", "new")
 

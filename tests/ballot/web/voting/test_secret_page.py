@@ -93,12 +93,6 @@ class Site:
         return route.fulfill(body=page.content, content_type="text/html")
 
 
-@pytest.fixture(autouse=True)
-def no_wait_for_the_copy(monkeypatch):
-    """This copy has each ballot at once."""
-    monkeypatch.setattr("ballot.web.voting.secret_page.ARRIVES_SECONDS", 0)
-
-
 @pytest.fixture
 def site(browser):
     """A page, and the site that answers it. Neither the code nor a choice may reach the site."""

@@ -1,0 +1,267 @@
+"""What a request waits for, with late copies, and with writers that are silent or lie.
+
+The reader's loop does not run, so each change that a page shows was read for this request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import selectors
+import time
+from collections import Counter
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+pytest.importorskip("litestar")
+
+import httpx
+
+import otp
+from ballot.client import CommandTimeout
+from ballot.cluster.records import CoordinationError
+from ballot.election.history import HISTORY
+from ballot.election.messages import Paper
+from ballot.election.projections import SUMMARY, Figures
+from ballot.replication.messages import Record
+from ballot.requests import Changes, CopyStatus, Outcome, Projected
+from ballot.web.app import application
+from ballot.web.base import cluster_reader, fresh
+from ballot.web.base.cluster_reader import ClusterReader
+from tests.ballot.samples import definition
+
+OWN, WRITER = "MI-A-1", "CA-A-1"
+NODES = (WRITER, "CA-B-1", OWN, "NY-B-1", "TX-A-1")
+KEY, QUESTIONS = "lake/board", ("lake/board-1", "lake/board-2", "lake/board-3")
+PAGES = (f"/vote/{KEY}", f"/elections/{KEY}", f"/api/elections/{KEY}/history")
+PAGES += (f"/elections/{KEY}-2", f"/api/elections/{KEY}-2", f"/elections/{KEY}/frame")
+TRIP_SECONDS = 0.002
+passes = asyncio.sleep  # noqa: TID251  # the time of `SkippingTime`, for which nobody waits
+
+
+class SkippingTime(selectors.DefaultSelector):
+    """Moves its clock instead of waiting, so times are exact also on a busy machine."""
+
+    now = 1_000.0
+
+    def select(self, timeout=None):
+        assert timeout is not None, "everything waits for ever"
+        self.now += timeout
+        return super().select(0)
+
+
+class Nodes:
+    """Stands for the clients of a site. Followers learn of a change when the writer is asked."""
+
+    def __init__(self, folder):
+        (folder / OWN).mkdir()
+        self.reader = ClusterReader("MI", folder)
+        self.written, self.followed, self.sealed = {}, {}, {}
+        self.writer, self.frozen, self.dead, self.claims = WRITER, False, set(), 0
+        self.asked = Counter()
+        self.store_fails = self.raises = False
+
+    def seal(self, key, *questions):
+        paper = Paper(key, questions or (key,), 1, b"", "Board")
+        for each in paper.questions:
+            self.sealed[each] = replace(definition("motion", roll="codes"), paper=paper)
+            self.written[each] = self.followed[each] = Figures("sealed", 1)
+
+    def change(self, status, *keys):
+        for key in keys or QUESTIONS:
+            self.written[key] = Figures(status, self.written[key].version + 1)
+
+    async def _send(self, what, node=""):
+        self.asked[what] += 1
+        await passes(60 if self.frozen and node == self.writer else TRIP_SECONDS)
+        if node in self.dead:
+            raise otp.NotRunning(where=node, problem="it is dead")
+
+    async def changes(self, since, *, noticed):
+        await self._send("node" if noticed else "record store")
+        if self.store_fails:
+            raise CoordinationError("etcd", "no quorum", "start it")
+        record = Record(1, self.writer, NODES, "active", None, 1, "x")
+        return Changes(len(self.sealed), [(key, record) for key in self.sealed][since:], None)
+
+    async def outcome(self, key, *, timeout):
+        if self.frozen or self.writer in self.dead:
+            await passes(timeout)
+            raise CommandTimeout(key=key, seconds=timeout, last="silent")
+        await self._send("writer")
+        if self.raises:
+            raise KeyError("any error")
+        self.followed[key] = figures = self.written[key]
+        return Outcome(replace(figures, version=self.claims or figures.version))
+
+    async def read_copy(self, key, node, name, bytes_max):
+        await self._send(node, node)
+        change = {"number": 1, "id": "a", "at": 1, "kind": "election_created"}
+        values = {SUMMARY: self.followed[key], HISTORY: [change], "definition": self.sealed[key]}
+        return Projected(1, msgspec.to_builtins(values[name], builtin_types=(bytes,)))
+
+    async def copy(self, key, node):
+        await self._send("status", node)
+        return CopyStatus("follower", node, "voter", 1, 1, 1, "")
+
+    async def get(self, path):
+        """Returns the answer of the site, and how long it took."""
+        began = time.monotonic()
+        answer = await self.browser.get(path)
+        return answer, time.monotonic() - began
+
+    async def status(self, key=QUESTIONS[0]):
+        answer, _ = await self.get(f"/api/elections/{key}")
+        return answer.json()["election"]["status"]
+
+    async def listed(self):
+        answer, _ = await self.get("/api/elections")
+        return {each["key"]: each["status"] for each in answer.json()["elections"]}
+
+    async def officer_acts(self, key):
+        """Passes a request on, as the public process does."""
+
+        async def other_process(scope, receive, send):
+            await send({"type": "http.response.start", "status": 303})
+
+        site = fresh.noting(self.reader, other_process)
+        await site({"path": f"/office/{key}"}, None, lambda _: passes(0))
+
+
+@pytest.fixture
+def nodes(tmp_path, monkeypatch):
+    """Returns the nodes of a site. `run` takes a test, which begins with one sealed vote."""
+    clock = SkippingTime()
+    monkeypatch.setattr(time, "monotonic", lambda: clock.now)
+    usual = cluster_reader.WRITER_SECONDS_USUAL / cluster_reader.WRITER_SECONDS_MAX
+    monkeypatch.setattr(fresh, "WAIT_SECONDS_MAX", fresh.WAIT_SECONDS_MAX * usual)
+    monkeypatch.setattr(cluster_reader, "WRITER_SECONDS_MAX", cluster_reader.WRITER_SECONDS_USUAL)
+    found = Nodes(tmp_path)
+    monkeypatch.setattr(cluster_reader, "Elections", lambda folders: found)
+    transport = httpx.ASGITransport(application(found.reader))
+
+    async def with_site(test):
+        found.seal(KEY, *QUESTIONS)
+        await found.reader.step(0)
+        async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as browser:
+            found.browser = browser
+            await found.listed()
+            found.asked.clear()
+            await test()
+
+    with asyncio.Runner(loop_factory=lambda: asyncio.SelectorEventLoop(clock)) as runner:
+        found.run = lambda test: runner.run(with_site(test))
+        yield found
+
+
+def test_each_page_of_a_vote_reads_the_change_from_the_own_copy(nodes):
+    async def test():
+        for path in PAGES:
+            nodes.change("open")
+            answer, _ = await nodes.get(path)
+            assert answer.status_code == 200
+            assert ('value="check"' in answer.text) == path.startswith("/vote")
+            assert nodes.reader.known(QUESTIONS[1]).figures == nodes.written[QUESTIONS[1]]
+        assert {*nodes.asked} <= {"writer", "status", OWN}
+
+    nodes.run(test)
+
+
+def test_a_list_asks_only_about_the_votes_of_which_officers_have_used_a_page(nodes):
+    async def test():
+        for number in range(50):
+            nodes.seal(f"lake/other{number}")
+        await nodes.reader.step(0)
+        await nodes.listed()
+        nodes.asked.clear()
+        nodes.change("open")
+        await nodes.officer_acts(f"{KEY}/members")
+        for _ in range(2):
+            assert [(await nodes.listed())[key] for key in QUESTIONS] == ["open"] * 3
+        assert nodes.asked == {"writer": 3, OWN: 3}
+        nodes.seal("lake/new")
+        nodes.change("open", "lake/new")
+        await nodes.officer_acts("lake/new")
+        assert (await nodes.listed())["lake/new"] == "open"
+
+    nodes.run(test)
+
+
+def test_concurrent_requests_share_a_question_but_not_one_from_before_them(nodes):
+    async def test():
+        early = asyncio.create_task(nodes.status())
+        await passes(1.5 * TRIP_SECONDS)  # the writer has answered
+        nodes.change("open")
+        assert await asyncio.gather(*(nodes.status() for _ in range(80))) == ["open"] * 80
+        await early
+        assert nodes.asked["writer"] == 2
+
+    nodes.run(test)
+
+
+@pytest.mark.parametrize("fault", ["dead", "frozen", "lies", "raises", "own and frozen"])
+def test_a_writer_delays_a_page_by_at_most_300_ms(nodes, fault):
+    async def load(path):
+        nodes.change("open")
+        nodes.followed |= nodes.written
+        nodes.frozen, nodes.claims = "frozen" in fault, 2**62 if fault == "lies" else 0
+        nodes.raises = fault == "raises"
+        nodes.dead = {WRITER} if fault == "dead" else set()
+        await nodes.officer_acts(KEY)
+        first = asyncio.create_task(nodes.get(path))
+        await passes(0.01)  # the second request waits for the first question, and another
+        for answer, seconds in await asyncio.gather(first, nodes.get(path)):
+            assert answer.status_code == 200 and seconds <= 0.3
+        known = nodes.reader.known(QUESTIONS[1])
+        assert known.figures == nodes.written[known.key], path
+        if nodes.writer != OWN:
+            assert known.node == OWN and {*nodes.asked} <= {"writer", "status", OWN}
+
+    async def test():
+        for path in (*PAGES, "/", "/api/elections"):
+            await load(path)
+            await passes(10)  # the site has forgotten the fault
+
+    nodes.writer = OWN if fault == "own and frozen" else WRITER
+    nodes.run(test)
+
+
+def test_a_flood_of_unknown_keys_spares_the_record_store_and_hides_no_new_vote(nodes):
+    async def flood(number):
+        end = time.monotonic() + 3
+        while time.monotonic() < end:
+            assert (await nodes.get(f"/api/elections/no/such{number}"))[0].status_code == 404
+
+    async def test():
+        floods = asyncio.gather(*map(flood, range(5)))
+        await passes(2)
+        nodes.seal("lake/new")
+        assert await nodes.status("lake/new") == "sealed"
+        assert (await nodes.get(f"/vote/{KEY}"))[1] < 10 * TRIP_SECONDS  # it needs no look-up
+        await floods
+        assert nodes.asked["record store"] <= (1 + 3) * fresh.LOOK_UPS_PER_SECOND + 2
+
+    nodes.run(test)
+
+
+def test_without_the_record_store_known_votes_stay_current(nodes):
+    async def test():
+        nodes.store_fails = True
+        await nodes.reader.step(0)
+        nodes.change("open")
+        assert await nodes.status() == "open"
+        assert (await nodes.get("/api/elections/no/such"))[0].status_code == 503
+
+    nodes.run(test)
+
+
+def test_a_page_does_not_go_back_when_the_next_copy_is_late(nodes):
+    async def test():
+        before = dict(nodes.followed)
+        nodes.change("open")
+        assert await nodes.status() == "open"
+        nodes.followed, nodes.dead = before, {OWN, WRITER}
+        assert await nodes.status() == "open"
+
+    nodes.run(test)
