@@ -8,7 +8,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
@@ -227,7 +226,7 @@ def test_another_member_takes_the_place_of_one_that_does_not_reply(options: Etcd
     with socket.create_server(("127.0.0.1", 0)) as silent:
         dead = ("http://127.0.0.1:1", f"http://127.0.0.1:{silent.getsockname()[1]}")
         endpoints = (*dead, *options.endpoints)
-        more = msgspec.structs.replace(options, endpoints=endpoints, request_timeout=0.5)
+        more = msgspec.structs.replace(options, endpoints=endpoints, request_timeout=3)
         with closing(open_records(more)) as store:
             put(store, FIRST)
             assert store.read(KEY) == FIRST
@@ -264,7 +263,7 @@ def test_a_node_sends_no_requests_while_nothing_changes(
     assert etcd.requests() - before <= 2  # one for a late notice of the own change, and its watch
     with closing(open_records(options)) as other:
         other.compare_and_swap(KEY, FIRST, ACTIVE)
-    eventually(store.changed_by_others, within=LOOK_SECONDS * 5)
+    eventually(store.changed_by_others)
 
 
 @pytest.fixture(scope="module")
@@ -293,9 +292,9 @@ def test_a_node_notices_changes_after_a_fault_of_its_member(
         try:
             assert eventually(lambda: other.compare_and_swap(KEY, None, FIRST), ignoring=NO_LEADER)
             eventually(store.changed_by_others, ignoring=NO_LEADER)
-            begun = time.monotonic()
+            next_endpoint, _ = store._members[0]
+            assert next_endpoint != three.endpoints[0]  # else the read would wait for it
             assert store.read(KEY) == FIRST
-            assert time.monotonic() - begun < options.request_timeout  # through another member
         finally:
             restart(three, 0)
 

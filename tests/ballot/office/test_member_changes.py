@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import time
+from collections import UserDict
 
 import msgspec
 import pytest
@@ -33,12 +33,26 @@ def test_a_new_link_is_valid_though_one_question_has_closed():
     assert settled([who], VoteState({"a": status("open"), "b": status("open")}, ballots)) == []
 
 
+class CountedBallots(UserDict):
+    """Counts how many of its entries are read."""
+
+    reads = 0
+
+    def __getitem__(self, code):
+        self.reads += 1
+        return super().__getitem__(code)
+
+    def __iter__(self):
+        self.reads += len(self)
+        return super().__iter__()
+
+
 def test_a_look_at_ten_thousand_members_takes_no_time():
+    """It would take seconds if each member needed work for all others."""
     members = [member(number) for number in range(10_000)]
-    view = VoteState({"a": status("open")}, {each.code: {"a": b""} for each in members})
-    began = time.process_time()
-    assert settled(members, view) == []
-    assert time.process_time() - began < 0.5  # 4 s if each member needs work for all others
+    ballots = CountedBallots({each.code: {"a": b""} for each in members})
+    assert settled(members, VoteState({"a": status("open")}, ballots)) == []
+    assert len(members) <= ballots.reads <= 3 * len(members)
 
 
 def test_a_repeated_addition_has_the_same_code(tmp_path):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from time import perf_counter
 
 import pytest
 
@@ -16,12 +15,11 @@ from tests.ballot.samples import definition
 from tests.ballot.web.sites import SECONDS_MAX, StillReader, get, known, running
 
 VOTE = "/vote/lake/board"
-LATE_SECONDS = 0.04
-"""How long a client can wait with the acknowledgement of a packet."""
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def port() -> Iterator[int]:
+    """A site for each test: the connections of an earlier one would still take places."""
     election = known("lake/board", definition("motion", roll="codes"), "open")
     with running(StillReader([election])) as port:
         yield port
@@ -85,17 +83,20 @@ def test_readers_of_changes_at_one_address_leave_places_for_others(port: int) ->
         assert get(port, VOTE)[0] == 200
 
 
-def test_answers_on_a_kept_connection_do_not_wait_for_the_client(port: int) -> None:
-    with connections(port, 1) as (kept,):
-        times = []
-        for _ in range(12):
-            began = perf_counter()
-            kept.sendall(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            answer = b""
-            while not answer.endswith(b"ok\n"):
-                answer += kept.recv(1 << 16)
-            times.append(perf_counter() - began)
-    assert min(times[len(times) // 2 :]) < LATE_SECONDS  # the first answers are never late
+def test_answers_on_a_kept_connection_do_not_wait_for_the_client(
+    port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without TCP_NODELAY, a body waits up to 40 ms until the client has acknowledged the head."""
+    options, received = [], server.ImpatientProtocol.data_received
+
+    def recorded(protocol: server.ImpatientProtocol, data: bytes) -> None:
+        connection = protocol.transport.get_extra_info("socket")
+        options.append(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
+        received(protocol, data)
+
+    monkeypatch.setattr(server.ImpatientProtocol, "data_received", recorded)
+    assert get(port, "/health") == (200, "ok\n")
+    assert options and all(options)
 
 
 @pytest.mark.parametrize(

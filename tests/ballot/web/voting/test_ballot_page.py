@@ -38,9 +38,8 @@ from ballot.web.base.forms import Form
 from ballot.web.base.guard import BODY_BYTES_MAX
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import fields
-from otp.testing import eventually
 from tests.ballot.samples import definition
-from tests.browser import PHONE, check_page, without_page_errors
+from tests.browser import PHONE, check_page
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page, Route
@@ -379,17 +378,11 @@ def test_the_ballot_comes_when_voting_opens(site: tuple[Page, Answers]) -> None:
     page.clock.install()
     page.goto(f"{ADDRESS}#{CODE}")
     page.wait_for_selector(f"text={STAGES['sealed'].untimed}")
-    with page.expect_response(ADDRESS):
-        page.clock.run_for(61_000)
-    answers.status = "open"
-
-    def has_come() -> bool:
-        with without_page_errors():  # it may be loading
-            page.clock.run_for(61_000)  # again, if the page had not read the answer before
-            return page.get_by_text(texts.CHECK).count() > 0
-        return False
-
-    eventually(has_come, within=30)
+    for status in ("sealed", "open"):
+        page.wait_for_function("nextLook")  # the page has read the last answer, and set its timer
+        answers.status = status
+        with page.expect_response(ADDRESS):
+            page.clock.fast_forward(61_000)
     page.click(f"text={texts.CHECK}")
     page.wait_for_selector(IS_THIS_IT)
 
@@ -402,6 +395,7 @@ def test_who_comes_back_to_the_page_does_not_wait_for_the_ballot(
     answers.status = "sealed"
     page.goto(f"{ADDRESS}#{CODE}")
     page.wait_for_selector(f"text={STAGES['sealed'].untimed}")
+    page.wait_for_function("nextLook")
     answers.status = "open"
     page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
     page.click(f"text={texts.CHECK}")
