@@ -14,19 +14,15 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ballot.cluster.site_answer import ANSWER_SECONDS_MAX, fetch
+from ballot.election.action_rules import ACTION_RULES
 from ballot.election.messages import (
     BackupMade,
-    CandidateWithdrawn,
     Command,
     CreateElection,
     Definition,
-    MailsSent,
-    NameCorrected,
     ReportOpening,
     RequestAdded,
-    SlipsCounted,
     SlipsGiven,
-    TieDecided,
 )
 from ballot.requests import NodeInfo
 
@@ -37,30 +33,26 @@ LEVELS: Final = {
     "contest.rules.finalist_ties": 1,
     "contest.rules.first_preference_required": 1,
     "contest.rules.one_elected_per_stage": 2,
-    "send_mails": 2,
-    MailsSent.kind: 2,
     RequestAdded.kind: 2,
     BackupMade.kind: 2,
     "secrecy=secret": 3,
-    "withdraw_candidate": 4,
-    "correct_name": 4,
-    CandidateWithdrawn.kind: 4,
-    NameCorrected.kind: 4,
     "contest.rules.tie=officers": 5,
     "give_slips": 5,
-    "count_slips": 5,
-    "decide_tie": 5,
     SlipsGiven.kind: 5,
-    SlipsCounted.kind: 5,
-    TieDecided.kind: 5,
     "roll=shares": 6,
     "contest.rules.majorities": 6,
     "contest.rules.quorums": 6,
     REPORT_OF_BALLOTS: 7,
+    **{
+        name: rule.level
+        for action, rule in ACTION_RULES.items()
+        for name in (str(action.__struct_config__.tag), rule.event.kind)
+        if rule.level
+    },
 }
 """The tag of a command or one of its fields, the kind of an event, a field of a definition, or a
 field=word. What is not here can be read by all versions. Something new gets the highest level plus
-1."""
+1, also among those of `ACTION_RULES`."""
 LEVEL: Final = max(LEVELS.values())
 """That of this version."""
 

@@ -16,43 +16,29 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from ballot.election import messages as m
+from ballot.election.action_rules import ACTION_RULES
 from ballot.election.officers import SCHEDULE
 from ballot.election.opening import ABSENT_MS
 from ballot.election.rules import TIME_MAX, decide, evolve, has_codes, scheduled
 from ballot.election.state import Election
 
 COMMANDS: Final[dict[type[m.Event], type[m.Command]]] = {
+    **{rule.event: action for action, rule in ACTION_RULES.items()},
     m.ElectionCreated: m.CreateElection,
-    m.VotersAdded: m.AddVoters,
     m.SharesAdded: m.AddVoters,
-    m.VotersRemoved: m.RemoveVoters,
     m.SharesRemoved: m.RemoveVoters,
-    m.ElectionOpened: m.OpenElection,
-    m.ElectionClosed: m.CloseElection,
-    m.ElectionExtended: m.ExtendElection,
-    m.ElectionValidated: m.ValidateElection,
-    m.ElectionInvalidated: m.InvalidateElection,
     m.BallotCasted: m.CastBallot,
     m.BallotReplaced: m.CastBallot,
-    m.BallotValidated: m.ValidateBallot,
-    m.BallotInvalidated: m.InvalidateBallot,
     m.ActionDeclined: m.DeclineAction,
-    m.OfficersChanged: m.ChangeOfficers,
     m.LinksDownloaded: m.ReportDownload,
     m.BackupMade: m.ReportDownload,
-    m.MailsSent: m.SendMails,
     m.EnvelopeCasted: m.CastEnvelope,
     m.KeyAsked: m.AskForKey,
     m.KeyMade: m.MakeKey,
     m.KeyConfirmed: m.ConfirmKey,
     m.OpeningReported: m.ReportOpening,
     m.EnvelopesOpened: m.RecordOpening,
-    m.CommunitySkipped: m.SkipCommunity,
-    m.CandidateWithdrawn: m.WithdrawCandidate,
-    m.NameCorrected: m.CorrectName,
     m.SlipsGiven: m.GiveSlips,
-    m.SlipsCounted: m.CountSlips,
-    m.TieDecided: m.DecideTie,
 }
 """The command of each event. It gets the fields that both have, and those of `_missing_fields`."""
 REQUESTS: Final = (m.ActionRequested, m.RequestAdded)

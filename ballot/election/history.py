@@ -8,55 +8,31 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Mapping
 
 import msgspec
+from msgspec.structs import replace
 
+from ballot.election.action_rules import ACTION_RULES, handles_actions, rule_of
 from ballot.election.messages import (
     Action,
     ActionDeclined,
     ActionRequested,
-    AddVoters,
     BackupMade,
-    BallotInvalidated,
-    BallotValidated,
-    CandidateWithdrawn,
-    CloseElection,
-    CommunitySkipped,
-    CorrectName,
-    CountSlips,
-    DecideTie,
     ElectionClosed,
     ElectionCreated,
     ElectionEvent,
-    ElectionExtended,
-    ElectionInvalidated,
-    ElectionOpened,
-    ElectionValidated,
     EpochStarted,
     Event,
-    ExtendElection,
-    InvalidateBallot,
-    InvalidateElection,
     LinksDownloaded,
-    MailsSent,
     NameCorrected,
     OfficersChanged,
-    OpenElection,
     OpeningReported,
-    RemoveVoters,
     RequestAdded,
     SendMails,
-    SkipCommunity,
     SlipsCounted,
     SlipsGiven,
-    TieDecided,
-    TieDecision,
-    ValidateBallot,
-    ValidateElection,
     VotersAdded,
     VotersRemoved,
-    WithdrawCandidate,
 )
 from ballot.election.officers import SCHEDULE
 from ballot.election.paper_ballots import box_number
@@ -70,25 +46,6 @@ TURNOUT_STEP = 5
 """While voting is open, numbers that depend on it are public in steps of so many ballots."""
 RECOVERED = "recovered"
 """The kind of the change after `ballot recover`. Earlier changes and ballots may be missing."""
-
-KIND_OF_ACTION: dict[type[Action], str] = {
-    AddVoters: VotersAdded.kind,
-    RemoveVoters: VotersRemoved.kind,
-    OpenElection: ElectionOpened.kind,
-    CloseElection: ElectionClosed.kind,
-    ExtendElection: ElectionExtended.kind,
-    ValidateElection: ElectionValidated.kind,
-    InvalidateElection: ElectionInvalidated.kind,
-    ValidateBallot: BallotValidated.kind,
-    InvalidateBallot: BallotInvalidated.kind,
-    SendMails: MailsSent.kind,
-    SkipCommunity: CommunitySkipped.kind,
-    WithdrawCandidate: CandidateWithdrawn.kind,
-    CorrectName: NameCorrected.kind,
-    CountSlips: SlipsCounted.kind,
-    DecideTie: TieDecided.kind,
-}
-"""What a request is for, in the words of `Change.kind`. All others change the officers."""
 
 
 class Change(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -149,6 +106,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     after_box: bool = False
 
 
+@handles_actions("_add")
 class History(Projection):
     """All changes of an election, the oldest first."""
 
@@ -167,11 +125,16 @@ class History(Projection):
         return self._changes
 
     def _add(self, event: Event | EpochStarted, **fields: object) -> None:
-        """Adds a change. If it was requested before, it has two officers and the reason."""
+        """Adds a change, with what the rule of its action makes public.
+
+        If it was requested before, it has two officers and the reason.
+        """
         request, by = None, tuple[str, ...]()
         if isinstance(event, ElectionEvent):
             request = self._requests.get(event.command_id)
             by = (event.actor,) if request is None else (request.actor, event.actor)
+            if (rule := rule_of(event)) is not None:
+                fields = {**rule.public(event, self._names), **fields}
         reason = "" if request is None else request.reason or ""
         encoded = msgspec.msgpack.encode(event)
         change = Change(
@@ -182,7 +145,10 @@ class History(Projection):
             by=by if self._has_officers or by == (SCHEDULE,) else (),
             reason=reason,
         )
-        self._changes.append(msgspec.structs.replace(change, **fields))
+        change = replace(change, **fields)
+        if change.mail == "reminder":  # an exact number would show how many have voted until then
+            change = replace(change, members=change.members + -change.members % TURNOUT_STEP)
+        self._changes.append(change)
         if not isinstance(event, EpochStarted):
             self._requests = waiting_after(self._requests, event)
 
@@ -199,11 +165,9 @@ class History(Projection):
         self._add_members(event, self._added)
 
     def voters_removed(self, event: VotersRemoved) -> None:
-        self._add_members(event, self._removed, new_codes=len(event.added))
+        self._add_members(event, self._removed)
 
-    def _add_members(
-        self, event: VotersAdded | VotersRemoved, before: set[bytes], **fields: object
-    ) -> None:
+    def _add_members(self, event: VotersAdded | VotersRemoved, before: set[bytes]) -> None:
         """Adds a change of the roll, unless the command only repeated earlier ones.
 
         Logs of earlier versions have what was repeated, too. `before` gets the codes.
@@ -211,42 +175,24 @@ class History(Projection):
         if event.credentials:
             repeated = len(before.intersection(event.credentials))
             before.update(event.credentials)
-            self._add(event, members=len(event.credentials), repeated=repeated, **fields)
+            self._add(event, repeated=repeated)
         else:
             self._requests = waiting_after(self._requests, event)
 
-    def election_extended(self, event: ElectionExtended) -> None:
-        self._add(event, closes=event.closes)
-
-    def election_opened(self, event: Event) -> None:
-        self._add(event)
-
     def election_closed(self, event: ElectionClosed) -> None:
         self._add(event, after_box=self._has_box and event.actor == SCHEDULE)
-
-    election_validated = election_invalidated = election_opened
-    ballot_validated = ballot_invalidated = election_opened
 
     def links_downloaded(self, event: LinksDownloaded | BackupMade) -> None:
         self._add(event, members=event.members)
 
     backup_made = links_downloaded
 
-    def mails_sent(self, event: MailsSent) -> None:
-        self._add(event, **_mail(event))
-
     def opening_reported(self, event: OpeningReported) -> None:
         fields = {"step": event.step, "refused": event.report.refused}
         self._add(event, by=(), community=event.actor, **fields)
 
-    def community_skipped(self, event: CommunitySkipped) -> None:
-        self._add(event, community=event.community)
-
-    def candidate_withdrawn(self, event: CandidateWithdrawn) -> None:
-        self._add(event, candidate=self._names[event.candidate])
-
     def name_corrected(self, event: NameCorrected) -> None:
-        self._add(event, candidate=self._names[event.candidate], new_name=event.name)
+        self._add(event)
         self._names[event.candidate] = event.name
 
     def slips_given(self, event: SlipsGiven) -> None:
@@ -259,9 +205,6 @@ class History(Projection):
         box, self._has_box = box_number(event.ballots), True
         self._add(event, slips=in_box, slips_given=event.members, box=box, marked=marked)
 
-    def tie_decided(self, event: TieDecided) -> None:
-        self._add(event, **_decision(event.decision, self._names))
-
     def epoch_started(self, event: EpochStarted) -> None:
         """Three copies were lost, and people went on with the best log that was left.
 
@@ -270,61 +213,25 @@ class History(Projection):
         self._add(event, kind=RECOVERED, by=())
 
     def action_requested(self, event: ActionRequested | RequestAdded) -> None:
-        action = event.action
-        if isinstance(action, CountSlips):  # ballots on paper are not public before their count
+        action, rule = event.action, ACTION_RULES[type(event.action)]
+        if rule.has_private_request:
             self._requests = waiting_after(self._requests, event)
             return
         self._add(
             event,
             kind=ActionRequested.kind,  # programs know this one
-            asks_for=KIND_OF_ACTION.get(type(action), OfficersChanged.kind),
+            asks_for=rule.event.kind,
             reason=action.reason or "",
-            **_figures(action, self._names),
+            **rule.public(action, self._names),
         )
 
     request_added = action_requested
 
     def action_declined(self, event: ActionDeclined) -> None:
         action = self._requests[event.request]
-        if isinstance(action, CountSlips):
+        rule = ACTION_RULES[type(action)]
+        if rule.has_private_request:
             self._requests = waiting_after(self._requests, event)
             return
-        kind = KIND_OF_ACTION.get(type(action), OfficersChanged.kind)
-        self._add(event, asks_for=kind, mail=action.mail if isinstance(action, SendMails) else "")
-
-
-def _figures(action: Action, names: Mapping[str, str]) -> dict[str, object]:
-    match action:
-        case AddVoters():
-            return {"members": len(action.credentials)}
-        case RemoveVoters():
-            return {"members": len(action.credentials), "new_codes": len(action.replacements)}
-        case ExtendElection():
-            return {"closes": action.closes}
-        case SkipCommunity():
-            return {"community": action.community}
-        case WithdrawCandidate():
-            return {"candidate": names[action.candidate]}
-        case CorrectName():
-            return {"candidate": names[action.candidate], "new_name": action.name}
-        case DecideTie():
-            return _decision(action.decision, names)
-        case SendMails():
-            return _mail(action)
-        case _:
-            return {}
-
-
-def _decision(decision: TieDecision, names: Mapping[str, str]) -> dict[str, object]:
-    return {
-        "tied": tuple(names[each] for each in decision.tied),
-        "winners": tuple(names[each] for each in decision.winners),
-        "how": decision.how,
-    }
-
-
-def _mail(mail: SendMails | MailsSent) -> dict[str, object]:
-    own_text, members = bool(mail.subject or mail.text), mail.members
-    if mail.mail == "reminder":  # an exact number would show how many have voted until then
-        members += -members % TURNOUT_STEP
-    return {"members": members, "mail": mail.mail, "own_text": own_text}
+        mail = action.mail if isinstance(action, SendMails) else ""
+        self._add(event, asks_for=rule.event.kind, mail=mail)

@@ -10,6 +10,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from ballot.election.action_rules import handles_actions
 from ballot.election.candidates import after
 from ballot.election.messages import (
     UNCHANGED,
@@ -106,6 +107,7 @@ class Figures(msgspec.Struct, frozen=True):
         return is_over and self.slips > 0 and not self.slips_counted
 
 
+@handles_actions("action_requested")
 class Summary(Projection):
     """The status of an election and the number of its ballots."""
 
@@ -194,9 +196,8 @@ class Summary(Projection):
     def action_requested(self, event: ElectionEvent) -> None:
         self._version = event.version
 
-    action_declined = officers_changed = ballot_replaced = action_requested
-    links_downloaded = mails_sent = request_added = backup_made = action_requested
-    key_asked = key_made = key_confirmed = opening_reported = community_skipped = action_requested
+    action_declined = request_added = ballot_replaced = links_downloaded = action_requested
+    backup_made = key_asked = key_made = key_confirmed = opening_reported = action_requested
 
     def candidate_withdrawn(self, event: CandidateWithdrawn | NameCorrected) -> None:
         self._version, self._candidates = event.version, after(self._candidates, event)

@@ -28,6 +28,7 @@ from typing import TypeAlias, assert_never
 from msgspec import UNSET, UnsetType
 
 from ballot.election import candidates, opening, paper_ballots
+from ballot.election.action_rules import ACTION_RULES
 from ballot.election.codes import code_hash
 from ballot.election.counting.ties import decision_fault
 from ballot.election.envelopes import INFORMAL, choice_of, voter_hash
@@ -117,7 +118,7 @@ from ballot.election.officers import (
 )
 from ballot.election.state import Election, Status
 from ballot.election.validation import NAME_CHARS_MAX, choice_fault, definition_fault, name_fault
-from ballot.election.waiting import POSSIBLE_IN, waiting_after
+from ballot.election.waiting import waiting_after
 
 TIME_MAX = 1 << 47
 """Milliseconds since 1970 that a date can have: about the year 6400."""
@@ -147,8 +148,7 @@ ALLOWED_FROM: dict[type[StatusCommand], tuple[Status, ...]] = {
     ValidateElection: ("closed",),
     InvalidateElection: ("closed",),
 }
-ALLOWED_WITH_CODES = {kind: POSSIBLE_IN[kind] for kind in ALLOWED_FROM}
-"""People get their codes only once, so a void election has no new round."""
+"""Without codes. People get codes only once, so a void election with them has no new round."""
 
 
 # --- decide ------------------------------------------------------------------------------------
@@ -405,7 +405,8 @@ def _check_seen_ballots(state: Election, command: RemoveVoters) -> Refused | Non
 
 
 def _change_status(state: Election, command: StatusCommand, header: EventHeader) -> Event | Refused:
-    allowed = (ALLOWED_WITH_CODES if has_codes(state) else ALLOWED_FROM)[type(command)]
+    kind = type(command)
+    allowed = ACTION_RULES[kind].possible_in if has_codes(state) else ALLOWED_FROM[kind]
     if state.status not in allowed:
         need = " or ".join(allowed)
         return _refuse(command, "bad_state", f"the election is {state.status}, not {need}")

@@ -19,33 +19,30 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from ballot.client import CommandTimeout, Elections
+from ballot.election.action_rules import ACTION_RULES
 from ballot.election.codes import code_hashes
 from ballot.election.messages import (
     COMMAND_ID_BYTES,
     Action,
     Command,
     ConfirmAction,
-    CorrectName,
-    CountSlips,
-    DecideTie,
     DeclineAction,
+    Definition,
     GiveSlips,
     Officer,
     Recorded,
     Refused,
-    RemoveVoters,
     RequestAdded,
     Secrecy,
-    SkipCommunity,
-    WithdrawCandidate,
 )
 from ballot.election.officers import is_for_two
 from ballot.election.paper_ballots import ON_PAPER, are_missing
-from ballot.election.rules import ALLOWED_WITH_CODES
 from ballot.election.state import Status
-from ballot.election.waiting import POSSIBLE_IN
 from ballot.i18n.language import later, say
+from ballot.i18n.numbers import listing
 from ballot.office.database import Member, OfficeError, StoredVote
+from ballot.report.action_words import in_words
+from ballot.report.names import question_titles
 from ballot.requests import CODES_MAX, OfficeStatus
 
 T = TypeVar("T")
@@ -59,18 +56,14 @@ NO_ANSWER = later(
 )
 LOOK_AGAIN = later("Something has changed since you opened this page. Look again.")
 NO_OFFICER = later("You are not an officer of this vote. Its officers can add you.")
-NOT_CLOSED = ("sealed", "open")
+NOT_CLOSED: tuple[Status, ...] = ("sealed", "open")
 ORDER: tuple[Status, ...] = get_args(Status)
 
-STATUS_FOR = cast(
-    Mapping[type[Command], Sequence[Status]],
-    {
-        **ALLOWED_WITH_CODES,
-        **{kind: POSSIBLE_IN[kind] for kind in (SkipCommunity, CountSlips, DecideTie)},
-        GiveSlips: NOT_CLOSED,
-    },
-)
-"""In which status a question can carry out a command. All others: in each."""
+STATUS_FOR: Mapping[type[Command], Sequence[Status]] = {
+    **{kind: rule.possible_in for kind, rule in ACTION_RULES.items() if rule.skips_questions},
+    GiveSlips: NOT_CLOSED,
+}
+"""In which status a question gets a command. All others: in each."""
 
 
 HASHES_KEPT_MAX = 200_000
@@ -105,17 +98,21 @@ class Request(msgspec.Struct, frozen=True):
         """The id of its command. Another request can have the same one."""
         return self.gist.command_id.hex()
 
+    def in_words(self, zone: str, sealed: Mapping[str, Definition]) -> str:
+        """Returns what it asks for, and at which questions, unless it is at all of them."""
+        text = in_words(self.gist, zone, sealed)
+        if self.actions.keys() >= sealed.keys():
+            return text
+        titles = question_titles(sealed)
+        where = listing(say("“{text}”", text=titles[key]) for key in self.actions)
+        return say("{request}, only in {questions}", request=text, questions=where)
+
 
 def gist(action: Action) -> Action:
     """Returns an action without the fields in which the questions of one request differ."""
-    own: dict[str, Any] = {"seen": UNSET, "expected_version": None, "lasting": UNSET}
-    own["reason"] = action.reason or UNSET
-    if not isinstance(action, WithdrawCandidate | CorrectName | DecideTie):
-        own["key"] = ""  # but the id of a candidate means somebody else in another question
-    if isinstance(action, RemoveVoters):
-        own["ballots"] = UNSET
-    if isinstance(action, CountSlips):
-        own |= {"ballots": (), "given": 0}
+    rule = ACTION_RULES[type(action)]
+    own = {"seen": UNSET, "expected_version": None, "lasting": UNSET, **rule.own_fields}
+    own |= {"reason": action.reason or UNSET, "key": action.key if rule.of_one_question else ""}
     return msgspec.structs.replace(action, **own)
 
 

@@ -8,55 +8,26 @@ import msgspec
 
 from ballot.election.history import RECOVERED, Change
 from ballot.election.officers import CLUSTER, SCHEDULE
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import listing
+from ballot.report.action_words import WORDS_OF_KIND
 from ballot.report.names import visible
 from ballot.report.sentences import answer
 
 TOGETHER_MS = 60_000
 """Equal changes of several questions within this time are one change of the vote."""
 
-_SENTENCES = {
-    "election_created": "Sealed: questions and rules cannot change any more",
-    "election_opened": "Voting opened",
-    "election_closed": "Voting closed",
-    "election_validated": "The result was declared final",
-    "election_invalidated": "The election was declared void",
-    "ballot_validated": "A ballot was declared valid",
-    "ballot_invalidated": "A ballot was declared invalid",
-    RECOVERED: "The election went on after it had lost three copies. Some ballots may be missing",
-    "election_extended": "Voting will close at {time}",
-    "community_skipped": "The envelopes are opened without {community}",
-    "candidate_withdrawn": "{candidate} has withdrawn",
-    "name_corrected": "The name {candidate} was corrected to {new_name}",
-    "tie_decided": "The tie between {tied} was decided for {winners} ({how})",
+SENTENCES = {
+    "election_created": later("Sealed: questions and rules cannot change any more"),
+    RECOVERED: later(
+        "The election went on after it had lost three copies. Some ballots may be missing"
+    ),
+    "links_downloaded": later("{names} downloaded the links of {who}, and could vote with them"),
+    "backup_made": later("{names} made the backup, locked with a passphrase"),
+    **{kind: words.done for kind, words in WORDS_OF_KIND.items()},
 }
-_BY_OFFICERS = {
-    "links_downloaded": "{names} downloaded the links of {who}, and could vote with them",
-    "backup_made": "{names} made the backup, locked with a passphrase",
-    "mails_sent": "{names} sent {mail} to {who}",
-}
-"""Sentences that name the officers themselves."""
-_REQUESTS = {
-    "voters_added": "to add {who}",
-    "voters_removed": "to remove {who}",
-    "links_changed": "to give {who} a new link",
-    "election_opened": "to open voting now",
-    "election_closed": "to close voting now",
-    "election_extended": "to close voting at {time}",
-    "election_validated": "to declare the result final",
-    "election_invalidated": "to declare the election void",
-    "ballot_validated": "to declare a ballot valid",
-    "ballot_invalidated": "to declare a ballot invalid",
-    "officers_changed": "to change the officers",
-    "mails_sent": "to send {mail} to {who}",
-    "community_skipped": "to open the envelopes without {community}",
-    "candidate_withdrawn": "to take out {candidate}, who withdraws",
-    "name_corrected": "to correct the name of {candidate} to {new_name}",
-    "slips_counted": "to enter the ballots on paper, which closes voting",
-    "tie_decided": "to decide the tie between {tied}: {winners} ({how})",
-}
+"""By the kind of a change. A text with `{names}` names the officers itself."""
 _OTHER_REQUEST = "for a change of another kind ({kind})"
 _OTHER_CHANGE = "There was a change of another kind: {kind}"
 _OPENED = {
@@ -172,49 +143,32 @@ def _values(change: Change, time_zone: str) -> dict[str, str]:
 
 def _happened(change: Change, values: dict[str, str], by: str) -> tuple[str, bool]:
     """Returns what happened, and whether this names the officers."""
-    new, members = change.new_codes > 0, change.members - change.repeated
     match change.kind:
         case "action_requested":
-            kind = "links_changed" if new else change.asks_for
-            request = _request(kind, values)
+            if change.new_codes:
+                request = say("to give {who} a new link", **values)
+            else:
+                request = _request(change.asks_for, values)
             return say("{names} asked {request}", names=by, request=request), True
         case "action_declined":
             declined = values | {name: say(text) for name, text in _DECLINED.items()}
             request = _request(change.asks_for, declined)
             return say("{names} declined the request {request}", names=by, request=request), True
-        case "voters_added" | "voters_removed" if 0 < change.members == change.repeated:
-            return say("The list of members was sent again, without effect"), False
-        case "voters_added":
-            return say_count(members, "{n} member got a code", "{n} members got a code"), False
-        case "voters_removed" if new:
-            text = say_count(members, "{n} member got a new link", "{n} members got a new link")
-            return text, False
-        case "voters_removed":
-            return say_count(members, "{n} member removed", "{n} members removed"), False
-        case "officers_changed":
-            officers = listing([visible(name) for name in change.officers])
-            return say("The officers are now {names}", names=officers), False
         case "opening_reported":
             text = _OPENED[change.step or "outer", change.refused]
             return say(text, community=values["community"]), False
-        case "slips_counted":
-            text = say_count(
-                change.slips,
-                "{n} ballot on paper was counted (members who had got one: {given})",
-                "{n} ballots on paper were counted (members who had got one: {given})",
-                given=change.slips_given,
-            )
-            return text, False
-        case kind if kind in _BY_OFFICERS:
-            return say(_BY_OFFICERS[kind], names=by, **values), True
-        case kind if kind in _SENTENCES:
-            return say(_SENTENCES[kind], **values), False
+        case kind if kind in SENTENCES:
+            done = SENTENCES[kind]
+            if isinstance(done, str):
+                return say(done, names=by, **values), "{names}" in done
+            return done(change), False
         case kind:
             return say(_OTHER_CHANGE, kind=_words(kind)), False
 
 
 def _request(kind: str, values: dict[str, str]) -> str:
-    return say(_REQUESTS.get(kind, _OTHER_REQUEST), kind=_words(kind), **values)
+    words = WORDS_OF_KIND.get(kind)
+    return say(words.asked if words else _OTHER_REQUEST, kind=_words(kind), **values)
 
 
 def _words(kind: str) -> str:

@@ -19,6 +19,7 @@ from ballot.office.mail import mail_texts
 from ballot.report import bars, conditions, history, notes, reason, sentences, shares, stages
 from ballot.report.names import ANSWERS
 from ballot.web import app
+from ballot.web.base.responses import NOT_CONNECTED
 from ballot.web.public import election_pages
 from ballot.web.results import other_sites
 from ballot.web.voting import voter_texts
@@ -58,8 +59,8 @@ def _literals(path):
             and node.func.id == "later"
         ):
             yield from _strings(node.args[0])
-    functions = [n for n in ast.walk(tree) if isinstance(n, ast.FunctionDef | ast.AsyncFunctionDef)]
-    for function in functions:
+    kinds = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
+    for function in [node for node in ast.walk(tree) if isinstance(node, kinds)]:
         assigned = {}
         for node in ast.walk(function):
             if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name):
@@ -96,8 +97,7 @@ def _results():
         *notes.REASONS,
     )
     yield from (*bars.NOTES.values(), bars.MOST, shares.ONLY_OFFICERS, *_constants(other_sites))
-    for table in (history._SENTENCES, history._REQUESTS, history._BY_OFFICERS, history._OPENED):
-        yield from table.values()
+    yield from history._OPENED.values()
     yield from (*history._MAILS.values(), *history._DECLINED.values(), "a mail")
     yield from (history._OTHER_REQUEST, history._OTHER_CHANGE)
 
@@ -112,7 +112,7 @@ def messages():
     found += [conditions.TIE_DECIDED, conditions.BY_LOT, conditions.BY_OFFICERS]
     found += [*conditions.MAJORITIES.values(), *conditions.TIES.values()]
     found += [*conditions.TIES_IN_ROUNDS.values(), candidates.NEW_NAME, candidates.GONE, *ANSWERS]
-    found += [*app.TITLES.values(), "This did not work", election_pages.NOT_CONNECTED]
+    found += [*app.TITLES.values(), "This did not work", NOT_CONNECTED]
     found += [election_pages.NO_HISTORY]
     for template in mail_texts.TEMPLATES.values():
         found += [template.subject, *template.text.split("\n")]

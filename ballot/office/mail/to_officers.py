@@ -21,7 +21,6 @@ from ballot.i18n.language import ENGLISH, Language, say, speaking
 from ballot.office.actions import OfficerActions, Request, VoteState
 from ballot.office.clock import now_ms
 from ballot.office.database import Mail, OfficeError, OfficeStore, StoredVote
-from ballot.office.request_words import request_in_words
 from ballot.report.names import visible
 
 LOOK_SECONDS = 5.0
@@ -101,7 +100,7 @@ def _mail(
         "{name} asks for this in “{vote}”: {request}",
         name=_one_line(action.actor),
         vote=_one_line(vote.paper.title or vote.key),
-        request=_one_line(request_in_words(request, zone, vote.named)),
+        request=_one_line(request.in_words(zone, vote.named)),
     )
     why = say("Why: {reason}", reason=_one_line(action.reason)) if action.reason else None
     lines = (

@@ -11,6 +11,7 @@ from typing import Annotated, Any, TypeAlias
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from ballot.election.action_rules import RULE_OF_KIND
 from ballot.election.counting.result import Result
 from ballot.election.messages import UNCHANGED, CandidateChanges, Definition
 from ballot.election.state import Status
@@ -167,15 +168,14 @@ class Problem(msgspec.Struct, frozen=True):
     error: str
 
 
+_HINTS = {"election_validated": "final", "election_invalidated": "void", "slips_counted": "paper"}
+_OF_ACTIONS = [f"{kind} ({_HINTS[kind]})" if kind in _HINTS else kind for kind in RULE_OF_KIND]
 ChangeKind: TypeAlias = Annotated[
     str,
     Meta(
-        description="Today: election_created, election_opened, election_closed, election_extended, "
-        "election_validated (final), election_invalidated (void), ballot_validated, "
-        "ballot_invalidated, voters_added, voters_removed, officers_changed, links_downloaded, "
-        "backup_made, mails_sent, candidate_withdrawn, name_corrected, slips_counted (paper), "
-        "tie_decided, opening_reported, community_skipped, action_requested, action_declined, "
-        "recovered. Later versions can have others."
+        description=f"Today: election_created, {', '.join(_OF_ACTIONS)}, links_downloaded, "
+        "backup_made, opening_reported, action_requested, action_declined, recovered. Later "
+        "versions can have others."
     ),
 ]
 

@@ -35,7 +35,6 @@ from ballot.office.draft.form import (
     run_off,
 )
 from ballot.office.members.member_list import mail_address
-from ballot.office.request_words import request_in_words
 from ballot.office.sealing import may_seal
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.forms import field, form_data
@@ -142,7 +141,7 @@ async def _asked(office: Office, officer: SignedInOfficer, vote: StoredVote) -> 
     waiting = [each for each in view.requests if each.gist.actor != officer.name]
     if not waiting:
         return ""
-    request = request_in_words(waiting[0], zone, vote.named)
+    request = waiting[0].in_words(zone, vote.named)
     first = say("{name} asks for this: {request}.", name=waiting[0].gist.actor, request=request)
     if not waiting[1:]:
         return first

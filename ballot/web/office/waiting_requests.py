@@ -37,11 +37,11 @@ from ballot.election.scores import choice_to_scores
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.waiting import ends_with
 from ballot.i18n.language import ENGLISH, current, say, say_count, speaking
-from ballot.i18n.numbers import listing, number
+from ballot.i18n.numbers import number
 from ballot.office.actions import Request, VoteState
 from ballot.office.database import Mailing, Member
 from ballot.office.paper_ballots import OTHERS, Ballots
-from ballot.office.request_words import NOTHING, names_of, request_in_words, whole_names
+from ballot.report.action_words import NOTHING, candidates_in_words, whole_names
 from ballot.report.names import question_titles, visible, with_usual_answers
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
@@ -107,7 +107,7 @@ def waiting_requests(
     `officers` and `mailings` are those that this site has saved.
     """
     words = _Words(view, members, hashes, sealed, officers, mailings)
-    requests = [(each, request_in_words(each, zone, sealed)) for each in view.requests]
+    requests = [(each, each.in_words(zone, sealed)) for each in view.requests]
     found = []
     for request, text in requests:
         action, details = request.gist, words.details(request)
@@ -220,7 +220,7 @@ class _Words:
             case ChangeOfficers():
                 return self._new_officers(action, request.actions)
             case DecideTie():
-                names = listing(names_of(action.key, action.decision.tied, self._sealed))
+                names = candidates_in_words(action.key, action.decision.tied, self._sealed)
                 return Details(summary=[say("The tie is between {names}.", names=names)])
             case CountSlips():
                 return self._boxes(request)

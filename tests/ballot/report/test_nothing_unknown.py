@@ -6,12 +6,14 @@ from typing import get_args
 
 import pytest
 
-from ballot.election.history import KIND_OF_ACTION, History
-from ballot.election.messages import EVENT_KINDS, Action, ChangeOfficers
+from ballot.election.action_rules import ACTION_RULES, RULE_OF_KIND
+from ballot.election.history import Change, History
+from ballot.election.messages import EVENT_KINDS, Action
 from ballot.election.projections import Summary
 from ballot.election.state import Status
 from ballot.office.actions import ORDER
-from ballot.report.history import _REQUESTS
+from ballot.report.action_words import ACTION_WORDS
+from ballot.report.history import sentence
 from ballot.report.stages import stage_of
 from ballot.web.office.vote_page import STEP_OF
 
@@ -26,9 +28,18 @@ def test_each_event_changes_the_figures_and_the_history():
     assert {kind for kind in EVENT_KINDS if not hasattr(History, kind)} == NOT_IN_HISTORY
 
 
-def test_each_action_has_the_words_of_its_request():
-    assert {*get_args(Action)} - {*KIND_OF_ACTION} == {ChangeOfficers}
-    assert {*KIND_OF_ACTION.values()} <= {*_REQUESTS}
+def test_each_action_has_its_rules_its_sentences_and_an_event_of_its_own():
+    assert {*get_args(Action)} == {*ACTION_RULES} == {*ACTION_WORDS}
+    assert len(RULE_OF_KIND) == len(ACTION_RULES) and {*RULE_OF_KIND} <= {*EVENT_KINDS}
+
+
+@pytest.mark.parametrize("kind", ACTION_WORDS, ids=lambda kind: kind.__name__)
+def test_the_history_fills_each_placeholder_of_an_action(kind):
+    event = ACTION_RULES[kind].event.kind
+    for each in (event, "action_requested", "action_declined"):
+        change = Change(1, "", 0, each, by=("Ann",), officers=("Ann",), asks_for=event)
+        text = sentence(change, "")
+        assert "Ann" in text and "{" not in text and "another kind" not in text
 
 
 @pytest.mark.parametrize("status", get_args(Status))

@@ -22,7 +22,7 @@ from ballot.office.actions import VoteState
 from ballot.office.database import OfficeStore
 from ballot.office.mail import to_officers
 from ballot.office.mail.to_officers import tell_officers, told, write_request_mails
-from ballot.office.request_words import in_words
+from ballot.report.action_words import in_words
 from ballot.requests import OfficeStatus
 from tests.ballot.office.mails import (
     KEY,

@@ -10,7 +10,8 @@ import pytest
 from ballot.election.history import Change
 from ballot.i18n.language import Language, languages, say, speaking
 from ballot.office.draft.form import DraftForm, QuestionForm, definitions
-from ballot.report.history import _BY_OFFICERS, _REQUESTS, _SENTENCES, history_lines
+from ballot.report.action_words import WORDS_OF_KIND
+from ballot.report.history import SENTENCES, history_lines
 from ballot.report.html import Site, fill
 from ballot.report.minutes import minutes, question
 from ballot.report.names import with_usual_answers
@@ -40,8 +41,9 @@ HISTORY = [
     Change(number=n, id="", at=0, kind=kind, by=("Ann", "Bo"), officers=("Ann",), **given)
     for n, (kind, given) in enumerate(
         [
-            *((kind, {}) for kind in (*_SENTENCES, *_BY_OFFICERS, "officers_changed", "new_kind")),
-            *(("action_requested", {"asks_for": kind}) for kind in _REQUESTS),
+            *((kind, {}) for kind in (*SENTENCES, "new_kind")),
+            *(("action_requested", {"asks_for": kind}) for kind in WORDS_OF_KIND),
+            ("action_requested", {"asks_for": "voters_removed", "new_codes": 1}),
             ("action_declined", {"asks_for": "mails_sent", "mail": "reminder", "own_text": True}),
             ("voters_removed", {"members": 3, "new_codes": 3}),
             ("slips_counted", {"slips": 3, "slips_given": 4}),

@@ -1,0 +1,246 @@
+"""The table of sentences for all that one officer requests and another one confirms.
+
+Buttons, the page of the second officer, the mail to this officer and the history read it.
+`ballot.election.action_rules` has the rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ballot.election import messages as m
+from ballot.election.action_rules import ACTION_RULES
+from ballot.election.history import Change
+from ballot.i18n.language import current, later, say, say_count
+from ballot.i18n.numbers import listing
+from ballot.report.names import candidate_names, visible
+
+NOTHING: Final[Mapping[str, m.Definition]] = {}
+_MAILS = {
+    "invitation": later("invitation"),
+    "reminder": later("reminder"),
+    "result": later("result"),
+}
+
+
+class RequestContext(NamedTuple):
+    """What the sentence of a request needs of its vote: the time zone, and the questions."""
+
+    zone: str
+    sealed: Mapping[str, m.Definition]
+
+
+class Button(NamedTuple):
+    """The button of an action that needs no input. The form sends its `value` as `action`.
+
+    An officer who needs a second one reads `ask` in place of `text`. The browser shows `warning`
+    before it sends the form.
+    """
+
+    value: str
+    text: str
+    ask: str
+    warning: str = ""
+
+
+class ActionWords(msgspec.Struct, frozen=True):
+    """The sentences of one action. `report.history` fills in the placeholders of the history.
+
+    - request: what the second officer agrees to, on pages and in mails. It stands behind a colon
+    - asked: the request in the history, behind "Ann asked"
+    - done: its event in the history. The officers follow it, unless a text has them as `{names}`
+    """
+
+    request: str | Callable[[Any, RequestContext], str]
+    asked: str
+    done: str | Callable[[Change], str]
+    button: Button | None = None
+
+
+def _to_remove(action: m.RemoveVoters, vote: RequestContext) -> str:
+    n = len(action.credentials)
+    if action.replacements:
+        return say_count(n, "give {n} member a new link", "give {n} members a new link")
+    return say_count(
+        n, "remove {n} member, with their ballots", "remove {n} members, with their ballots"
+    )
+
+
+def _members_changed(change: Change) -> str:
+    n = change.members - change.repeated
+    if change.members and not n:
+        return say("The list of members was sent again, without effect")
+    if change.kind == m.VotersAdded.kind:
+        return say_count(n, "{n} member got a code", "{n} members got a code")
+    if change.new_codes:
+        return say_count(n, "{n} member got a new link", "{n} members got a new link")
+    return say_count(n, "{n} member removed", "{n} members removed")
+
+
+ACTION_WORDS: Final[Mapping[type[m.Command], ActionWords]] = {
+    m.OpenElection: ActionWords(
+        request=later("open voting now"),
+        asked=later("to open voting now"),
+        done=later("Voting opened"),
+        button=Button(
+            "open", later("Open voting now"), later("Ask another officer to open voting now")
+        ),
+    ),
+    m.CloseElection: ActionWords(
+        request=later("close voting now"),
+        asked=later("to close voting now"),
+        done=later("Voting closed"),
+        button=Button(
+            "close",
+            later("Close voting now"),
+            later("Ask another officer to close voting now"),
+            later("Nobody can vote after that."),
+        ),
+    ),
+    m.ExtendElection: ActionWords(
+        request=lambda action, vote: say(
+            "close voting on {time}", time=current().when(action.closes, vote.zone)
+        ),
+        asked=later("to close voting at {time}"),
+        done=later("Voting will close at {time}"),
+    ),
+    m.ValidateElection: ActionWords(
+        request=later("declare the result final"),
+        asked=later("to declare the result final"),
+        done=later("The result was declared final"),
+        button=Button(
+            "certify",
+            later("Declare the result final"),
+            later("Ask another officer to declare the result final"),
+            later("Nobody can change it after that."),
+        ),
+    ),
+    m.InvalidateElection: ActionWords(
+        request=later("declare the vote void"),
+        asked=later("to declare the election void"),
+        done=later("The election was declared void"),
+        button=Button(
+            "void",
+            later("Declare the vote void"),
+            later("Ask another officer to declare the vote void"),
+            later("No ballot of this vote will count."),
+        ),
+    ),
+    m.AddVoters: ActionWords(
+        request=lambda action, vote: say_count(
+            len(action.credentials), "add {n} member", "add {n} members"
+        ),
+        asked=later("to add {who}"),
+        done=_members_changed,
+    ),
+    m.RemoveVoters: ActionWords(
+        request=_to_remove, asked=later("to remove {who}"), done=_members_changed
+    ),
+    m.ValidateBallot: ActionWords(
+        request=later("declare the ballot of a member valid"),
+        asked=later("to declare a ballot valid"),
+        done=later("A ballot was declared valid"),
+    ),
+    m.InvalidateBallot: ActionWords(
+        request=later("declare the ballot of a member invalid"),
+        asked=later("to declare a ballot invalid"),
+        done=later("A ballot was declared invalid"),
+    ),
+    m.ChangeOfficers: ActionWords(
+        request=lambda action, vote: say(
+            "change the officers to {names}", names=listing(each.name for each in action.officers)
+        ),
+        asked=later("to change the officers"),
+        done=lambda change: say(
+            "The officers are now {names}", names=listing(map(visible, change.officers))
+        ),
+    ),
+    m.SendMails: ActionWords(
+        request=lambda action, vote: say_count(
+            action.members,
+            "send {n} member a changed text with a personal link ({mail})",
+            "send {n} members a changed text with their personal links ({mail})",
+            mail=say(_MAILS.get(action.mail, action.mail)),
+        ),
+        asked=later("to send {mail} to {who}"),
+        done=later("{names} sent {mail} to {who}"),
+    ),
+    m.SkipCommunity: ActionWords(
+        request=lambda action, vote: say(
+            "open the envelopes without {name}", name=action.community
+        ),
+        asked=later("to open the envelopes without {community}"),
+        done=later("The envelopes are opened without {community}"),
+    ),
+    m.WithdrawCandidate: ActionWords(
+        request=lambda action, vote: say(
+            "take out a candidate who withdraws ({name})",
+            name=candidates_in_words(action.key, [action.candidate], vote.sealed),
+        ),
+        asked=later("to take out {candidate}, who withdraws"),
+        done=later("{candidate} has withdrawn"),
+    ),
+    m.CorrectName: ActionWords(
+        request=lambda action, vote: say(
+            "correct the name of {name} to {new}",
+            name=candidates_in_words(action.key, [action.candidate], vote.sealed),
+            new=action.name,
+        ),
+        asked=later("to correct the name of {candidate} to {new_name}"),
+        done=later("The name {candidate} was corrected to {new_name}"),
+    ),
+    m.CountSlips: ActionWords(
+        request=lambda action, vote: say_count(
+            action.box,
+            "enter {n} ballot on paper, which closes voting",
+            "enter {n} ballots on paper, which closes voting",
+        ),
+        asked=later("to enter the ballots on paper, which closes voting"),
+        done=lambda change: say_count(
+            change.slips,
+            "{n} ballot on paper was counted (members who had got one: {given})",
+            "{n} ballots on paper were counted (members who had got one: {given})",
+            given=change.slips_given,
+        ),
+    ),
+    m.DecideTie: ActionWords(
+        request=lambda action, vote: say(
+            "decide a tie: {names} ({how})",
+            names=candidates_in_words(action.key, action.decision.winners, vote.sealed),
+            how=action.decision.how,
+        ),
+        asked=later("to decide the tie between {tied}: {winners} ({how})"),
+        done=later("The tie between {tied} was decided for {winners} ({how})"),
+    ),
+}
+
+WORDS_OF_KIND: Final = {ACTION_RULES[kind].event.kind: each for kind, each in ACTION_WORDS.items()}
+"""The same sentences, by the kind of their event."""
+
+
+def in_words(action: m.Action, zone: str, sealed: Mapping[str, m.Definition] = NOTHING) -> str:
+    """Returns what an officer asks for, such as "open voting now".
+
+    `sealed` has the questions of the vote, which know the names of candidates.
+    """
+    request = ACTION_WORDS[type(action)].request
+    return (
+        say(request) if isinstance(request, str) else request(action, RequestContext(zone, sealed))
+    )
+
+
+def candidates_in_words(key: str, ids: Sequence[str], sealed: Mapping[str, m.Definition]) -> str:
+    """Returns the names of some candidates of a question."""
+    names = whole_names(sealed[key].contest) if key in sealed else {}
+    return listing(names.get(id, id) for id in ids)
+
+
+def whole_names(contest: m.Contest) -> dict[str, str]:
+    """Returns the name of each candidate by its id. None is cut, and all of them differ."""
+    return {
+        id: f"{name.full} ({name.party})" if name.party else name.full
+        for id, name in candidate_names(contest).items()
+    }
