@@ -1,4 +1,4 @@
-"""Numbers and times as people read them, in their language."""
+"""Numbers and times as people read and write them, in their language."""
 
 from __future__ import annotations
 
@@ -8,6 +8,14 @@ from datetime import UTC, datetime
 from ballot.election.counting.result import Votes
 from ballot.i18n.language import current
 from ballot.i18n.rounding import permille, rounded
+
+DIGITS_MAX = 18
+"""Of a number that somebody sends: Python refuses very long ones, and messages have 64 bits."""
+
+
+def whole_number(text: str, digits_max: int = DIGITS_MAX) -> int | None:
+    """Reads a number with only the digits 0 to 9. Returns None for any other text."""
+    return int(text) if text.isascii() and text.isdecimal() and len(text) <= digits_max else None
 
 
 def number(votes: Votes) -> str:
@@ -34,6 +42,11 @@ def count(n: Votes, singular: str, plural: str | None = None) -> str:
     """Returns "1 vote" or "2,951 votes", in English."""
     text = number(n)
     return f"{text} {singular if text == '1' else plural or singular + 's'}"
+
+
+def when(at: int, zone: str) -> str:
+    """Returns a time in ms since 1970 in words, or nothing for 0."""
+    return current().when(at, zone) if at else ""
 
 
 def clock(seconds: int) -> str:

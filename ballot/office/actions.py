@@ -39,7 +39,7 @@ from ballot.election.officers import is_for_two
 from ballot.election.paper_ballots import ON_PAPER, are_missing
 from ballot.election.state import Status
 from ballot.i18n.language import later, say
-from ballot.i18n.numbers import listing
+from ballot.i18n.numbers import listing, whole_number
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.report.action_words import in_words
 from ballot.report.names import question_titles
@@ -300,11 +300,10 @@ class OfficerActions:
         `only` has the keys of the questions that get it.
         """
         view = await self.look()
-        versions = seen.split()
-        are_numbers = all(v.isdecimal() and len(v) <= NUMBER_CHARS_MAX for v in versions)
-        if len(versions) != len(view.questions) or not are_numbers:
+        versions = [whole_number(each) for each in seen.split()]
+        if len(versions) != len(view.questions) or None in versions:
             raise OfficeError(say(LOOK_AGAIN))
-        given = dict(zip(view.questions, map(int, versions), strict=True))
+        given = dict(zip(view.questions, versions, strict=True))
         allowed = STATUS_FOR.get(kind, ORDER)
         keys = [
             key

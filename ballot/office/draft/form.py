@@ -29,7 +29,7 @@ from ballot.election.vote import Vote
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.local_time import BadTime, time_ms
 from ballot.i18n.machine_zone import machine_zone
-from ballot.i18n.numbers import listing
+from ballot.i18n.numbers import listing, whole_number
 from ballot.office.draft.election_file import (
     QUESTIONS_MAX,
     BadFile,
@@ -120,11 +120,11 @@ class DraftForm(msgspec.Struct, frozen=True, kw_only=True):
     questions: tuple[QuestionForm, ...] = (QuestionForm(),)
 
 
-def read_form(form: Mapping[str, Sequence[str]]) -> DraftForm:
+def draft_of(form: Mapping[str, str]) -> DraftForm:
     """Returns what a browser has sent. The fields of question 2 are `title2`, `method2`, ..."""
 
     def given(name: str) -> str:
-        return "".join(form.get(name, ())[:1]).replace("\r\n", "\n").strip()
+        return form.get(name, "").replace("\r\n", "\n")
 
     fields = DraftForm.__struct_fields__[:-1]
     numbers = sorted(int(found[1]) for name in form if (found := _METHOD_FIELD.fullmatch(name)))
@@ -448,18 +448,18 @@ def _with_more(part: str) -> str:
 
 
 def _number(text: str, fault: str) -> int:
-    if not (text.isascii() and text.isdecimal() and len(text) < 5 and int(text)):
+    if not (number := whole_number(text, 4)):
         raise BadDraft(say(fault, text=text[:20]))
-    return int(text)
+    return number
 
 
 def limit_of(text: str) -> int:
     """Returns the limit that officers have written, 0 for none, or if it is no number."""
-    return int(text) if text.isascii() and text.isdecimal() and len(text) < 4 else 0
+    return whole_number(text, 3) or 0
 
 
 def _whole(text: str) -> int | str:
-    return int(text) if text.isascii() and text.isdecimal() and len(text) < 9 else text
+    return text if (number := whole_number(text, 8)) is None else number
 
 
 def _candidates(form: QuestionForm) -> dict[str, Person]:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 
 from ballot.i18n.language import say
+from ballot.i18n.numbers import whole_number
 from ballot.office.clock import HOUR_MS
 
 HOURS_MAX = 24 * 60
@@ -21,9 +22,7 @@ def hours_of(text: str) -> list[int]:
     if len(words) > TIMES_MAX:
         raise ValueError(say("there can be at most {most}", most=TIMES_MAX))
     for word in words:
-        if not (
-            word.isascii() and word.isdecimal() and len(word) < 5 and 0 < int(word) <= HOURS_MAX
-        ):
+        if not 0 < (whole_number(word, 4) or 0) <= HOURS_MAX:
             fault = "“{text}” is no number of hours from 1 to {most}"
             raise ValueError(say(fault, text=word[:20], most=HOURS_MAX))
     return [int(word) for word in words]

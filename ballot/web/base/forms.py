@@ -1,29 +1,101 @@
-"""Reads the forms that browsers send."""
+"""Reads the forms that browsers send.
+
+A route describes its form as a struct with defaults, and names it in its `dependencies`:
+
+    @post("/office/outbox", dependencies=form_is(OutboxForm))
+    async def outbox(form: NamedDependency[OutboxForm]) -> ...
+
+No value is an error here, since only the page can say what is wrong. The type of a field says how
+it is read: see `_READERS`. A field of the type `Texts` or `Files` gets all texts or files by their
+names, for forms that number them.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NewType, TypeAlias, TypeVar
 from urllib.parse import parse_qs
 
+import msgspec
 from litestar import Request
+from litestar.datastructures import UploadFile
+from litestar.di import Provide
 from litestar.exceptions import ClientException
 
+from ballot.i18n.numbers import whole_number
 from ballot.office.ballot_size import BALLOT_FIELDS_MAX
 
-Form = Mapping[str, Sequence[str]]
+F = TypeVar("F", bound=msgspec.Struct)
+Form: TypeAlias = Mapping[str, Sequence[str]]
+Texts: TypeAlias = dict[str, str]
+Files: TypeAlias = dict[str, UploadFile]
+Verbatim = NewType("Verbatim", str)
+"""A text with the spaces around it, such as a pasted table that begins with an empty cell."""
 
 FIELDS_MAX = BALLOT_FIELDS_MAX
 """Fields of one form. No other form has as many as the largest ballot."""
+NO_NUMBER = -1
+"""The value of a field of the type `int` that has no whole number."""
+
+_READERS: Mapping[object, Callable[[Sequence[str]], object]] = {
+    str: lambda sent: sent[0].strip(),
+    str | None: lambda sent: sent[0].strip(),
+    Verbatim: lambda sent: sent[0],
+    tuple[str, ...]: lambda sent: sent,
+    bool: lambda sent: True,  # browsers send only the boxes with a mark, and the pressed button
+    int: lambda sent: NO_NUMBER if (n := whole_number(sent[0].strip())) is None else n,
+}
+"""The value of a field by its type, from all texts with its name. Without any: its default."""
 
 
 async def form_data(request: Request[Any, Any, Any], what: str = "form") -> dict[str, list[str]]:
-    """Returns the fields of a form. Raises ClientException."""
+    """Returns the fields of a form without files. Raises ClientException."""
     try:
         body = (await request.body()).decode()
         return parse_qs(body, keep_blank_values=True, max_num_fields=FIELDS_MAX)
     except ValueError:
         raise ClientException(f"This is no {what} of this page.") from None
+
+
+def as_struct(kind: type[F], texts: Form, files: Mapping[str, UploadFile] = {}) -> F:
+    """Returns the struct of a form. Fields that it does not have are left out."""
+    values: dict[str, object] = {}
+    for field in msgspec.structs.fields(kind):
+        name = field.encode_name
+        if field.type == Texts:
+            values[name] = {each: sent[0].strip() for each, sent in texts.items()}
+        elif field.type == Files:
+            values[name] = files
+        elif field.type == UploadFile | None:
+            values[name] = files.get(name)
+        elif name in texts:
+            values[name] = _READERS[field.type](texts[name])
+    return msgspec.convert(values, kind)
+
+
+async def read_form(request: Request[Any, Any, Any], kind: type[F]) -> F:
+    """Returns the form of a request. Raises ClientException.
+
+    A file counts only if it has a name: browsers also send a field in which none was chosen.
+    """
+    if not any(each.type in (Files, UploadFile | None) for each in msgspec.structs.fields(kind)):
+        return as_struct(kind, await form_data(request))
+    texts, files = dict[str, list[str]](), Files()
+    for name, value in (await request.form()).multi_items():
+        if not isinstance(value, UploadFile):
+            texts.setdefault(name, []).append(str(value))
+        elif value.filename:
+            files.setdefault(name, value)
+    return as_struct(kind, texts, files)
+
+
+def form_is(kind: type[msgspec.Struct]) -> dict[str, Provide]:
+    """Returns the dependencies of a route that gets this struct as `form`."""
+
+    async def form(request: Request[Any, Any, Any]) -> Any:
+        return await read_form(request, kind)
+
+    return {"form": Provide(form)}
 
 
 def field(form: Form, name: str) -> str:

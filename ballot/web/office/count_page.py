@@ -9,11 +9,13 @@ import asyncio
 from contextlib import suppress
 from typing import Any, cast
 
+import msgspec
 from litestar import Litestar, Request, Response, get, post
 from litestar.datastructures import State, UploadFile
 from litestar.di import NamedDependency, Provide
 
 from ballot.i18n.language import later, say
+from ballot.i18n.numbers import whole_number
 from ballot.office.draft.form import METHODS
 from ballot.report.html import (
     Site,
@@ -26,6 +28,7 @@ from ballot.report.html import (
     vote_style,
 )
 from ballot.web.base import jobs
+from ballot.web.base.forms import form_is
 from ballot.web.base.guard import UPLOAD_BYTES_MAX, Guard
 from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import NO_CACHE, html
@@ -45,6 +48,16 @@ WAYS = {
 
 _places = asyncio.Semaphore(1)
 """One count after the other, since each can need much memory."""
+
+
+class CountForm(msgspec.Struct, frozen=True):
+    """A file, and how to `read` and count it. An answer can add a `method`: the last one holds."""
+
+    file: UploadFile | None = None
+    method: tuple[str, ...] = ("",)
+    seats: str = ""
+    read: tuple[str, ...] = ()
+    anew: bool = False
 
 
 def _page(
@@ -75,26 +88,32 @@ async def count_page(
     return _page(request.app.state.community, officer)
 
 
-@post(PATH, include_in_schema=False, status_code=200, request_max_body_size=UPLOAD_BYTES_MAX)
+@post(
+    PATH,
+    include_in_schema=False,
+    status_code=200,
+    request_max_body_size=UPLOAD_BYTES_MAX,
+    dependencies=form_is(CountForm),
+)
 async def count_file(
-    request: Request[Any, Any, Any], officer: NamedDependency[SignedInOfficer | None]
+    request: Request[Any, Any, Any],
+    officer: NamedDependency[SignedInOfficer | None],
+    form: NamedDependency[CountForm],
 ) -> Response[Any]:
     """Counts the file, or asks about it."""
-    sent = await request.form()
-    method, seats = str(sent.getall("method", [""])[-1]), str(sent.get("seats") or "").strip()
-    read = () if "anew" in sent else tuple(str(value) for value in sent.getall("read", []) if value)
-    file = sent.get("file")
-    is_number = seats.isascii() and seats.isdecimal() and len(seats) <= SEATS_CHARS_MAX
-    if not isinstance(file, UploadFile) or not file.filename:
+    file, method, seats = form.file, form.method[-1], form.seats
+    read = () if form.anew else filter(None, form.read)
+    number = whole_number(seats, SEATS_CHARS_MAX)
+    if file is None:
         answer = _problem(say("Choose a file."))
-    elif seats and not (is_number and int(seats)):
+    elif seats and not number:
         answer = _problem(say("“{text}” is no number of seats.", text=seats))
     else:
         answer = await _counted(
             file.filename,
             await file.read(),
             method if method in WAYS else "",
-            int(seats) if seats else None,
+            number,
             tuple(dict.fromkeys(read)),
         )
     return _page(request.app.state.community, officer, answer, method, seats)

@@ -24,18 +24,24 @@ from ballot.office.draft.form import (
     QuestionForm,
     check_size,
     definitions,
+    draft_of,
     motion_buttons,
-    read_form,
     with_motions,
 )
 from ballot.replication.messages import Record
 from ballot.report.names import ANSWERS, NOBODY
 from ballot.requests import VoterStatus
 from ballot.web.base.cluster_reader import KnownElection
-from ballot.web.base.forms import field, form_data
+from ballot.web.base.forms import (
+    NO_NUMBER,
+    Texts,
+    as_struct,
+    form_data,
+    form_is,
+)
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
-from ballot.web.office.context import Office, SignedInOfficer, revision_of
+from ballot.web.office.context import Office, SignedInOfficer
 from ballot.web.office.home import steps
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_page import BallotPage, WriterClient
@@ -43,6 +49,14 @@ from ballot.web.voting.ballot_page import BallotPage, WriterClient
 PATH = "/office/{facility:str}/{id:str}"
 NOWHERE = Record(0, "", (), "pending", None, 0, "")
 """The record of a question that no node has yet."""
+
+
+class SentDraft(msgspec.Struct, frozen=True):
+    """A button of the page, and the `texts` of the draft: see `draft_of`."""
+
+    action: str = ""
+    revision: int = NO_NUMBER
+    texts: Texts = {}
 
 
 @cache
@@ -91,16 +105,16 @@ async def paper_page(
     include_in_schema=False,
     status_code=200,
     request_max_body_size=UPLOAD_BYTES_MAX,
+    dependencies=form_is(SentDraft),
 )
 async def paper_form(
-    request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
+    form: NamedDependency[SentDraft],
 ) -> Response[Any]:
     """Saves the ballot paper, also an incomplete one, and adds, changes or removes questions."""
-    form = await form_data(request)
-    paper, action, changed = read_form(form), field(form, "action"), ""
+    paper, action, changed = draft_of(form.texts), form.action, ""
     is_full = len(paper.questions) >= QUESTIONS_MAX
     if action == "add" and not is_full:
         paper = msgspec.structs.replace(paper, questions=(*paper.questions, QuestionForm()))
@@ -110,7 +124,7 @@ async def paper_form(
         paper = msgspec.structs.replace(paper, questions=tuple(left))
         changed = "#main"  # without a place, browsers keep the one of the page before
     elif action.startswith("motion"):
-        if "title" not in form:  # the page of the vote has this button, but no other field
+        if "title" not in form.texts:  # the page of the vote has this button, but no other field
             paper = vote.paper
         for number in motion_buttons(paper):
             if action == f"motion{number}":
@@ -119,7 +133,7 @@ async def paper_form(
         check_size(paper)
         vote = office.store.edit(
             vote.key,
-            revision_of(field(form, "revision")),
+            form.revision,
             paper=paper,
             contact=paper.contact,
             paper_by=officer.name,
@@ -185,7 +199,7 @@ async def preview_page(
     ]
     preview = _Preview(vote.key, questions, writer_client, form)
     preview.has_all_keys = office.has_all_keys
-    return await preview.answer("check" if field(form, "action") == "check" else "")
+    return await preview.answer("check" if as_struct(SentDraft, form).action == "check" else "")
 
 
 ROUTES = (paper_page, paper_form, preview_page)

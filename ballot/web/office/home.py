@@ -37,7 +37,7 @@ from ballot.office.draft.form import (
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import may_seal
 from ballot.web.base.cluster_reader import ClusterReader
-from ballot.web.base.forms import field, form_data
+from ballot.web.base.forms import form_is
 from ballot.web.base.responses import go
 from ballot.web.office.context import (
     NotSignedIn,
@@ -137,7 +137,7 @@ async def _asked(office: Office, officer: SignedInOfficer, vote: StoredVote) -> 
             view = await office.ask(officer, vote)
     except (OfficeError, TimeoutError):
         return ""
-    zone = next(iter(vote.sealed.values())).time_zone or ""
+    zone = vote.whole.time_zone
     waiting = [each for each in view.requests if each.gist.actor != officer.name]
     if not waiting:
         return ""
@@ -149,16 +149,31 @@ async def _asked(office: Office, officer: SignedInOfficer, vote: StoredVote) -> 
     return f"{first} {more}"
 
 
-@post("/office", include_in_schema=False, status_code=200)
+class HomeForm(msgspec.Struct, frozen=True, rename="kebab"):
+    """The forms of this page: to sign in or out, for the own mail address, and for a new vote.
+
+    `copy` is the key of the vote whose questions, `members` or `run_off` the new one gets.
+    """
+
+    token: str | None = None
+    sign_out: bool = False
+    email: str | None = None
+    title: str = ""
+    copy: str = ""
+    members: str = ""
+    run_off: str = ""
+
+
+@post("/office", include_in_schema=False, status_code=200, dependencies=form_is(HomeForm))
 async def office_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
+    form: NamedDependency[HomeForm],
 ) -> Response[Any]:
     """Signs in or out, or starts a new vote."""
-    form = await form_data(request)
-    if "token" in form:
-        token = field(form, "token").rpartition("#")[2]
+    if form.token is not None:
+        token = form.token.rpartition("#")[2]
         if not token or await officer_of(office, token) is None:
             problem = say(
                 "This link is not valid here. Perhaps you have a newer one, or it is for the "
@@ -166,27 +181,26 @@ async def office_form(
             )
             return office.page("office_sign_in.html", status=403, problem=problem)
         return sign_in(request, office, token)
-    if "sign-out" in form:
+    if form.sign_out:
         return sign_in(request, office, "")
     officer = await signed_in(request, office)
     if officer.only is not None:
         return await _home(office, officer, say("Only officers of this community can do this."))
-    if "email" in form:
-        written = field(form, "email")
-        email = mail_address(written) if written else ""
+    if form.email is not None:
+        email = mail_address(form.email) if form.email else ""
         if email is None:
-            problem = say("“{text}” is no mail address.", text=written)
+            problem = say("“{text}” is no mail address.", text=form.email)
             return await _home(office, officer, problem)
         office.store.set_officer_email(officer.name, email)
         return go("/office")
-    title = field(form, "title")
+    title = form.title
     if not title:
         return await _home(office, officer, say("Give the vote a title."))
     reads = current().code  # probably, the members read the same as this officer
     is_usual = reads == (office.language or "en")
     paper = DraftForm(title=title, secret="1", language=office.language if is_usual else reads)
     try:
-        copied = await office.vote_for(officer, field(form, "copy"))
+        copied = await office.vote_for(officer, form.copy)
     except NotFoundException:
         copied = None
     except OfficeError as error:
@@ -196,7 +210,7 @@ async def office_form(
         paper = msgspec.structs.replace(
             copied.paper, title=title, opens="", closes="", secret=secret
         )
-        if field(form, "run-off"):
+        if form.run_off:
             if copied.paper.shares:
                 problem = say(
                     "In a vote by share, a run-off would tell everybody who had equal votes. Copy "
@@ -212,7 +226,7 @@ async def office_form(
     vote = StoredVote(
         key=_new_key(office, title), paper=paper, contact=paper.contact, paper_by=officer.name
     )
-    if copied is not None and field(form, "members"):
+    if copied is not None and form.members:
         members = _same_members(office.store.members(copied.key))
         vote = msgspec.structs.replace(vote, members_by=officer.name if members else "")
         with office.store.change():

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-from litestar import Request, Response, get, post
+from litestar import Response, get, post
 from litestar.di import NamedDependency
 from litestar.exceptions import NotFoundException
 from litestar.params import FromQuery
@@ -38,7 +38,7 @@ from ballot.office.mail.smtp import members_of
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import check_versions
 from ballot.report.stages import stage_of
-from ballot.web.base.forms import Form, field, form_data
+from ballot.web.base.forms import form_is
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
 from ballot.web.office.context import Office, SignedInOfficer, admitted
@@ -58,6 +58,19 @@ STATES: dict[MailState, str] = {
     "refused": later("refused"),
     "outdated": later("outdated"),
 }
+
+
+class MailForm(msgspec.Struct, frozen=True):
+    """A mail for the members who read the language `to`, or a sample for `address`."""
+
+    action: str = ""
+    id: str = ""
+    seen: str = ""
+    kind: str = ""
+    to: str = ""
+    subject: str = ""
+    text: str = ""
+    address: str = ""
 
 
 def _kinds(view: VoteState) -> dict[Kind, str]:
@@ -158,21 +171,26 @@ async def mail_page(
     return _page(office, officer, vote, view, chosen, text, to)
 
 
-@post(PATH, include_in_schema=False, status_code=200, request_max_body_size=UPLOAD_BYTES_MAX)
+@post(
+    PATH,
+    include_in_schema=False,
+    status_code=200,
+    request_max_body_size=UPLOAD_BYTES_MAX,
+    dependencies=form_is(MailForm),
+)
 async def mail_form(
-    request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
+    form: NamedDependency[MailForm],
 ) -> Response[Any]:
     """Sends a sample to the officer, or the mail to everybody who should get it."""
-    form = await form_data(request)
     if not vote.sealed:
         return go(f"/office/{vote.key}")
     view = await office.ask(officer, vote)
-    kind = _kind(office, vote, view, field(form, "kind"))
-    template = Template(field(form, "subject"), field(form, "text").replace("\r\n", "\n") + "\n")
-    to = _known(field(form, "to"))
+    kind = _kind(office, vote, view, form.kind)
+    template = Template(form.subject, form.text.replace("\r\n", "\n") + "\n")
+    to = _known(form.to)
     problem = done = ""
     try:
         done = await _send(office, officer, vote, view, kind, template, to, form)
@@ -189,15 +207,15 @@ async def _send(
     kind: Kind,
     template: Template,
     to: str,
-    form: Form,
+    form: MailForm,
 ) -> str:
     """Adds the mails to the queue, or asks for them. Says so. Raises OfficeError."""
     store = office.store
     if fault := template_fault(kind, template):
         raise OfficeError(fault)
     is_own = not is_usual(kind, template)
-    if field(form, "action") == "sample":
-        address = mail_address(field(form, "address"))
+    if form.action == "sample":
+        address = mail_address(form.address)
         if address is None:
             raise OfficeError(say("Write your own mail address for the sample."))
         store.add_mails([sample_mail(kind, vote, address, now_ms(), template, to)])
@@ -212,7 +230,7 @@ async def _send(
     if is_own and not to and _spoken(vote, members):
         text = "Your members read several languages. Choose one to change its text."
         raise OfficeError(say(text))
-    mailing = mailings.mailing_of(field(form, "id"), kind, template, to)
+    mailing = mailings.mailing_of(form.id, kind, template, to)
     if mailing.id in view.mailings:  # the browser has sent the page again
         raise OfficeError(say("This mail is on its way already. Look at the mails."))
     readers = mailings.readers(kind, vote, members, to)
@@ -230,7 +248,7 @@ async def _send(
             await actions.act(
                 SendMails,
                 mailing.id,
-                field(form, "seen"),
+                form.seen,
                 mail=kind,
                 members=number,
                 subject=template.subject if is_own else "",
@@ -270,6 +288,12 @@ async def _can_record(office: Office, view: VoteState, *, needed: bool) -> bool:
 
 
 # ------------------------------------------------------------ the outbox
+
+
+class OutboxForm(msgspec.Struct, frozen=True):
+    """Asks for the mails of one vote with their links."""
+
+    key: str = ""
 
 
 class OutboxRow(msgspec.Struct, frozen=True):
@@ -344,14 +368,14 @@ async def outbox(
     return await _outbox(office, officer, key)
 
 
-@post("/office/outbox", include_in_schema=False, status_code=200)
+@post("/office/outbox", include_in_schema=False, status_code=200, dependencies=form_is(OutboxForm))
 async def outbox_with_links(
-    request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
+    form: NamedDependency[OutboxForm],
 ) -> Response[Any]:
     """The mails of one vote with their links. Its history says who has got them."""
-    vote = await admitted(office, officer, field(await form_data(request), "key"))
+    vote = await admitted(office, officer, form.key)
     members = {n for mail in office.store.mails(vote.key) for n in (mail.member, *mail.also) if n}
     await office.report_download(officer, vote, len(members))
     return await _outbox(office, officer, vote.key, shows_codes=True)

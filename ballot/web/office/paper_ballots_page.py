@@ -6,8 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-from litestar import Request, Response, get, post
-from litestar.datastructures import FormMultiDict, UploadFile
+from litestar import Response, get, post
 from litestar.di import NamedDependency
 
 from ballot.client import Elections, new_id
@@ -16,7 +15,7 @@ from ballot.election.messages import CountSlips
 from ballot.election.paper_ballots import Kind, are_missing, needed
 from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
-from ballot.i18n.numbers import listing
+from ballot.i18n.numbers import listing, whole_number
 from ballot.office.actions import NOT_CLOSED, OfficerActions, VoteState, mark
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
@@ -31,6 +30,7 @@ from ballot.office.paper_ballots import (
 )
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.web.base import jobs
+from ballot.web.base.forms import Files, Texts, form_is
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import go
@@ -41,10 +41,27 @@ from ballot.web.office.members_page import search_text
 PATH = "/office/{facility:str}/{id:str}/slips"
 ROWS_MAX = 30
 """Members on the page. More need a search."""
+DIGITS_MAX = 9
+"""Of the number of a member, and of how many vote on paper."""
 NEEDS: dict[Kind, str] = {
     "slips": later("This vote is secret: it needs at least 5 ballots on paper, or none."),
     "envelopes": later("This vote is secret: it needs at least 5 ballots from browsers, or none."),
 }
+
+
+class PaperBallotsForm(msgspec.Struct, frozen=True):
+    """Marks a `member`, or enters the `box`: `texts` has its totals, and `files` its tables."""
+
+    action: str = ""
+    id: str = ""
+    seen: str = ""
+    reason: str = ""
+    find: str = ""
+    member: str | None = None
+    box: str = ""
+    given: str = ""
+    texts: Texts = {}
+    files: Files = {}
 
 
 class PaperVoterRow(msgspec.Struct, frozen=True):
@@ -188,38 +205,44 @@ async def slips_page(
     return await _page(office, officer, vote)
 
 
-@post(PATH, include_in_schema=False, status_code=200, request_max_body_size=UPLOAD_BYTES_MAX)
+@post(
+    PATH,
+    include_in_schema=False,
+    status_code=200,
+    request_max_body_size=UPLOAD_BYTES_MAX,
+    dependencies=form_is(PaperBallotsForm),
+)
 async def slips_form(
-    request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
+    form: NamedDependency[PaperBallotsForm],
 ) -> Response[Any]:
     """Marks a member who votes on paper, or enters what was in the box."""
-    sent = await request.form()
-    form = {name: text.strip() for name, text in sent.items() if isinstance(text, str)}
-    find, problem, handed, again = form.get("find", ""), "", "", ""
+    problem = again = ""
     if not vote.sealed:
         return go(f"/office/{vote.key}")
     try:
         async with office.elections(officer.token) as elections:
-            if "member" in form:
-                handed = await _mark(office.changes(elections, vote), form)
+            if form.member is not None:
+                handed = await _mark(office.changes(elections, vote), form.member, form.seen)
                 return await _page(office, officer, vote, handed=handed)
-            if form.get("action") == "count":
-                await _count(office, officer, elections, vote, form, sent)
+            if form.action == "count":
+                await _count(office, officer, elections, vote, form)
                 return go(f"/office/{vote.key}")
     except OfficeError as error:
-        problem, again = str(error), form.get("member", "").rpartition(" ")[2]
-    return await _page(office, officer, vote, find=find, problem=problem, again=again, typed=form)
+        problem, again = str(error), (form.member or "").rpartition(" ")[2]
+    return await _page(
+        office, officer, vote, find=form.find, problem=problem, again=again, typed=form.texts
+    )
 
 
-async def _mark(changes: MemberChanges, form: Mapping[str, str]) -> str:
-    """Marks one member. Returns the name. Raises OfficeError."""
-    number, shown, id = (*form["member"].split(), "", "", "")[:3]
-    if not (number.isascii() and number.isdecimal() and len(number) < 10):
+async def _mark(changes: MemberChanges, value: str, seen: str) -> str:
+    """Marks the member with this `PaperVoterRow.value`. Returns the name. Raises OfficeError."""
+    written, shown, id = (*value.split(), "", "", "")[:3]
+    if (number := whole_number(written, DIGITS_MAX)) is None:
         raise OfficeError(say("Choose a member."))
-    click = Click(id, form.get("seen", ""), marks={int(number): shown})
+    click = Click(id, seen, marks={number: shown})
     (member,) = await changes.give_slips(click)
     return member.name
 
@@ -229,8 +252,7 @@ async def _count(
     officer: SignedInOfficer,
     elections: Elections,
     vote: StoredVote,
-    form: Mapping[str, str],
-    sent: FormMultiDict,
+    form: PaperBallotsForm,
 ) -> None:
     """Enters the ballots of all questions. Raises OfficeError."""
     view, members = await office.changes(elections, vote).look()
@@ -242,20 +264,20 @@ async def _count(
         raise OfficeError(say(text, names=listing(half[:5])))
     if not (questions := _questions(vote, view)):
         raise OfficeError(say("No ballots on paper are missing."))
-    if not form.get("box"):
+    if not form.box:
         raise OfficeError(say("Write how many ballots were in the box."))
-    box, keys = number_of(form["box"], say("Ballots in the box")), [*vote.sealed]
-    given = [int(n) for n in form.get("given", "").split() if n.isdecimal() and len(n) < 10]
-    if len(given) != len(keys):
+    box, keys = number_of(form.box, say("Ballots in the box")), [*vote.sealed]
+    given = [whole_number(each, DIGITS_MAX) for each in form.given.split()]
+    if len(given) != len(keys) or None in given:
         raise OfficeError(say("Something has changed since you opened this page. Look again."))
     ballots: dict[str, Ballots] = {}
     for question in questions:
         key = keys[question.number - 1]
-        sealed, file = vote.sealed[key], sent.get(f"table{question.number}")
+        sealed, file = vote.sealed[key], form.files.get(f"table{question.number}")
         ids = [id for id, _ in question.totals]
-        totals = {id: form.get(f"total{question.number}.{id}", "") for id in ids}
+        totals = {id: form.texts.get(f"total{question.number}.{id}", "") for id in ids}
         ballots[key] = from_totals(sealed, totals)
-        if isinstance(file, UploadFile) and file.filename:
+        if file is not None:
             candidates = view.questions[key].candidates
             table = file.filename, await file.read(), sealed, candidates
             try:
@@ -280,12 +302,12 @@ async def _count(
         office.boxes.enter(vote.key, officer.name, ballots)
     await OfficerActions(elections, vote, office.can_read).act(
         CountSlips,
-        form.get("id", ""),
-        form.get("seen", ""),
+        form.id,
+        form.seen,
         lambda key: {"ballots": ballots[key], "given": given[keys.index(key)]},
         only=ballots,
         box=box,
-        reason=form.get("reason", ""),
+        reason=form.reason,
     )
     office.boxes.enter(vote.key, officer.name, ballots)
 

@@ -30,6 +30,7 @@ from ballot.election.validation import (
     numbers_to_choice,
 )
 from ballot.i18n.language import current, later, say
+from ballot.i18n.numbers import whole_number
 from ballot.office.draft.form import texts_about
 from ballot.report.conditions import conditions
 from ballot.report.names import Name, candidate_names, visible
@@ -171,9 +172,9 @@ def has_mark(number: int, ids: Collection[str], form: Form) -> bool:
 
 
 def _number(value: str, title: str, most: int) -> int:
-    if not (value.isascii() and value.isdecimal()) or len(value) > 4 or int(value) > most:
+    if (number := whole_number(value, 4)) is None or number > most:
         raise FormError(texts.not_a_rank(title, value[:20], most))
-    return int(value)
+    return number
 
 
 def _check_ranks(numbers: Mapping[str, int], definition: Definition) -> None:

@@ -13,9 +13,9 @@ from ballot.office.draft.form import (
     DraftForm,
     QuestionForm,
     definitions,
+    draft_of,
     form_of,
     motion_buttons,
-    read_form,
     with_motions,
 )
 
@@ -93,11 +93,11 @@ def test_members_can_want_nobody() -> None:
 
 
 def test_the_form_comes_back_as_it_was_sent() -> None:
-    sent: dict[str, Any] = {name: [getattr(PAPER, name)] for name in ("title", "time_zone")}
+    sent: dict[str, Any] = {name: getattr(PAPER, name) for name in ("title", "time_zone")}
     for number, question in enumerate(PAPER.questions, start=1):
         for name in QuestionForm.__struct_fields__:
-            sent[f"{name}{number}"] = [getattr(question, name).replace("\n", "\r\n")]
-    assert read_form(sent) == PAPER
+            sent[f"{name}{number}"] = getattr(question, name).replace("\n", "\r\n")
+    assert draft_of(sent) == PAPER
 
 
 @pytest.mark.parametrize(

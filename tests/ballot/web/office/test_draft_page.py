@@ -33,7 +33,7 @@ pytest.importorskip("litestar")
 from litestar.testing import TestClient
 
 from ballot.web.app import application
-from ballot.web.office import vote_page
+from ballot.web.office.buttons import ActionForm, ClosingTimeForm
 from ballot.web.office.context import Office
 
 TOKEN = "Ben's token"
@@ -168,21 +168,23 @@ def test_a_vote_with_the_same_title_is_named_with_its_day(site, key, status, say
 
 def test_a_new_closing_time_that_comes_twice_is_refused():
     sealed = replace(definition("motion"), time_zone="Europe/Berlin")
-    form = {"closes": ["2099-10-25T02:30"]}
+    form = ClosingTimeForm(closes="2099-10-25T02:30")
     with pytest.raises(OfficeError, match="comes twice in Europe/Berlin"):
-        asyncio.run(vote_page._act(None, sample_vote(sealed={KEY: sealed}), "extend", form, ()))
+        asyncio.run(form.send(None, sample_vote(sealed={KEY: sealed}), ()))
 
 
 def test_nobody_asks_twice_for_the_same():
-    form = {"id": ["02" * 16], "seen": ["1"]}
     waiting = CloseElection(command_id=b"\1" * 16, key=KEY, actor="Ann")
     writer = Writer(("Ann", "Ben"), waiting)
     vote = sample_vote()
+
+    def press(action, id):
+        asyncio.run(ActionForm(action, id * 16, "1").send(OfficerActions(writer, vote), vote, ()))
+
     with pytest.raises(OfficeError, match="asked for this already"):
-        asyncio.run(vote_page._act(OfficerActions(writer, vote), vote, "close", form, ()))
-    asyncio.run(vote_page._act(OfficerActions(writer, vote), vote, "void", form, ()))
-    repeated = {**form, "id": ["01" * 16]}  # the browser has sent the first page again
-    asyncio.run(vote_page._act(OfficerActions(writer, vote), vote, "close", repeated, ()))
+        press("close", "02")
+    press("void", "02")
+    press("close", "01")  # the browser has sent the first page again
     assert [type(each) for each in writer.sent] == [InvalidateElection, CloseElection]
 
 

@@ -40,7 +40,8 @@ pytest.importorskip("litestar")
 from litestar.testing import TestClient
 
 from ballot.web.app import application
-from ballot.web.office import backup_page, home, mail_pages, members_page, vote_page
+from ballot.web.office import backup_page, home, mail_pages, members_page
+from ballot.web.office.buttons import OfficersForm
 from ballot.web.office.context import Office
 
 TOKEN = "Ann's token"
@@ -555,8 +556,8 @@ def test_officers_stay_though_their_site_is_another_one(is_guest):
             given.extend(officers)
 
     vote = sample_vote(guests=tuple(there) if is_guest else ())
-    form = {"officer": ["Mia", "Max", "Nobody"]}
-    asyncio.run(vote_page._act(OfVote(), vote, "officers", form, here[:1]))
+    form = OfficersForm(officer=("Mia", "Max", "Nobody"))
+    asyncio.run(form.send(OfVote(), vote, here[:1]))
     assert given == [there[0] if is_guest else here[0], there[1]]
 
 

@@ -1,0 +1,143 @@
+"""The forms with which officers change a sealed vote, and the command that each one sends.
+
+An action without input needs nothing here, only a `Button` in `ballot.report.action_words`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+from litestar.exceptions import ClientException
+
+from ballot.election import messages as m
+from ballot.i18n.language import say
+from ballot.i18n.local_time import BadTime, time_ms
+from ballot.i18n.machine_zone import machine_zone
+from ballot.office.actions import OfficerActions
+from ballot.office.clock import now_ms
+from ballot.office.database import OfficeError, StoredVote
+from ballot.report.action_words import ACTION_WORDS
+from ballot.report.notes import reason_text
+from ballot.web.base.forms import Form, as_struct
+
+COMMAND_OF_BUTTON: Final = {
+    words.button.value: kind for kind, words in ACTION_WORDS.items() if words.button
+}
+
+
+class ActionForm(msgspec.Struct, frozen=True):
+    """The fields of each of these forms. `id` and `seen` are for `OfficerActions.act`."""
+
+    action: str = ""
+    id: str = ""
+    seen: str = ""
+    reason: str = ""
+
+    async def send(
+        self, actions: OfficerActions, vote: StoredVote, known: Sequence[m.Officer]
+    ) -> None:
+        """Sends the command. `known` are all officers of the site. Raises OfficeError."""
+        if (kind := COMMAND_OF_BUTTON.get(self.action)) is None:
+            raise ClientException(say("This is no button of this page."))
+        view = await actions.look()
+        if self.id not in view.request_ids and view.waits(kind):
+            raise OfficeError(say("An officer has asked for this already."))
+        await self._act(actions, kind)
+
+    async def _act(self, actions: OfficerActions, kind: type[m.Command], **fields: Any) -> None:
+        await actions.act(kind, self.id, self.seen, reason=self.reason, **fields)
+
+
+class ClosingTimeForm(ActionForm, frozen=True):
+    """Changes when voting closes."""
+
+    closes: str = ""
+
+    async def send(self, actions: OfficerActions, vote: StoredVote, _: object) -> None:
+        try:
+            closes = time_ms(self.closes, vote.whole.time_zone or machine_zone(), only_once=True)
+        except BadTime as error:
+            raise OfficeError(
+                say("This time is not possible: {reason}.", reason=reason_text(error))
+            ) from None
+        if closes <= now_ms():
+            raise OfficeError(say("This closing time is in the past."))
+        await self._act(actions, m.ExtendElection, closes=closes)
+
+
+class OfficersForm(ActionForm, frozen=True):
+    """Names the officers of the vote."""
+
+    officer: tuple[str, ...] = ()
+
+    async def send(
+        self, actions: OfficerActions, vote: StoredVote, known: Sequence[m.Officer]
+    ) -> None:
+        present = (await actions.look()).any_officers
+        # Who has got a new link is newer here. But guests are not known here, only their namesakes.
+        newest = (*known, *present) if vote.guests else (*present, *known)
+        by_name = {each.name: each for each in newest}
+        officers = tuple(by_name[name] for name in sorted({*self.officer} & {*by_name}))
+        await self._act(actions, m.ChangeOfficers, officers=officers)
+
+
+class SkipForm(ActionForm, frozen=True):
+    """Opens the envelopes without a community. Its buttons are called `skip`, not `action`."""
+
+    skip: str = ""
+
+    async def send(self, actions: OfficerActions, *_: object) -> None:
+        await self._act(actions, m.SkipCommunity, community=self.skip)
+
+
+class CandidateForm(ActionForm, frozen=True):
+    """Takes out a candidate, or corrects a name. `candidate` begins with the key of a question."""
+
+    candidate: str = ""
+    name: str = ""
+
+    async def send(self, actions: OfficerActions, *_: object) -> None:
+        key, _space, id = self.candidate.partition(" ")
+        name = " ".join(self.name.split())
+        if not id:
+            raise OfficeError(say("Choose a candidate."))
+        if self.action == "withdraw":
+            if name:
+                raise OfficeError(say("Take out the new name first."))
+            await self._act(actions, m.WithdrawCandidate, only=(key,), candidate=id)
+        elif not name:
+            raise OfficeError(say("Write the correct name."))
+        else:
+            await self._act(actions, m.CorrectName, only=(key,), candidate=id, name=name)
+
+
+class TieForm(ActionForm, frozen=True):
+    """Decides the tie of one question."""
+
+    question: str = ""
+    tied: tuple[str, ...] = ()
+    winner: tuple[str, ...] = ()
+    how: str = ""
+
+    async def send(self, actions: OfficerActions, *_: object) -> None:
+        decision = m.TieDecision(self.tied, self.winner, self.how)
+        await self._act(actions, m.DecideTie, only=(self.question,), decision=decision)
+
+
+FORM_OF_BUTTON: Final[Mapping[str, type[ActionForm]]] = {
+    "extend": ClosingTimeForm,
+    "officers": OfficersForm,
+    "withdraw": CandidateForm,
+    "correct": CandidateForm,
+    "tie": TieForm,
+}
+
+
+def action_form(sent: Form) -> ActionForm:
+    """Returns the form whose button was pressed."""
+    pressed = as_struct(SkipForm, sent)
+    if pressed.skip:
+        return pressed
+    return as_struct(FORM_OF_BUTTON.get(pressed.action, ActionForm), sent)

@@ -1,0 +1,89 @@
+"""What officers download of a closed vote: its minutes, and the export of each question."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from litestar import Response, get
+from litestar.di import NamedDependency
+from litestar.enums import MediaType
+from litestar.exceptions import (
+    NotFoundException,
+    ServiceUnavailableException,
+)
+from litestar.params import FromPath
+
+from ballot.i18n.language import say, say_count
+from ballot.office.database import StoredVote
+from ballot.office.members.proxies import sentences
+from ballot.report.minutes import MinutesQuestion, minutes, question
+from ballot.report.names import question_titles
+from ballot.report.sentences import answer, result_status
+from ballot.report.stages import AFTER_CLOSE
+from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download
+from ballot.web.office.context import Office
+from ballot.web.public.election_pages import NO_HISTORY
+from ballot.web.public.histories import vote_history
+from ballot.web.results.counts import Counts, result_of
+from ballot.web.results.exports import Exports, signed_counts
+from ballot.web.results.other_sites import OtherSites
+
+PATH = "/office/{facility:str}/{id:str}"
+
+
+@get(f"{PATH}/minutes", include_in_schema=False)
+async def minutes_file(
+    office: NamedDependency[Office],
+    counts: NamedDependency[Counts],
+    vote: NamedDependency[StoredVote],
+) -> Response[Any]:
+    """Returns the result, rules and history of all questions as one HTML file."""
+    answers = await asyncio.gather(*(_question(office, counts, key) for key in vote.sealed))
+    if not answers:
+        raise ServiceUnavailableException(AFTER_CLOSE)
+    if (history := await vote_history(office.reader, vote.sealed)) is None:
+        raise ServiceUnavailableException(NO_HISTORY)
+    found = [each for each, _ in answers]
+    voters = [say_count(n, "{n} member could vote.", "{n} members could vote.") for _, n in answers]
+    eligible = voters[0]
+    if len({*voters}) > 1:
+        pairs = zip(question_titles(vote.sealed).values(), voters, strict=True)
+        eligible = " ".join(answer(title, text) for title, text in pairs)
+    proxies = sentences(office.store.members(vote.key))
+    text = minutes(vote.paper.title, found, history, eligible=eligible, proxies=proxies)
+    return download(text, f"{vote.key}.html", MediaType.HTML, NO_CACHE)
+
+
+@get(f"{PATH}/export/{{number:int}}", include_in_schema=False)
+async def export_file(
+    office: NamedDependency[Office],
+    counts: NamedDependency[Counts],
+    exports: NamedDependency[Exports],
+    vote: NamedDependency[StoredVote],
+    number: FromPath[int],
+) -> Response[Any]:
+    """Returns a question for `ballot verify`, also of a vote by share, where others get none."""
+    key = next(iter([*vote.sealed][number - 1 : number]), "") if number > 0 else ""
+    if (known := await office.reader.election(key) if key else None) is None:
+        raise NotFoundException(say("This vote has no such question."))
+    result = await result_of(counts, known)
+    # This process can have no key, so it asks the own site, too.
+    everybody = OtherSites("", office.sites)
+    signed = signed_counts(key, result, await everybody.ask(key, again=True))
+    content = await exports.file(known, result, "export.zip", signed)
+    return download(content, f"{key}.zip", "application/zip", NO_CACHE)
+
+
+async def _question(office: Office, counts: Counts, key: str) -> tuple[MinutesQuestion, int]:
+    """Returns the result of a question, and how many members could vote."""
+    known = await office.reader.election(key)
+    if known is None or not known.closed or known.figures.status == "voided":
+        raise ServiceUnavailableException(NOT_CONNECTED if known is None else AFTER_CLOSE)
+    counted = await result_of(counts, known)
+    eligible = counted.eligible
+    found = question(known.present, counted.result, result_status(known.figures.status), eligible)
+    return found, eligible or 0
+
+
+ROUTES = (minutes_file, export_file)

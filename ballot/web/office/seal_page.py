@@ -1,0 +1,104 @@
+"""The officers' page of a vote that is not sealed: what it will ask, and what may be a mistake."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from litestar import Response
+
+from ballot.election.messages import (
+    Definition,
+    ElectionClosed,
+)
+from ballot.election.vote import Vote
+from ballot.i18n.language import say, say_count
+from ballot.i18n.numbers import when
+from ballot.office.clock import now_ms
+from ballot.office.communities import holders
+from ballot.office.database import StoredVote
+from ballot.office.draft.form import BadDraft, definitions, motion_buttons
+from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
+from ballot.office.members.share_column import total
+from ballot.office.sealing import check_paper, create, freeze, may_seal
+from ballot.report.conditions import conditions
+from ballot.report.names import with_usual_answers
+from ballot.report.sentences import method_sentences
+from ballot.web.office.context import Office, SignedInOfficer
+from ballot.web.office.home import steps
+from ballot.web.voting import voter_texts as texts
+
+
+async def seal_page(
+    office: Office, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
+) -> Response[Any]:
+    """Returns the page on which an officer checks a draft, and seals it."""
+    members, officers = office.store.members(vote.key), office.store.officers()
+    plain = say_count(len(members), "{n} member", "{n} members")
+    found, missing, warnings = list[Definition](), "", list[str]()
+    try:
+        found = [*definitions(vote.paper, vote.key).values()]
+    except BadDraft as error:
+        missing = str(error)
+    if found:
+        warnings = doubts(found, len(members), now_ms())
+        warnings.append(namesake_sentence(await _namesakes(office, officer, vote)))
+    whole = Vote(found)
+    return office.vote_page(
+        "office_draft.html",
+        officer,
+        vote,
+        steps=steps(0 if missing else 1 if not members else 2),
+        questions=[
+            (
+                each.title,
+                [c.name for c in with_usual_answers(each).contest.candidates],
+                conditions(each, len(members) or None),
+                method_sentences(each),
+            )
+            for each in found
+        ],
+        warnings=[text for text in warnings if text],
+        motions=motion_buttons(vote.paper),
+        opens=when(whole.opens, whole.time_zone),
+        closes=when(whole.closes, whole.time_zone),
+        missing=missing,
+        members="" if not members else total(members) if vote.paper.shares else plain,
+        officers=[each.name for each in officers],
+        sealers=[each.name for each in officers if may_seal(vote, each.name, officers)],
+        secret=vote.secrecy == "secret",
+        one_computer=say(texts.ONE_COMPUTER) if office.has_all_keys else "",
+        problem=problem,
+    )
+
+
+async def _namesakes(office: Office, officer: SignedInOfficer, vote: StoredVote) -> list[Namesake]:
+    """Returns the other votes of this community with the same title. Void ones are repeated."""
+    title, community = vote.paper.title, vote.key.partition("/")[0]
+    found = [
+        Namesake()
+        for each in office.store.votes()
+        if not each.sealed and each.key != vote.key and officer.sees(each)
+        if same_title(title, each.paper.title)
+    ]
+    for known in office.reader.elections():
+        sealed, figures, paper = known.sealed, known.figures, known.sealed.paper
+        is_first = not paper or paper.questions[0] == known.key
+        is_here = known.key.partition("/")[0] == community and figures.status != "voided"
+        name = paper.title if paper and paper.title else sealed.title
+        if not (is_first and is_here and same_title(title, name)):
+            continue
+        changes = await office.reader.history(known.key) if known.closed else []
+        closed = [change.at for change in changes if change.kind == ElectionClosed.kind]
+        at = closed[-1] if closed else figures.closes
+        found.append(Namesake(True, known.closed, at, sealed.time_zone or ""))
+    return found
+
+
+async def seal(office: Office, officer: SignedInOfficer, vote: StoredVote, revision: int) -> None:
+    """Seals a vote, or continues after an interruption. Raises OfficeError."""
+    async with office.elections(office.token) as cluster, office.elections(officer.token) as own:
+        if not vote.sealed:
+            await check_paper(cluster, vote)
+            opening = await holders(office.sites) if vote.secrecy == "secret" else ()
+            vote = freeze(office.store, vote.key, revision, officer.name, opening)
+        await create(office.store, vote, cluster, own)
