@@ -23,6 +23,7 @@ from ballot.election.messages import (
     NewName,
     RefusalReason,
 )
+from ballot.election.phrases import later
 from ballot.election.validation import name_fault
 
 Fault: TypeAlias = tuple[RefusalReason, str]
@@ -76,8 +77,8 @@ def _left(cell: tuple[str, ...], gone: Collection[str]) -> tuple[str, ...]:
     return () if left != cell and left == (UNKNOWN_CANDIDATE,) else left
 
 
-NEW_NAME = "{before} is now called {now}."
-GONE = "{now} has withdrawn, and gets no votes."
+NEW_NAME = later("{before} is now called {now}.")
+GONE = later("{now} has withdrawn, and gets no votes.")
 
 
 def sentences(

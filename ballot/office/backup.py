@@ -17,7 +17,7 @@ from typing import cast, get_args
 import msgspec
 from msgspec.structs import replace
 
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.office.database import (
     Mail,
     MailKind,
@@ -166,7 +166,9 @@ def passphrase_fault(passphrase: str) -> str | None:
     for word in (*_runs(), *COMMON):
         plain = plain.replace(word, word[0])  # a guesser tries it as quickly as one character
     if len(set(plain)) < DIFFERENT_CHARS_MIN:
-        text = "This passphrase is easy to guess. Take four words that do not belong together."
+        text = later(
+            "This passphrase is easy to guess. Take four words that do not belong together."
+        )
         return say(text)
     return None
 
@@ -188,7 +190,7 @@ def locked(backup: Backup, passphrase: str) -> bytes:
     salt, nonce = os.urandom(SALT_BYTES), os.urandom(NONCE_BYTES)
     content = msgspec.json.encode(backup)
     if len(content) > CONTENT_BYTES_MAX:
-        text = "This backup would have more than {n} MB, so no site could restore it."
+        text = later("This backup would have more than {n} MB, so no site could restore it.")
         raise OfficeError(say(text, n=CONTENT_BYTES_MAX // 1_000_000))
     return MAGIC + salt + nonce + AESGCM(_key(passphrase, salt)).encrypt(nonce, content, MAGIC)
 

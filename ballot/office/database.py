@@ -33,7 +33,7 @@ from ballot.election.messages import (
     credential_hash,
 )
 from ballot.election.vote import Vote
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.office.clock import DAY_MS, HOUR_MS
 from ballot.office.draft.form import DraftForm
 
@@ -476,7 +476,7 @@ class OfficeStore:
             if vote is None:
                 raise OfficeError(say("This vote was deleted."))
             if vote.sealed:
-                text = "This vote is sealed. Paper and members cannot change this way."
+                text = later("This vote is sealed. Paper and members cannot change this way.")
                 raise OfficeError(say(text))
             if vote.revision != revision:
                 raise OfficeError(say("Somebody else has changed this vote. Look at it again."))

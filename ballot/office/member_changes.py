@@ -24,7 +24,7 @@ from ballot.election.messages import (
     ValidateBallot,
 )
 from ballot.election.paper_ballots import ON_PAPER
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.office.actions import NOT_CLOSED, OfficerActions, VoteState, mark, settled
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
@@ -131,7 +131,7 @@ class MemberChanges:
         for member in found:
             name = member.name
             if mark(view, member) != click.marks[member.number]:
-                text = "{name} has voted since you opened this page. Look again."
+                text = later("{name} has voted since you opened this page. Look again.")
                 raise OfficeError(say(text, name=name))
             if not member.code:
                 raise OfficeError(say("{name} was removed before.", name=name))
@@ -158,7 +158,7 @@ class MemberChanges:
             if view.is_on_paper(member.code):
                 raise OfficeError(say("{name} votes on paper already.", name=member.name))
             if view.has_ballot(member.code) or None in view.ballots[member.code].values():
-                text = (
+                text = later(
                     "{name} has voted in a browser. To vote on paper, this member needs a new link "
                     "first: that takes the ballot out of the box."
                 )
@@ -225,7 +225,9 @@ class MemberChanges:
         """Removes members together with their ballots."""
         view, found = await self._chosen(click)
         if others := self._represented(view, found):
-            text = "A chosen member votes for {name}. Give {name} a new link first: that ends it."
+            text = later(
+                "A chosen member votes for {name}. Give {name} a new link first: that ends it."
+            )
             raise OfficeError(say(text, name=others[0].name))
         await self._remove(click, view, found)
 
@@ -240,7 +242,7 @@ class MemberChanges:
         if not click.returned:
             for member in found:
                 if True in view.on_paper(member.code):
-                    text = (
+                    text = later(
                         "{name} votes on paper. Take the ballot on paper back first, and tick that "
                         "you have it. Nobody can take one out of the box."
                     )
@@ -295,7 +297,7 @@ class MemberChanges:
             if before is not None and before.code:
                 raise OfficeError(say("{name} is on the list already.", name=member.name))
             if _person(member) in unclear:
-                text = (
+                text = later(
                     "{name} was removed, or has a newer link than your backup. Two links are two "
                     "votes."
                 )
@@ -306,13 +308,13 @@ class MemberChanges:
                 not waiting.isdisjoint(self._vote.hashes(offers)) or any(map(view.is_known, offers))
             )
             if before and is_asked and before.share != member.share:
-                text = (
+                text = later(
                     "An earlier request gives {name} another share: {votes}. Write the same, or "
                     "decline it first."
                 )
                 raise OfficeError(say(text, name=member.name, votes=in_words(before.share)))
             if before and is_asked and _link_goes_to(before) != _link_goes_to(member):
-                text = "Another change of {name} waits for an officer."
+                text = later("Another change of {name} waits for an officer.")
                 raise OfficeError(say(text, name=member.name))
             numbers[member.number] = before.number if before else number
             added.append(replace(member, number=numbers[member.number], offers=offers))
@@ -329,7 +331,7 @@ class MemberChanges:
         if len(found) > 1 or not view.has_voted(found[0].code):
             raise OfficeError(say("Choose one member who has voted."))
         if not view.has_ballot(found[0].code):
-            text = "{name} has voted on paper. Nobody knows which is whose."
+            text = later("{name} has voted on paper. Nobody knows which is whose.")
             raise OfficeError(say(text, name=found[0].name))
         (code,) = self._vote.hashes([found[0].code])
         await self._desk.act(kind, click.id, click.seen, credential=code.hex(), reason=click.reason)
@@ -338,7 +340,7 @@ class MemberChanges:
 def _check_no_request(view: VoteState, member: Member) -> None:
     """Raises OfficeError if a change of a member waits for another officer."""
     if member.request in view.request_ids:
-        text = "Another change of {name} waits for an officer."
+        text = later("Another change of {name} waits for an officer.")
         raise OfficeError(say(text, name=member.name))
 
 
@@ -352,7 +354,7 @@ def _completed(view: VoteState, member: Member, owner: NewOwner) -> NewOwner:
         return owner
     before = member.owners[code]
     if owner not in (SAME, before):
-        text = (
+        text = later(
             "Some questions have an earlier change of {name} already. Leave the name and the share "
             "empty: that completes it."
         )

@@ -68,7 +68,9 @@ def freeze(
         if vote.guests:
             raise OfficeError(say(GUESTS))
         if not may_seal(vote, officer, officers):
-            text = "You have changed this vote last, so another officer must check and seal it."
+            text = later(
+                "You have changed this vote last, so another officer must check and seal it."
+            )
             raise OfficeError(say(text))
         try:
             questions = definitions(vote.paper, key)
@@ -78,12 +80,12 @@ def freeze(
         if not members:
             raise OfficeError(say("Nobody is on the list of members."))
         if vote.secrecy == "secret" and len(members) < SECRET_BALLOTS_MIN:
-            text = "Nothing was sealed: secret ballots need at least 5 members."
+            text = later("Nothing was sealed: secret ballots need at least 5 members.")
             raise OfficeError(say(text))
         check_limit(members, limit_of(vote.paper.proxies))
         by_share = bool(vote.paper.shares)
         if by_share and not all(member.share for member in members):
-            text = "The list has no shares. Read it again, and name their column."
+            text = later("The list has no shares. Read it again, and name their column.")
             raise OfficeError(say(text))
         codes = vote.hashes([member.code for member in members])
         titles = {definition.title for definition in questions.values()}
@@ -110,7 +112,7 @@ async def check_versions(cluster: Elections, what: Command | Definition | str) -
     except CommandTimeout:
         raise OfficeError(say(NO_ANSWER)) from None
     if refused is not None:
-        text = "{reason}. Ask the person who runs it."
+        text = later("{reason}. Ask the person who runs it.")
         raise OfficeError(say(text, reason=refused.text))
 
 
@@ -144,7 +146,7 @@ async def create(
             if isinstance(answer, Refused):
                 text = answer.text.removeprefix(f"{key}: ")
                 if number > 0:
-                    problem = (
+                    problem = later(
                         "Question {n} cannot be sealed: {reason}. Begin a new vote with the "
                         "questions of this one."
                     )
@@ -168,7 +170,7 @@ async def create(
                 )
                 answer = await officer.command(added, timeout=SECONDS_MAX)
                 if isinstance(answer, Refused):
-                    problem = "The members are missing: {reason}."
+                    problem = later("The members are missing: {reason}.")
                     raise OfficeError(say(problem, reason=answer.text))
     except CommandTimeout:
         raise OfficeError(say(NO_ANSWER)) from None

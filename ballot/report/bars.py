@@ -9,7 +9,7 @@ import msgspec
 from ballot.election.counting.result import Result, Votes
 from ballot.election.messages import Definition
 from ballot.election.validation import motion_answers
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import number, percent
 from ballot.report.conditions import conditions
 from ballot.report.names import Name
@@ -21,11 +21,11 @@ BARS_MAX = 12
 """More candidates than these share the last bar."""
 
 NOTES = {
-    "approval": "Voters can approve of several candidates. The most approvals win.",
-    "star": "Voters who gave one finalist a higher score than the other.",
+    "approval": later("Voters can approve of several candidates. The most approvals win."),
+    "star": later("Voters who gave one finalist a higher score than the other."),
 }
 """What the bars show, where it is not simply votes."""
-MOST = "The most votes win."
+MOST = later("The most votes win.")
 
 
 class Bar(msgspec.Struct, frozen=True):

@@ -14,33 +14,36 @@ from msgspec.structs import replace
 from ballot.election import majorities
 from ballot.election.messages import Contest, Definition
 from ballot.election.quorum import quorum_number, ratio, share, without_words
-from ballot.i18n.language import current, say, say_count
+from ballot.i18n.language import current, later, say, say_count
 from ballot.report.names import candidate_names
 
-BY_LOT = "Ties are decided by lot."
-BY_OFFICERS = "Ties are decided by the officers of the vote."
-TIE_DECIDED = "If as many say no as yes, the officers decide."
+BY_LOT = later("Ties are decided by lot.")
+BY_OFFICERS = later("Ties are decided by the officers of the vote.")
+TIE_DECIDED = later("If as many say no as yes, the officers decide.")
 MAJORITIES = {
-    (False, False, False): "{part} of votes",
-    (False, False, True): "{part} of members",
-    (False, True, False): "{part} of all votes",
-    (False, True, True): "{part} of all members",
-    (True, False, False): "more than {part} of votes",
-    (True, False, True): "more than {part} of members",
-    (True, True, False): "more than {part} of all votes",
-    (True, True, True): "more than {part} of all members",
+    (False, False, False): later("{part} of votes"),
+    (False, False, True): later("{part} of members"),
+    (False, True, False): later("{part} of all votes"),
+    (False, True, True): later("{part} of all members"),
+    (True, False, False): later("more than {part} of votes"),
+    (True, False, True): later("more than {part} of members"),
+    (True, True, False): later("more than {part} of all votes"),
+    (True, True, True): later("more than {part} of all members"),
 }
 """A majority, by whether it is more than its part, is one of all, and counts members."""
 TIES = {
-    "motion": "If as many say no as yes, the motion is rejected.",
-    "star": "Ties are decided by the preferences of the voters, total scores, and the number of "
-    "best scores, else by lot.",
+    "motion": later("If as many say no as yes, the motion is rejected."),
+    "star": later(
+        "Ties are decided by the preferences of the voters, total scores, and the number of "
+        "best scores, else by lot."
+    ),
 }
 """What equal votes mean, for methods with a rule of their own."""
 TIES_IN_ROUNDS = {
     "lot": BY_LOT,
-    "most-recent-difference-then-lot": "Ties are decided by the latest round in which the votes "
-    "differed, else by lot.",
+    "most-recent-difference-then-lot": later(
+        "Ties are decided by the latest round in which the votes differed, else by lot."
+    ),
 }
 """The same for `Rules.tie`, which only methods with rounds read."""
 
@@ -113,11 +116,11 @@ def rules_without_effect(contest: Contest) -> tuple[str, ...]:
     over_default = contest.method == "schulze" and bool(rules.default_option)
     found = []
     if rules.quorum and not (is_motion or over_default):
-        text = "The quorum of {value} has no effect: this way to vote has none."
+        text = later("The quorum of {value} has no effect: this way to vote has none.")
         found.append(say(text, value=rules.quorum))
     for value, is_read in ((rules.majority, over_default), (rules.threshold, is_motion)):
         if value and not is_read:
-            text = "The majority of {value} has no effect: this way to vote has none."
+            text = later("The majority of {value} has no effect: this way to vote has none.")
             found.append(say(text, value=value))
     return tuple(found)
 

@@ -41,7 +41,7 @@ ISOLATE, END_ISOLATE = "\u2068", "\u2069"
 NO_ISOLATES = {ord(ISOLATE): None, ord(END_ISOLATE): None}
 
 
-ANSWERS = ("Yes", "No", "Abstain")
+ANSWERS = (later("Yes"), later("No"), later("Abstain"))
 NOBODY = later("None of these")
 """The candidate that wins if nobody should."""
 

@@ -7,7 +7,7 @@ import msgspec
 from ballot.election.opening import STEPS, present_step
 from ballot.election.state import Opening
 from ballot.election.validation import SECRET_BALLOTS_MIN
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing
 
 
@@ -37,13 +37,13 @@ def opening_news(opening: Opening, ballots: int) -> News:
         step, pair = opening.step(name), opening.pair(name)
         for community, report in step.reports.items():
             if report.refused == "few":
-                text = "{name} has found fewer than {least} ballots that count."
+                text = later("{name} has found fewer than {least} ballots that count.")
                 return _no_result(say(text, name=community, least=SECRET_BALLOTS_MIN))
             if report.refused == "others":
-                text = "{name} has seen other ballots before than those that are there now."
+                text = later("{name} has seen other ballots before than those that are there now.")
                 return _no_result(say(text, name=community))
         if len({each.findings for each in step.reports.values()}) > 1:
-            text = (
+            text = later(
                 "{names} have opened the same envelopes, but found different ballots. One of them "
                 "is wrong."
             )

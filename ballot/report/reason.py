@@ -6,7 +6,7 @@ from ballot.election.counting.result import Result, Tie, TieRuleUsed, Undecided
 from ballot.election.messages import Definition
 from ballot.election.quorum import quorum_number, ratio
 from ballot.election.validation import motion_answers
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import number
 from ballot.report.conditions import part_text
 from ballot.report.names import candidate_names
@@ -15,13 +15,13 @@ from ballot.report.sentences import Status, headline, motion_threshold, people
 from ballot.report.shares import has_no_figures
 
 DECIDED_BY: dict[TieRuleUsed, str] = {
-    "lot": "the lot decided between {names}",
-    "most-recent-difference": "an earlier round decided between {names}",
-    "head-to-head": "the direct comparison decided between {names}",
-    "match-ups": "the comparisons of each two decided between {names}",
-    "score": "the total scores decided between {names}",
-    "best-scores": "the number of best scores decided between {names}",
-    "officers": "the officers decided between {names}",
+    "lot": later("the lot decided between {names}"),
+    "most-recent-difference": later("an earlier round decided between {names}"),
+    "head-to-head": later("the direct comparison decided between {names}"),
+    "match-ups": later("the comparisons of each two decided between {names}"),
+    "score": later("the total scores decided between {names}"),
+    "best-scores": later("the number of best scores decided between {names}"),
+    "officers": later("the officers decided between {names}"),
 }
 """What has decided a tie, by `Tie.by`."""
 
@@ -59,13 +59,13 @@ def headline_with_reason(
 def _undecided(definition: Definition, tie: Undecided, status: Status) -> str:
     """Returns who has equal votes, and what that means."""
     if status != "certified":
-        text = "{names} have equal votes, and the officers decide"
+        text = later("{names} have equal votes, and the officers decide")
     elif definition.contest.method == "motion":
-        text = "{names} have equal votes, and nothing is decided"
+        text = later("{names} have equal votes, and nothing is decided")
     elif tie.seats == 1:
-        text = "{names} have equal votes, and the seat stays open"
+        text = later("{names} have equal votes, and the seat stays open")
     else:
-        text = "{names} have equal votes, and these seats stay open"
+        text = later("{names} have equal votes, and these seats stay open")
     return say(text, names=people(tie.candidates, candidate_names(definition.contest)))
 
 
@@ -182,11 +182,11 @@ def _kept_out(definition: Definition, result: Result, eligible: int | None) -> s
     more, less = ratio(rules.majority or "1:1")
     name, rival = names[who].short, names[default].short
     needed = None
-    text = "{name} needed {needed} votes over {rival}, and has {over}"
+    text = later("{name} needed {needed} votes over {rival}, and has {over}")
     if over * less < under * more:
-        text = "{name} needed {more} to {less} against {rival}, and has {over} to {under}"
+        text = later("{name} needed {more} to {less} against {rival}, and has {over} to {under}")
     elif (needed := quorum_number(rules.quorum or 0, eligible)) is None:
-        text = "{name} has missed the quorum against {rival}, with {over} to {under}"
+        text = later("{name} has missed the quorum against {rival}, with {over} to {under}")
     return say(
         text,
         name=name,

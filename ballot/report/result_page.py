@@ -11,7 +11,7 @@ import msgspec
 
 from ballot.election.counting.result import Result
 from ballot.election.messages import Definition
-from ballot.i18n.language import current, say, say_count
+from ballot.i18n.language import current, later, say, say_count
 from ballot.report import sentences
 from ballot.report.bars import BARS_MAX, bars
 from ballot.report.conditions import conditions
@@ -280,7 +280,7 @@ def _sites_title(sites: Sequence[SiteCount]) -> str:
             "Counted independently by {n} community",
             "Counted independently by {n} communities",
         )
-    text = "Counted by {equal} of {all} communities so far, with the same result"
+    text = later("Counted by {equal} of {all} communities so far, with the same result")
     if any(site.differs for site in sites):
-        text = "{equal} of {all} communities got this result"
+        text = later("{equal} of {all} communities got this result")
     return say(text, equal=equal, all=len(sites))

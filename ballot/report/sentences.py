@@ -16,7 +16,7 @@ from ballot.election.counting.result import Result, Round, Tie, Transfer, Votes
 from ballot.election.messages import Definition
 from ballot.election.quorum import share
 from ballot.election.validation import motion_answers
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import exact, listing, number, percent
 from ballot.report.conditions import conditions, part_text, rules_without_effect
 from ballot.report.names import Name, candidate_names, visible
@@ -33,17 +33,10 @@ def result_status(election: str) -> Status:
 
 
 STATUS_WORDS: dict[Status, str] = {
-    "closed": "Not final: not yet certified",
-    "certified": "Final result",
-    "counted": "Counted from files, not an official result",
+    "closed": later("Not final: not yet certified"),
+    "certified": later("Final result"),
+    "counted": later("Counted from files, not an official result"),
 }
-
-WINS: dict[Status, tuple[str, str]] = {
-    "closed": ("{names} has won the count", "{names} have won the count"),
-    "certified": ("{names} wins", "{names} win"),
-    "counted": ("{names} wins", "{names} win"),
-}
-"""For one winner, and for several."""
 
 NAMES_MAX = 5
 """More names than this in one sentence are hard to read; their number is enough."""
@@ -86,7 +79,10 @@ def headline(
     who = people(winners, names, most=WINNERS_MAX)
     if any(c.none_of_the_above for c in definition.contest.candidates if c.id in winners):
         return say("Nobody is elected: the winning choice is {names}", names=who)
-    return say_count(len(winners), *WINS[status], names=who)
+    n = len(winners)
+    if status == "closed":
+        return say_count(n, "{names} has won the count", "{names} have won the count", names=who)
+    return say_count(n, "{names} wins", "{names} win", names=who)
 
 
 def answer(question: str, headline: str) -> str:
@@ -154,7 +150,7 @@ def ballots_sentence(result: Result, eligible: int | None = None) -> str:
             eligible=eligible,
             percent=percent(result.ballots, eligible),
         )
-    return f"{total} {say('Of these: {parts}.', parts=listing(named))}" if named else total
+    return total + " " + say("Of these: {parts}.", parts=listing(named)) if named else total
 
 
 def people(ids: Sequence[str], names: Names, *, most: int = NAMES_MAX) -> str:
@@ -168,11 +164,11 @@ def _won_votes(result: Result, names: Names) -> str:
     tally, winner = last_tally(continuing(result)), result.winners[0]
     votes, approval = tally[winner], result.method == "approval"
     cast = result.ballots if approval else sum(tally.values())
-    text = "{name} won with {votes} of {cast} votes ({percent})."
+    text = later("{name} won with {votes} of {cast} votes ({percent}).")
     if approval and not result.members:
-        text = "{name} won with the approval of {votes} of {cast} voters ({percent})."
+        text = later("{name} won with the approval of {votes} of {cast} voters ({percent}).")
     elif len(result.rounds) > 1:
-        text = "{name} won in round {round} with {votes} of {cast} votes ({percent})."
+        text = later("{name} won in round {round} with {votes} of {cast} votes ({percent}).")
     won = say(
         text,
         name=names[winner].short,
@@ -186,8 +182,8 @@ def _won_votes(result: Result, names: Names) -> str:
         return won
     second = max(others, key=lambda id: tally[id])
     if lead := votes - tally[second]:
-        return f"{won} {say('{name} has {n} fewer.', name=names[second].short, n=lead)}"
-    return f"{won} {say('{name} has as many.', name=names[second].short)}"
+        return won + " " + say("{name} has {n} fewer.", name=names[second].short, n=lead)
+    return won + " " + say("{name} has as many.", name=names[second].short)
 
 
 def _won_seats(result: Result, names: Names) -> str:
@@ -196,9 +192,9 @@ def _won_seats(result: Result, names: Names) -> str:
         tally = last_tally(result)
         last = result.winners[-1]
         equal = [id for id in tally if tally[id] == tally[last] and id not in result.winners]
-        text = "{name} has the most votes, {most}. For the last seat, {least} were enough."
+        text = later("{name} has the most votes, {most}. For the last seat, {least} were enough.")
         if equal:
-            text = (
+            text = later(
                 "{name} has the most votes, {most}. {last} won the last seat with {least}, and "
                 "these have as many: {names}."
             )
@@ -233,17 +229,19 @@ def _won_pairwise(result: Result, pairwise: Mapping[str, Mapping[str, int]], nam
     beaten = [id for id in rivals if pairwise[winner][id] > pairwise[id][winner]]
     default = result.rules.default_option
     if len(beaten) == len(rivals):
-        text = (
+        text = later(
             "{name} won against each other candidate, for example {ours} to {theirs} against "
             "{second}."
         )
-        text = "{name} won, {ours} to {theirs} against {second}." if len(rivals) == 1 else text
-    elif default == winner:
-        text = "{name} won, since nobody else has what a winner needs against this choice."
-    elif default and {*result.order[: result.order.index(default)]} <= {*beaten, winner}:
-        text = "{name} won among those who have what a winner needs against {default}."
-    else:
         text = (
+            later("{name} won, {ours} to {theirs} against {second}.") if len(rivals) == 1 else text
+        )
+    elif default == winner:
+        text = later("{name} won, since nobody else has what a winner needs against this choice.")
+    elif default and {*result.order[: result.order.index(default)]} <= {*beaten, winner}:
+        text = later("{name} won among those who have what a winner needs against {default}.")
+    else:
+        text = later(
             "{name} won by the strongest comparisons: nobody won against each other candidate. "
             "Against {second}, it was {ours} to {theirs}."
         )
@@ -262,9 +260,9 @@ def _won_runoff(result: Result, names: Names) -> str:
     others = [id for id in tally if id != winner]
     if not others:
         return say("{name} won as the only candidate.", name=names[winner].short)
-    text = "{name} won the runoff, {ours} to {theirs} against {second}."
+    text = later("{name} won the runoff, {ours} to {theirs} against {second}.")
     if any(tie.outcome == "elected" for tie in result.ties):
-        text = "{name} won the runoff after a tie, {ours} to {theirs} against {second}."
+        text = later("{name} won the runoff after a tie, {ours} to {theirs} against {second}.")
     return say(
         text,
         name=names[winner].short,
@@ -293,7 +291,7 @@ def _voted(result: Result, answers: Mapping[str, str]) -> str:
             percent=percent(yes, yes + no),
             no=no,
         )
-    return f"{said} {say('Abstained: {n}.', n=abstained)}" if abstained else said
+    return said + " " + say("Abstained: {n}.", n=abstained) if abstained else said
 
 
 def threshold(result: Result) -> Threshold | None:
@@ -315,9 +313,9 @@ def motion_threshold(definition: Definition, result: Result) -> Threshold:
     if part * 2 <= whole:
         why = say("This is more than half of the {cast} for yes or no.", cast=cast)
         return Threshold(cast // 2 + 1, why)
-    text = "These are all {cast} for yes or no."
+    text = later("These are all {cast} for yes or no.")
     if part < whole:
-        text = "This is at least {part} of the {cast} for yes or no."
+        text = later("This is at least {part} of the {cast} for yes or no.")
     return Threshold(-(-cast * part // whole), say(text, part=part_text(rule), cast=cast))
 
 
@@ -345,9 +343,9 @@ def _round_text(figures: Round, names: Names) -> str:
         said.append(say("Elected: {names}.", names=_with_votes(figures.elected, figures, names)))
     sources = tuple(id for id in moved if id not in figures.eliminated)
     if surplus := [t for id in sources for t in moved[id]]:
-        text = "The surplus moves on: {votes}."
+        text = later("The surplus moves on: {votes}.")
         if sources != figures.elected:
-            text = "Surplus of {names}. It moves on: {votes}."
+            text = later("Surplus of {names}. It moves on: {votes}.")
         said.append(say(text, names=people(sources, names), votes=_targets(surplus, names)))
     if figures.eliminated:
         said.append(say("Out: {names}.", names=_with_votes(figures.eliminated, figures, names)))
@@ -431,62 +429,81 @@ def _tie_text(tie: Tie, result: Result, names: Names) -> str:
 
 
 OUTCOMES = {
-    "elected": "Elected: {names}.",
-    "eliminated": "Out: {names}.",
-    "transferred": "The first surplus that moves: {names}.",
-    "advanced": "Into the runoff: {names}.",
+    "elected": later("Elected: {names}."),
+    "eliminated": later("Out: {names}."),
+    "transferred": later("The first surplus that moves: {names}."),
+    "advanced": later("Into the runoff: {names}."),
 }
 """What becomes of the chosen candidates of a tie."""
 
 TIE_RULES = {
-    "lot": "The lot decided.",
-    "most-recent-difference": "The latest earlier round in which their votes differed decided.",
-    "head-to-head": "The number of voters who prefer one to the other decided.",
-    "match-ups": "The comparisons of each two of them decided.",
-    "score": "The total scores decided.",
-    "best-scores": "The number of best scores decided.",
-    "officers": "The officers decided.",
+    "lot": later("The lot decided."),
+    "most-recent-difference": later(
+        "The latest earlier round in which their votes differed decided."
+    ),
+    "head-to-head": later("The number of voters who prefer one to the other decided."),
+    "match-ups": later("The comparisons of each two of them decided."),
+    "score": later("The total scores decided."),
+    "best-scores": later("The number of best scores decided."),
+    "officers": later("The officers decided."),
 }
 """How each rule of `Tie.by` reads."""
 
 METHODS: dict[str, str] = {
-    "irv": "Instant-runoff voting: voters rank candidates. In each round the last candidate is "
-    "out, and each of these ballots moves to its next choice.",
-    "plurality": "Plurality: the candidate with the most votes wins.",
-    "approval": "Approval voting: voters choose as many candidates as they like. "
-    "The candidate with the most approvals wins.",
-    "schulze": "Schulze method: voters rank candidates, and each two candidates are compared.",
-    "star": "STAR voting: voters give each candidate a score. The two candidates with the highest "
-    "total scores are in the runoff. The one that more voters prefer wins.",
-    "motion": "A motion: voters answer yes or no, or abstain.",
-    "stv": "Single transferable vote: voters rank candidates. Who reaches the quota is elected, "
-    "and votes above the quota move on. If nobody reaches it, the last candidate is out.",
+    "irv": later(
+        "Instant-runoff voting: voters rank candidates. In each round the last candidate is "
+        "out, and each of these ballots moves to its next choice."
+    ),
+    "plurality": later("Plurality: the candidate with the most votes wins."),
+    "approval": later(
+        "Approval voting: voters choose as many candidates as they like. "
+        "The candidate with the most approvals wins."
+    ),
+    "schulze": later(
+        "Schulze method: voters rank candidates, and each two candidates are compared."
+    ),
+    "star": later(
+        "STAR voting: voters give each candidate a score. The two candidates with the highest "
+        "total scores are in the runoff. The one that more voters prefer wins."
+    ),
+    "motion": later("A motion: voters answer yes or no, or abstain."),
+    "stv": later(
+        "Single transferable vote: voters rank candidates. Who reaches the quota is elected, "
+        "and votes above the quota move on. If nobody reaches it, the last candidate is out."
+    ),
 }
 """What a method does, by the first part of its name."""
 
 RULES: dict[tuple[str, object], str] = {
-    ("overvote", "skip"): "A rank with several candidates is skipped.",
-    ("overvote", "exhaust"): "A ballot ends at a rank with several candidates.",
-    ("overvote", "not-counted"): "A ballot with too many choices is not counted.",
-    ("eliminate", "batch"): "Candidates who can no longer catch up are out together.",
-    ("undeclared_write_ins_eliminated_first", True): "Undeclared write-ins are out first.",
-    ("stop", "two-remain"): "The count goes on until two candidates remain.",
-    ("quota", "droop-int"): "The quota is the votes divided by the seats plus one, plus one vote.",
-    ("arithmetic", "fixed-4-truncate"): "Parts of votes have 4 decimals.",
-    ("arithmetic", "fixed-5-truncate"): "Parts of votes have 5 decimals.",
-    ("one_elected_per_stage", True): "In each round, only who has the largest surplus is elected. "
-    "Others still get votes.",
-    ("ties_allowed", True): "A ballot may rank several candidates equally.",
-    ("finalist_ties", "match-ups"): "If more than two candidates are tied for the runoff, each two "
-    "of them are compared, and those who lost the most comparisons are out.",
-    ("max_skipped_ranks", 0): "A ballot ends at its first empty rank.",
-    ("first_preference_required", True): "A ballot without a first preference is not valid.",
+    ("overvote", "skip"): later("A rank with several candidates is skipped."),
+    ("overvote", "exhaust"): later("A ballot ends at a rank with several candidates."),
+    ("overvote", "not-counted"): later("A ballot with too many choices is not counted."),
+    ("eliminate", "batch"): later("Candidates who can no longer catch up are out together."),
+    ("undeclared_write_ins_eliminated_first", True): later("Undeclared write-ins are out first."),
+    ("stop", "two-remain"): later("The count goes on until two candidates remain."),
+    ("quota", "droop-int"): later(
+        "The quota is the votes divided by the seats plus one, plus one vote."
+    ),
+    ("arithmetic", "fixed-4-truncate"): later("Parts of votes have 4 decimals."),
+    ("arithmetic", "fixed-5-truncate"): later("Parts of votes have 5 decimals."),
+    ("one_elected_per_stage", True): later(
+        "In each round, only who has the largest surplus is elected. Others still get votes."
+    ),
+    ("ties_allowed", True): later("A ballot may rank several candidates equally."),
+    ("finalist_ties", "match-ups"): later(
+        "If more than two candidates are tied for the runoff, each two "
+        "of them are compared, and those who lost the most comparisons are out."
+    ),
+    ("max_skipped_ranks", 0): later("A ballot ends at its first empty rank."),
+    ("first_preference_required", True): later("A ballot without a first preference is not valid."),
 }
 """What a rule says. Rules that are not here have no effect that a reader needs to know."""
 
 DETAILS = {
-    "stv-minneapolis": "A surplus moves before a candidate is out. In the city's own count, it "
-    "waits while candidates who can no longer win are out.",
+    "stv-minneapolis": later(
+        "A surplus moves before a candidate is out. In the city's own count, it "
+        "waits while candidates who can no longer win are out."
+    ),
 }
 """What else a reader needs to know about a method."""
 
@@ -500,7 +517,7 @@ def method_sentences(definition: Definition) -> tuple[str, ...]:
     """Returns the method of a count in words, and the rules that `conditions` does not have."""
     contest = definition.contest
     method = METHODS.get(contest.method) or METHODS.get(contest.method.partition("-")[0])
-    sentences = [say(method or "Counted by the method {name}.", name=contest.method)]
+    sentences = [say(method or later("Counted by the method {name}."), name=contest.method)]
     given = msgspec.structs.asdict(contest.rules)
     sentences += [say(text) for (name, value), text in RULES.items() if given.get(name) == value]
     if contest.method in DETAILS:
@@ -553,7 +570,7 @@ def difference(own: Result, other: Result, names: Mapping[str, str]) -> str:
     for round, mine, tally in tallies:
         for id in names:
             if mine.get(id, 0) != tally.get(id, 0):
-                text = "{name} has {votes} votes in round {round}"
-                text = text if round else "{name} has {votes} votes"
+                text = later("{name} has {votes} votes in round {round}")
+                text = text if round else later("{name} has {votes} votes")
                 return say(text, name=names[id], votes=exact(tally.get(id, 0)), round=round)
     return say("other details of the count")

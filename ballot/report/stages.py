@@ -11,7 +11,7 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from ballot.election.state import Status
-from ballot.i18n.language import current, say
+from ballot.i18n.language import current, later, say
 
 Group = Literal["Open", "Results", "Not yet open"]
 """The parts of a list of elections."""
@@ -65,106 +65,121 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
         return say(self.ballot, time=current().when(at, zone)) if at else say(self.untimed)
 
 
-AFTER_CLOSE = "Results are counted after voting has closed."
-ENVELOPES = "If there are at least 5 ballots, the communities now open the envelopes."
-NO_RESULT = "The result is not available now."
+AFTER_CLOSE = later("Results are counted after voting has closed.")
+NO_RESULT = later("The result is not available now.")
 WITH_LINKS = frozenset({"invitation", "reminder", "new link", "link"})
 """Mails that are of no use without the personal link, and so after the close."""
 ABOUT_BALLOTS = frozenset({"receipt", "replaced", "on paper"})
 ABOUT_VOTE = frozenset({"new time", "candidates", "proxy"})
-WAS_THERE = "Your ballot was in the box when voting closed."
-WAS_MISSING = "No ballot of yours was in the box when voting closed."
-IS_VOID = "This vote was declared void. Nobody can vote any more, and no ballot counts."
+WAS_THERE = later("Your ballot was in the box when voting closed.")
+WAS_MISSING = later("No ballot of yours was in the box when voting closed.")
+IS_VOID = later("This vote was declared void. Nobody can vote any more, and no ballot counts.")
 
 _OPEN = Stage(
-    status="Voting is open",
-    group="Open",
+    status=later("Voting is open"),
+    group=later("Open"),
     public=AFTER_CLOSE,
-    ballot="Voting closes: {time}.",
+    ballot=later("Voting closes: {time}."),
     untimed="",
-    present="A ballot of yours is in the box. You can replace it until voting closes.",
-    missing="No ballot of yours is in the box yet.",
+    present=later("A ballot of yours is in the box. You can replace it until voting closes."),
+    missing=later("No ballot of yours is in the box yet."),
     mails=WITH_LINKS | ABOUT_BALLOTS | ABOUT_VOTE,
 )
 _COUNTED = Stage(
-    status="Voting has closed",
-    group="Results",
+    status=later("Voting has closed"),
+    group=later("Results"),
     public=NO_RESULT,
-    ballot="Voting closed: {time}.",
-    untimed="Voting has closed.",
+    ballot=later("Voting closed: {time}."),
+    untimed=later("Voting has closed."),
     present=WAS_THERE,
     missing=WAS_MISSING,
-    link="See the result",
+    link=later("See the result"),
     mails=ABOUT_BALLOTS | {"result"},
 )
 
 STAGES: dict[Name, Stage] = {
     "absent": Stage(
-        status="Not ready",
-        group="Not yet open",
-        public="This election is being created.",
-        ballot="Voting opens: {time}.",
-        untimed="Voting has not opened yet.",
+        status=later("Not ready"),
+        group=later("Not yet open"),
+        public=later("This election is being created."),
+        ballot=later("Voting opens: {time}."),
+        untimed=later("Voting has not opened yet."),
         passes=True,
     ),
     "sealed": Stage(
-        status="Not open yet",
-        group="Not yet open",
-        public=f"Questions and rules cannot change any more. {AFTER_CLOSE}",
-        ballot="Voting opens: {time}. Then this page shows your ballot.",
-        untimed="Voting has not opened yet. When it does, this page shows your ballot.",
-        link="Candidates and rules",
+        status=later("Not open yet"),
+        group=later("Not yet open"),
+        public=later(
+            "Questions and rules cannot change any more. Results are counted after voting has "
+            "closed."
+        ),
+        ballot=later("Voting opens: {time}. Then this page shows your ballot."),
+        untimed=later("Voting has not opened yet. When it does, this page shows your ballot."),
+        link=later("Candidates and rules"),
         mails=(WITH_LINKS - {"reminder"}) | ABOUT_VOTE,
         passes=True,
     ),
     "open": _OPEN,
     "extended": msgspec.structs.replace(
-        _OPEN, ballot="There is a new closing time. Voting closes: {time}."
+        _OPEN, ballot=later("There is a new closing time. Voting closes: {time}.")
     ),
     "opening": msgspec.structs.replace(
         _COUNTED,
-        status="No result yet",
-        public=f"Voting has closed. {ENVELOPES} Then this page shows the result.",
-        ballot=f"Voting closed: {{time}}. {ENVELOPES}",
-        untimed=f"Voting has closed. {ENVELOPES}",
-        link="What has happened",
+        status=later("No result yet"),
+        public=later(
+            "Voting has closed. If there are at least 5 ballots, the communities now open "
+            "the envelopes. Then this page shows the result."
+        ),
+        ballot=later(
+            "Voting closed: {time}. If there are at least 5 ballots, the communities now open "
+            "the envelopes."
+        ),
+        untimed=later(
+            "Voting has closed. If there are at least 5 ballots, the communities now open "
+            "the envelopes."
+        ),
+        link=later("What has happened"),
         passes=True,
     ),
     "on paper": msgspec.structs.replace(
         _COUNTED,
-        status="Ballots on paper are being counted",
-        public="Voting has closed, and officers count the ballots on paper. Then this page shows "
-        "the result.",
-        ballot="Voting closed: {time}. Officers count the ballots on paper now.",
-        untimed="Voting has closed. Officers count the ballots on paper now.",
-        link="What has happened",
+        status=later("Ballots on paper are being counted"),
+        public=later(
+            "Voting has closed, and officers count the ballots on paper. Then this page shows "
+            "the result."
+        ),
+        ballot=later("Voting closed: {time}. Officers count the ballots on paper now."),
+        untimed=later("Voting has closed. Officers count the ballots on paper now."),
+        link=later("What has happened"),
         mails=ABOUT_BALLOTS,
     ),
     "counting": msgspec.structs.replace(
         _COUNTED,
-        status="The ballots are being counted",
-        public="The ballots are being counted. This page shows the result as soon as it is there.",
-        ballot="Voting closed: {time}. The ballots are being counted.",
-        untimed="Voting has closed, and the ballots are being counted.",
+        status=later("The ballots are being counted"),
+        public=later(
+            "The ballots are being counted. This page shows the result as soon as it is there."
+        ),
+        ballot=later("Voting closed: {time}. The ballots are being counted."),
+        untimed=later("Voting has closed, and the ballots are being counted."),
         passes=True,
     ),
     "counted": _COUNTED,
     "final": msgspec.structs.replace(
         _COUNTED,
-        status="Final result",
-        ballot="Voting closed: {time}. The result is final.",
-        untimed="Voting has closed. The result is final.",
+        status=later("Final result"),
+        ballot=later("Voting closed: {time}. The result is final."),
+        untimed=later("Voting has closed. The result is final."),
     ),
     "broken": msgspec.structs.replace(
-        _COUNTED, status="No result", link="What has happened", mails=ABOUT_BALLOTS
+        _COUNTED, status=later("No result"), link=later("What has happened"), mails=ABOUT_BALLOTS
     ),
     "void": Stage(
-        status="Declared void",
-        group="Results",
-        public="This election has no result, because it was declared void.",
+        status=later("Declared void"),
+        group=later("Results"),
+        public=later("This election has no result, because it was declared void."),
         ballot=IS_VOID,
         untimed=IS_VOID,
-        link="What has happened",
+        link=later("What has happened"),
         mails=frozenset({"void"}),
     ),
 }

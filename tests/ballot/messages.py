@@ -87,7 +87,6 @@ def _needs_translation(text):
 def _results():
     """The tables of texts about results."""
     yield from sentences.STATUS_WORDS.values()
-    yield from sentences.WINS.values()
     for table in (sentences.OUTCOMES, sentences.TIE_RULES, sentences.METHODS, sentences.RULES):
         yield from table.values()
     yield from (

@@ -22,7 +22,7 @@ from ballot.election.quorum import quorum_number, words_fault
 from ballot.election.validation import KIND_OF_METHOD, definition_fault, new_rules
 from ballot.files.lists.voters import read_credentials
 from ballot.files.reading import FileError, read_text
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.i18n.local_time import BadTime, time_ms, zone_of
 from ballot.i18n.machine_zone import machine_zone
 from ballot.office.ballot_size import CANDIDATES_THAT_FIT, fits
@@ -198,7 +198,7 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
                 raise BadFile(f"question {number}: {fault}" if several else fault)
             found[question_key(self.key, number) if several else self.key] = definition
         if not fits(found.values()):
-            text = (
+            text = later(
                 "With {n} candidates in all, a ballot is too large to send. Move some questions to "
                 "another vote: {most} candidates fit."
             )

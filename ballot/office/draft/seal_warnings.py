@@ -14,7 +14,7 @@ from ballot.election.messages import Definition
 from ballot.election.quorum import quorum_number, share
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.vote import Vote
-from ballot.i18n.language import current, say, say_count
+from ballot.i18n.language import current, later, say, say_count
 from ballot.report.conditions import rules_without_effect
 
 
@@ -61,14 +61,14 @@ def _doubts(definition: Definition, members: int) -> Iterable[str]:
             yield f"{quorum} {reached}"
         part, whole = share(rules.threshold or "1/2")
         if part > whole:
-            text = "A majority of {part} is more than all votes: nobody can reach it."
+            text = later("A majority of {part} is more than all votes: nobody can reach it.")
             yield say(text, part=rules.threshold)
     elif contest.seats >= len(contest.candidates):
         if KIND_OF_METHOD[contest.method] == "r":
             wins = say("There is a seat for each candidate. So each wins, even without a vote.")
         else:
             wins = say("There is a seat for each candidate. So each wins, even with a single vote.")
-        yield f"{wins} {say('To let members say no, ask yes or no about each candidate.')}"
+        yield wins + " " + say("To let members say no, ask yes or no about each candidate.")
 
 
 def same_title(one: str, other: str) -> bool:
@@ -102,4 +102,4 @@ def namesake_sentence(others: Sequence[Namesake]) -> str:
     else:
         state = say("It closes on {day}.", day=day) if latest.at else say("It has no closing time.")
     more = say("Add the year, for example, so that members can tell them apart.")
-    return f"{say('Another vote has the same title.')} {state} {more}"
+    return say("Another vote has the same title.") + f" {state} {more}"

@@ -20,7 +20,16 @@ from ballot.election.codes import new_code
 from ballot.election.officers import SECRETS, SUBJECT_CHARS_MAX, TEXT_CHARS_MAX
 from ballot.files.lists.links import personal_link
 from ballot.i18n.catalog import PLACEHOLDER
-from ballot.i18n.language import Language, address, current, language, languages, say, speaking
+from ballot.i18n.language import (
+    Language,
+    address,
+    current,
+    language,
+    languages,
+    later,
+    say,
+    speaking,
+)
 from ballot.i18n.numbers import listing
 from ballot.office.database import CODE_MARK, Mail, MailKind, Member, StoredVote, hash_text
 from ballot.report.names import visible
@@ -30,7 +39,7 @@ TO_NON_VOTERS = ("reminder", "new time")
 PLACEHOLDERS = (
     *("name", "vote", "link", "second link", "code", "closing time", "contact", "result"),
 )
-NO_NAME, NO_CONTACT = "member", "just answer this mail"
+NO_NAME, NO_CONTACT = later("member"), later("just answer this mail")
 SAMPLE = "Sample: "
 HIDDEN = "····-····-····-····"
 """Stands in place of a code for those who may not see it."""
@@ -48,84 +57,107 @@ class Template(msgspec.Struct, frozen=True):
 
 
 ALWAYS = {
-    "second link": "If it does not open, vote at another community: {second link}",
-    "code": "If a page asks for your code: {code}",
-    "closing time": "Voting closes: {closing time}.",
-    "contact": "Questions? {contact}",
+    "second link": later("If it does not open, vote at another community: {second link}"),
+    "code": later("If a page asks for your code: {code}"),
+    "closing time": later("Voting closes: {closing time}."),
+    "contact": later("Questions? {contact}"),
 }
 """Lines that each mail with a link has. Those that officers take out are added at its end."""
 
-AGAIN = "Until voting closes, you can open your link and vote again. Only your last ballot counts."
+AGAIN = later(
+    "Until voting closes, you can open your link and vote again. Only your last ballot counts."
+)
 """Stands in mails about ballots, which can leave after the close: then it is left out."""
 
 _LINES = "\n".join(ALWAYS.values())
-_SECRET = "Keep this mail to yourself: who has your link can vote in your place."
+_SECRET = later("Keep this mail to yourself: who has your link can vote in your place.")
+_NOT_YOU, _QUESTIONS = later("Not you? Tell us: {contact}"), ALWAYS["contact"]
+
+
+def _mail(subject: str, *paragraphs: str) -> Template:
+    return Template(subject, "\n\n".join((later("Dear {name},"), *paragraphs)) + "\n")
+
 
 TEMPLATES: dict[MailKind, Template] = {
-    "invitation": Template(
-        "{vote}: your link to vote",
-        f"Dear {{name}},\n\nthis is your personal link to vote in “{{vote}}”:\n\n{{link}}\n\n"
-        f"{_LINES}\n\n{_SECRET}\n",
+    "invitation": _mail(
+        later("{vote}: your link to vote"),
+        later("this is your personal link to vote in “{vote}”:"),
+        *("{link}", _LINES, _SECRET),
     ),
-    "reminder": Template(
-        "{vote}: your ballot is missing",
-        "Dear {name},\n\nyour ballot in “{vote}” is still missing. This is your personal link:\n\n"
-        f"{{link}}\n\n{_LINES}\n\n{_SECRET}\n",
+    "reminder": _mail(
+        later("{vote}: your ballot is missing"),
+        later("your ballot in “{vote}” is still missing. This is your personal link:"),
+        *("{link}", _LINES, _SECRET),
     ),
-    "new link": Template(
-        "{vote}: your new link",
-        "Dear {name},\n\nyou have a new personal link to vote in “{vote}”:\n\n{link}\n\n"
-        "Your old link has ended. If you have voted with it, that ballot does not count any more: "
-        "please vote again.\n"
-        f"{_LINES}\n\n{_SECRET}\n",
+    "new link": _mail(
+        later("{vote}: your new link"),
+        later("you have a new personal link to vote in “{vote}”:"),
+        "{link}",
+        later(
+            "Your old link has ended. If you have voted with it, that ballot does not count any "
+            "more: please vote again."
+        )
+        + f"\n{_LINES}",
+        _SECRET,
     ),
-    "link": Template(
-        "{vote}: your link again",
-        "Dear {name},\n\nsomebody has asked for your link to vote in “{vote}”. Here it is:\n\n"
-        f"{{link}}\n\n{_LINES}\n\n{_SECRET}\n",
+    "link": _mail(
+        later("{vote}: your link again"),
+        later("somebody has asked for your link to vote in “{vote}”. Here it is:"),
+        *("{link}", _LINES, _SECRET),
     ),
-    "receipt": Template(
-        "{vote}: your ballot is in the box",
-        "Dear {name},\n\nyour ballot in “{vote}” is in the box.\n\nNot you? Tell us: {contact}\n\n"
-        f"{AGAIN}\n",
+    "receipt": _mail(
+        later("{vote}: your ballot is in the box"),
+        later("your ballot in “{vote}” is in the box."),
+        *(_NOT_YOU, AGAIN),
     ),
-    "replaced": Template(
-        "{vote}: your ballot was replaced",
-        "Dear {name},\n\nyour ballot in “{vote}” was replaced by a newer one.\n\n"
-        "Not you? Tell us: {contact}\n\n"
-        f"{AGAIN}\n",
+    "replaced": _mail(
+        later("{vote}: your ballot was replaced"),
+        later("your ballot in “{vote}” was replaced by a newer one."),
+        *(_NOT_YOU, AGAIN),
     ),
-    "on paper": Template(
-        "{vote}: you vote on paper",
-        "Dear {name},\n\nthe officers have noted that you vote on paper in “{vote}”. So you "
-        "cannot vote with your personal link any more.\n\nNot you? Tell us: {contact}\n",
+    "on paper": _mail(
+        later("{vote}: you vote on paper"),
+        later(
+            "the officers have noted that you vote on paper in “{vote}”. So you cannot vote with "
+            "your personal link any more."
+        ),
+        _NOT_YOU,
     ),
-    "proxy": Template(
-        "{vote}: {proxy} votes for you",
-        "Dear {name},\n\n{proxy} has got the link for your vote in “{vote}”, and votes for you. "
-        "You get a mail when that is done.\n\nIs this wrong, or do you want to vote yourself? "
-        "Tell us: {contact}\n",
+    "proxy": _mail(
+        later("{vote}: {proxy} votes for you"),
+        later(
+            "{proxy} has got the link for your vote in “{vote}”, and votes for you. You get a mail "
+            "when that is done."
+        ),
+        later("Is this wrong, or do you want to vote yourself? Tell us: {contact}"),
     ),
-    "new time": Template(
-        "{vote}: a new closing time",
-        "Dear {name},\n\nthe closing time of “{vote}” has changed.\n\n"
-        "Voting closes: {closing time}.\n\nYour personal link stays the same.\n\n"
-        "Questions? {contact}\n",
+    "new time": _mail(
+        later("{vote}: a new closing time"),
+        later("the closing time of “{vote}” has changed."),
+        *(ALWAYS["closing time"], later("Your personal link stays the same."), _QUESTIONS),
     ),
-    "candidates": Template(
-        "{vote}: a candidate has changed",
-        "Dear {name},\n\nthe ballot of “{vote}” has changed:\n\n{changes}\n\n"
-        "If you have voted, your ballot is still in the box. Until voting closes, you can open "
-        "your personal link and vote again.\n\nQuestions? {contact}\n",
+    "candidates": _mail(
+        later("{vote}: a candidate has changed"),
+        later("the ballot of “{vote}” has changed:"),
+        "{changes}",
+        later(
+            "If you have voted, your ballot is still in the box. Until voting closes, you can open "
+            "your personal link and vote again."
+        ),
+        _QUESTIONS,
     ),
-    "void": Template(
-        "{vote}: this vote is void",
-        "Dear {name},\n\nthe officers have declared the vote “{vote}” void. No ballot counts, and "
-        "you cannot vote any more.\n\nWhat has happened: {result}\n\nQuestions? {contact}\n",
+    "void": _mail(
+        later("{vote}: this vote is void"),
+        later(
+            "the officers have declared the vote “{vote}” void. No ballot counts, and you cannot "
+            "vote any more."
+        ),
+        *(later("What has happened: {result}"), _QUESTIONS),
     ),
-    "result": Template(
-        "{vote}: the result",
-        "Dear {name},\n\nthe result of “{vote}” is here:\n\n{result}\n\nQuestions? {contact}\n",
+    "result": _mail(
+        later("{vote}: the result"),
+        later("the result of “{vote}” is here:"),
+        *("{result}", _QUESTIONS),
     ),
 }
 """The texts that officers begin with."""
@@ -170,14 +202,14 @@ def template_fault(kind: MailKind, template: Template) -> str | None:
     in_subject, in_text = (set(PLACEHOLDER.findall(part)) for part in (subject, text))
     own = {"candidates": {"changes"}, "proxy": {"proxy"}}.get(kind, set())
     if unknown := sorted((in_subject | in_text) - {*PLACEHOLDERS} - own):
-        fault = "{word} is not known. Use one of these: {words}."
-        return say(fault, word=f"{{{unknown[0][:40]}}}", words=placeholders())
+        word, words = f"{{{unknown[0][:40]}}}", placeholders()
+        return say("{word} is not known. Use one of these: {words}.", word=word, words=words)
     if secret := [each for each in SECRETS if each in subject]:
         return say("Subjects are easy to see: put {word} into the text.", word=secret[0])
     if kind in WITH_LINKS and "link" not in in_text:
         return say("The text needs {link}: without it, members cannot vote.")
     if joined := _JOINED.search(text):  # such as https://other.example/?{code}
-        fault = "Put a space before and after {word}: else it becomes a part of other words."
+        fault = later("Put a space before and after {word}: else it becomes a part of other words.")
         return say(fault, word=joined[0])
     if not subject.strip() or not text.strip():
         return say("A mail needs a subject and a text.")
@@ -314,7 +346,7 @@ def _written(
             "second link": "".join(links[1:]),
             "code": code,
         }
-        whose = f" ({say('for {name}', name=name)})" if represents else ""
+        whose = " (" + say("for {name}", name=name) + ")" if represents else ""
         subjects.append(f"{' '.join(_filled(subject, content).split())}{whose}")
         if represents:
             first = say("With the link in this mail, you vote for {name}.", name=name)

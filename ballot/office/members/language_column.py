@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ballot.files.lists.people import People
 from ballot.files.sheets.cells import key
-from ballot.i18n.language import Language, language_of, languages, say
+from ballot.i18n.language import Language, language_of, languages, later, say
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member
 from ballot.office.members.member_list import WrongLines
@@ -30,7 +30,7 @@ def unknown(people: People) -> Iterator[tuple[int, str]]:
     """Yields each line with an unknown language, and what is wrong."""
     for person, cell in zip(people.people, _cells(people), strict=True):
         if cell and language_of(cell) is None:
-            text = "“{text}” is no language of this site. Write one of these: {codes}"
+            text = later("“{text}” is no language of this site. Write one of these: {codes}")
             yield person.line, say(text, text=cell[:40], codes=listing(languages()))
 
 

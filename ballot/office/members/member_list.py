@@ -11,7 +11,7 @@ import idna
 from ballot.files.lists.people import EMAIL, NAME, People
 from ballot.files.reading import PROBLEMS_SHOWN
 from ballot.files.sheets.cells import key
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError
 from ballot.office.draft.form import length_fault
 
@@ -82,7 +82,7 @@ def members_of(people: People, notes: list[str]) -> list[Member]:
     # Without this column, a single new member with a wrong address would silently have none.
     email, names = people.email_column or people.column(EMAIL), _name_columns(people)
     if not names and email is None:
-        text = "This list needs a column with the heading {name} or {email}."
+        text = later("This list needs a column with the heading {name} or {email}.")
         raise OfficeError(say(text, name=NAME, email=EMAIL))
     numbers = number_columns(people)
     wrong, seen = WrongLines(), dict[tuple[str, ...], int]()
@@ -98,7 +98,7 @@ def members_of(people: People, notes: list[str]) -> list[Member]:
         if address is None:
             text = " ".join(cells[email or ""].split())
             problem = say("“{text}” is no mail address.", text=text[:80])
-            more = f" {say('Each member needs one line.')}" if text.count("@") > 1 else ""
+            more = " " + say("Each member needs one line.") if text.count("@") > 1 else ""
             wrong.add(line, f"{problem}{more}")
             continue
         name = name.replace(f"<{address}>", "").strip()
@@ -111,7 +111,7 @@ def members_of(people: People, notes: list[str]) -> list[Member]:
         # Father and son can share name and address.
         who = key(name), address.lower(), *(key(cells[heading]) for heading in numbers)
         if (before := seen.setdefault(who, line)) != line:
-            text = (
+            text = later(
                 "This is the same member as in line {line}. Each member needs one line, or another "
                 "number in a column “{heading}”."
             )
@@ -134,7 +134,7 @@ def shared_lines(people: People) -> list[str]:
     found = [" ".join(text.split()) for text in texts if _SEVERAL.search(text.strip())]
     if not found:
         return []
-    text = "“{name}”: one line has one vote. Two members need two lines."
+    text = later("“{name}”: one line has one vote. Two members need two lines.")
     notes = [say(text, name=found[0])]
     if more := len(found) - 1:
         notes.append(

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from ballot.files.lists.people import People
 from ballot.files.sheets.cells import key
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError, Proxy
 from ballot.office.members.member_list import WrongLines, number_columns
 
@@ -86,15 +86,15 @@ def with_number(name: str, number: object) -> str:
 def _fault(member: Member, cell: str, others: Sequence[Member], represented: set[int]) -> str:
     """Returns why this cell names nobody who can vote for a member, or nothing."""
     if not others:
-        text = "“{proxy}” should vote for {name}, and is not on this list."
+        text = later("“{proxy}” should vote for {name}, and is not on this list.")
         return say(text, proxy=cell[:80], name=member.name)
     if len(others) > 1:
-        text = "Several members are called “{name}”. Write the mail address instead."
+        text = later("Several members are called “{name}”. Write the mail address instead.")
         return say(text, name=cell[:80])
     if others[0].number == member.number:
         return say("{name} cannot vote for {name}. Leave the cell empty.", name=member.name)
     if others[0].number in represented:
-        text = "{proxy} has a proxy, and so cannot vote for {name}."
+        text = later("{proxy} has a proxy, and so cannot vote for {name}.")
         return say(text, proxy=others[0].name, name=member.name)
     return ""
 

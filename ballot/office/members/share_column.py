@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from ballot.files.lists.people import People, weight_columns, weight_headings
 from ballot.files.sheets.decimals import AmbiguousNumber, decimal_sign, parts_of, without_spaces
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member, OfficeError
 from ballot.office.members.member_list import WrongLines, totals
@@ -45,7 +45,7 @@ def with_shares(
     for (member, person), cell, number in zip(rows, cells, plain, strict=True):
         share = parts_of(number, sign)
         if isinstance(share, str):
-            text = "{name} has the share “{share}”: {reason}"
+            text = later("{name} has the share “{share}”: {reason}")
             wrong.add(person.line, say(text, name=member.name, share=cell[:40], reason=share))
         else:
             shares[member.number] = share
@@ -58,14 +58,16 @@ def _column(people: People, wanted: str) -> str:
     known = listing(f"“{each}”" for each in people.headings)
     if wanted:
         if (heading := people.column(wanted)) is None:
-            text = "No column has the heading “{name}”. The list has these: {headings}"
+            text = later("No column has the heading “{name}”. The list has these: {headings}")
             raise OfficeError(say(text, name=wanted[:80], headings=known))
         return heading
     if (named := people.column(HEADING)) is not None:
         return named
     found = weight_columns(people) or weight_headings(people)
     if len(found) != 1:
-        text = "Which column has the shares? Call it “{name}”. The list has these: {headings}"
+        text = later(
+            "Which column has the shares? Call it “{name}”. The list has these: {headings}"
+        )
         raise OfficeError(say(text, name=HEADING, headings=known))
     return found[0]
 
@@ -78,7 +80,7 @@ def one_share(text: str) -> int:
     except AmbiguousNumber as error:
         found = str(error)
     if isinstance(found, str):
-        problem = "The share “{share}” is not possible: {reason}"
+        problem = later("The share “{share}” is not possible: {reason}")
         raise OfficeError(say(problem, share=text[:40], reason=found))
     return found
 

@@ -30,7 +30,7 @@ from ballot.election.messages import Definition, Paper
 from ballot.election.opening import ENVELOPES
 from ballot.election.projections import SUMMARY, Figures
 from ballot.election.state import Opening
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.i18n.numbers import listing
 from ballot.office.loops import Loops
 from ballot.replication.messages import Record
@@ -154,7 +154,7 @@ class Contested(ServiceUnavailableException):
     """These elections belong to different votes that claim the same address."""
 
     def __init__(self, keys: Sequence[str]) -> None:
-        text = (
+        text = later(
             "Several votes claim this address: {keys}. Tell the officers: the wrong one must be "
             "declared void."
         )

@@ -11,7 +11,7 @@ from litestar.exceptions import (
 )
 from litestar.params import FromPath, QueryParameter
 
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.web.base.api_types import ElectionDetails
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.responses import NOT_CONNECTED
@@ -32,7 +32,7 @@ async def find(
     if known is None and not reader.connected:
         raise ServiceUnavailableException(NOT_CONNECTED)
     if known is None and (found := reader.known(key)) is not None and found.unreadable:
-        text = "This site is older than the nodes, and cannot read {key}. Ask another site."
+        text = later("This site is older than the nodes, and cannot read {key}. Ask another site.")
         raise ServiceUnavailableException(say(text, key=key))
     if known is None:
         raise NotFoundException(say("There is no election {key}.", key=key))

@@ -8,6 +8,7 @@ from typing import Any
 from litestar import MediaType, Response
 from litestar.response import Redirect
 
+from ballot.i18n.language import later
 from ballot.report.html import Site, fill
 
 NO_CACHE = {"cache-control": "no-store"}
@@ -28,7 +29,7 @@ def html(text: str, status: int = 200, headers: Mapping[str, str] | None = None)
     return Response(text, media_type=MediaType.HTML, status_code=status, headers=headers)
 
 
-NOT_CONNECTED = "This site cannot reach its elections now. It tries again every second."
+NOT_CONNECTED = later("This site cannot reach its elections now. It tries again every second.")
 
 
 def message_page(site: Site, title: str, text: str) -> str:

@@ -217,11 +217,15 @@ def _took_over(old: MapState, pause: Pause, new: MapState) -> str:
     is_back, lost = new.writer == pause.writer, _lost(pause, new)
     name, time = new.writer, duration(new.at - pause.since)
     if lost is None:
-        text = "{name} writes again after {time}" if is_back else "{name} took over after {time}"
+        text = (
+            later("{name} writes again after {time}")
+            if is_back
+            else later("{name} took over after {time}")
+        )
         said = say(text, name=name, time=time)
     elif lost <= 0:
-        text = "{name} took over after {time}; no ballot lost"
-        text = "{name} writes again after {time}; no ballot lost" if is_back else text
+        text = later("{name} took over after {time}; no ballot lost")
+        text = later("{name} writes again after {time}; no ballot lost") if is_back else text
         said = say(text, name=name, time=time)
     elif is_back:
         said = say_count(

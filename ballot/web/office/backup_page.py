@@ -18,7 +18,7 @@ from litestar.datastructures import UploadFile
 from litestar.di import NamedDependency
 
 from ballot.election.messages import Definition, credential_hash
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.office.actions import OfficerActions
 from ballot.office.backup import Saved, backup_of, locked, unlocked
 from ballot.office.clock import now_ms
@@ -115,7 +115,7 @@ async def restore_form(
         token, sent = await _link_first(request)
         async with office.passphrases:
             if not await _is_officer(office, token):
-                text = (
+                text = later(
                     "This link is not that of an officer of a vote. If you have several, take the "
                     "one that you had before the site was lost."
                 )
@@ -195,7 +195,7 @@ async def _restore(office: Office, saved: Saved, token: str) -> None:
         raise OfficeError(say("This link is not that of an officer of this vote."))
     with store.change():
         if store.vote(key) is not None:
-            text = "{community} has this vote already."
+            text = later("{community} has this vote already.")
             raise OfficeError(say(text, community=office.community))
         store.save(msgspec.structs.replace(vote, guests=officers))
         store.replace_members(key, saved.members)
@@ -210,7 +210,7 @@ async def _sealed(office: Office, key: str) -> dict[str, Definition]:
     found = [await office.reader.election(each) for each in questions]
     sealed = {known.key: known.sealed for known in found if known is not None}
     if not sealed or len(sealed) < len(questions):
-        text = (
+        text = later(
             "This site does not know the vote {key}. If it was not sealed, write it again. Else "
             "try again in a minute."
         )

@@ -17,7 +17,7 @@ from litestar.response import Redirect
 from ballot.client import Elections, new_id
 from ballot.cluster.node import link_sites
 from ballot.election.messages import BackupMade, ReportDownload, credential_hash
-from ballot.i18n.language import language, say
+from ballot.i18n.language import language, later, say
 from ballot.office import sessions
 from ballot.office.actions import (
     NO_ANSWER,
@@ -118,7 +118,7 @@ class Office:
         """Reads a vote again that `vote_for` has given out. Raises NotFoundException."""
         vote = self.store.vote(key)
         if vote is None:
-            text = "The officers of {community} have no vote {key}."
+            text = later("The officers of {community} have no vote {key}.")
             raise NotFoundException(say(text, community=self.community, key=key))
         return vote
 

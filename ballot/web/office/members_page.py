@@ -22,7 +22,7 @@ from ballot.files.lists.links import personal_link
 from ballot.files.sheets.cells import without_formulas
 from ballot.files.sheets.decimals import AmbiguousNumber
 from ballot.files.sheets.xlsx import MEDIA_TYPE, workbook
-from ballot.i18n.language import languages, say, speaking
+from ballot.i18n.language import languages, later, say, speaking
 from ballot.i18n.numbers import exact
 from ballot.office.actions import LOOK_AGAIN, VoteState, mark
 from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
@@ -191,7 +191,7 @@ def _state(member: Member, view: VoteState) -> str:
     if member.request in view.request_ids:
         return say("Waits for an officer")
     if not member.code:
-        return say("Removed" if member.old_codes else "Not added")
+        return say(later("Removed") if member.old_codes else later("Not added"))
     if True in view.on_paper(member.code):
         return say("Votes on paper")
     if view.has_voted(member.code):
@@ -271,7 +271,7 @@ async def members_form(
                 notes=notes,
             )
         if vote.paper.shares and (without := [m for m in new.members if not m.share]):
-            text = "{name} has no share. Write one into the list."
+            text = later("{name} has no share. Write one into the list.")
             raise OfficeError(say(text, name=without[0].name))
         with office.store.change():
             changed = office.store.edit(vote.key, revision, members_by=officer.name)
@@ -280,7 +280,7 @@ async def members_form(
         pasted = "" if "asked" in sent else str(sent.get("text") or "")
         problem = str(error)
         if isinstance(error, AmbiguousNumber):
-            text = "{reason} Or choose below which sign stands before decimals."
+            text = later("{reason} Or choose below which sign stands before decimals.")
             problem = say(text, reason=problem)
         return _list_page(office, officer, vote, problem, text=pasted)
     notes += new.notes
@@ -312,12 +312,12 @@ async def _change(store: OfficeStore, changes: MemberChanges, vote: StoredVote, 
                     store.members(vote.key),
                 )
             except AmbiguousNumber as error:
-                text = "This list cannot be read. {reason}"
+                text = later("This list cannot be read. {reason}")
                 raise OfficeError(say(text, reason=error)) from None
             if doubt := new.doubt(""):
                 notes.append(doubt.question)
             if notes:
-                text = "{problem} Leave it out, and add the members again."
+                text = later("{problem} Leave it out, and add the members again.")
                 raise OfficeError(say(text, problem=notes[0]))
             await changes.add(click, new.members)
         case "invalid":

@@ -9,7 +9,7 @@ import msgspec
 
 from ballot.election.candidates import present, sentences
 from ballot.election.history import TURNOUT_STEP
-from ballot.i18n.language import address, say, say_count
+from ballot.i18n.language import address, later, say, say_count
 from ballot.i18n.numbers import clock
 from ballot.report.history import Line
 from ballot.report.html import Site, fill
@@ -18,7 +18,7 @@ from ballot.report.sentences import answer, rule_sentences
 from ballot.report.stages import Group, Stage
 from ballot.web.base.api_types import CopyInfo, ElectionDetails, ElectionInfo, Turnout
 
-NO_HISTORY = "This site cannot read the history of this vote now."
+NO_HISTORY = later("This site cannot read the history of this vote now.")
 
 PREVIEW_RESULTS_MAX = 3
 """How many results the preview of a list names."""
@@ -141,14 +141,14 @@ def copy_sentence(community: str, copy: CopyInfo | None) -> str:
         return say(
             "No copy of this election answers now. This page shows what the site has read last."
         )
-    text = "This page is made from the copy of another community, on {node}."
+    text = later("This page is made from the copy of another community, on {node}.")
     if copy.node.partition("-")[0] == community:
-        text = "This page is made from the copy of {community}, on {node}."
+        text = later("This page is made from the copy of {community}, on {node}.")
     where = say(text, community=community, node=copy.node)
     if copy.position is None or copy.behind is None:
         state = say("It is up to date.") if copy.up_to_date else say("It is catching up.")
     elif copy.behind:
-        text = "It has {entries} entries of the log, and lacks {behind}."
+        text = later("It has {entries} entries of the log, and lacks {behind}.")
         state = say(text, entries=copy.position, behind=copy.behind)
     else:
         state = say("It has all entries of the log: {n}.", n=copy.position)

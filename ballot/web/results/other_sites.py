@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from ballot.cluster.site_answer import ANSWER_SECONDS_MAX, fetch
 from ballot.election.messages import Definition
-from ballot.i18n.language import current, say, say_count
+from ballot.i18n.language import current, later, say, say_count
 from ballot.i18n.local_time import time_of_day
 from ballot.i18n.numbers import listing
 from ballot.report.result_page import SiteCount
@@ -39,18 +39,18 @@ COMPARE_SECONDS_MAX = 30.0
 PAGE_SECONDS_MAX = 3.0
 """How long a page waits for it. A later one shows it."""
 HASH_CHARS = 8
-NO_ANSWER = "did not answer"
-NOT_YET = "is still counting"
+NO_ANSWER = later("did not answer")
+NOT_YET = later("is still counting")
 COUNTING_SECONDS = 120.0
 """So long after the own count, a site that does not answer is probably still counting."""
-NOT_A_RESULT = "sent an answer that is not a result"
-OTHER_KEY = "sent the count of another election or community"
-TOO_LARGE = "another result, which is too large to compare"
-OTHER_RESULT = "another result"
-OTHER_HASH = "another hash of the same result"
-OTHER_LOG = "the same result, but from another log"
-BROKEN = "found that its log breaks a rule"
-WRONG_SIGNATURE = "its signature is wrong"
+NOT_A_RESULT = later("sent an answer that is not a result")
+OTHER_KEY = later("sent the count of another election or community")
+TOO_LARGE = later("another result, which is too large to compare")
+OTHER_RESULT = later("another result")
+OTHER_HASH = later("another hash of the same result")
+OTHER_LOG = later("the same result, but from another log")
+BROKEN = later("found that its log breaks a rule")
+WRONG_SIGNATURE = later("its signature is wrong")
 
 
 class OtherCount(SignedCount, frozen=True):
