@@ -28,28 +28,40 @@ SENTENCES = {
     **{kind: words.done for kind, words in WORDS_OF_KIND.items()},
 }
 """By the kind of a change. A text with `{names}` names the officers itself."""
-_OTHER_REQUEST = "for a change of another kind ({kind})"
-_OTHER_CHANGE = "There was a change of another kind: {kind}"
+_OTHER_REQUEST = later("for a change of another kind ({kind})")
+_OTHER_CHANGE = later("There was a change of another kind: {kind}")
 _OPENED = {
-    ("outer", ""): "{community} has opened the outer envelopes",
-    ("inner", ""): "{community} has opened the inner envelopes",
-    ("outer", "few"): "{community} found fewer than five ballots, and opened no outer envelopes",
-    ("inner", "few"): "{community} found fewer than five ballots, and opened no inner envelopes",
-    ("outer", "others"): "{community} has opened other outer envelopes before, and none of these",
-    ("inner", "others"): "{community} has opened other inner envelopes before, and none of these",
+    ("outer", ""): later("{community} has opened the outer envelopes"),
+    ("inner", ""): later("{community} has opened the inner envelopes"),
+    ("outer", "few"): later(
+        "{community} found fewer than five ballots, and opened no outer envelopes"
+    ),
+    ("inner", "few"): later(
+        "{community} found fewer than five ballots, and opened no inner envelopes"
+    ),
+    ("outer", "others"): later(
+        "{community} has opened other outer envelopes before, and none of these"
+    ),
+    ("inner", "others"): later(
+        "{community} has opened other inner envelopes before, and none of these"
+    ),
 }
 _DECLINED = {
-    "who": "members",
-    "time": "another time",
-    "community": "another community",
-    "candidate": "a candidate",
-    "new_name": "another one",
-    "tied": "candidates",
-    "winners": "another one",
-    "how": "in another way",
+    "who": later("members"),
+    "time": later("another time"),
+    "community": later("another community"),
+    "candidate": later("a candidate"),
+    "new_name": later("another one"),
+    "tied": later("candidates"),
+    "winners": later("another one"),
+    "how": later("in another way"),
 }
 """What the sentence of a declined request says in place of its names."""
-_MAILS = {"invitation": "the invitation", "reminder": "a reminder", "result": "the result"}
+_MAILS = {
+    "invitation": later("the invitation"),
+    "reminder": later("a reminder"),
+    "result": later("the result"),
+}
 
 
 class Line(msgspec.Struct, frozen=True):

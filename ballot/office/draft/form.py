@@ -140,7 +140,7 @@ def check_size(form: DraftForm) -> None:
     parts = (_texts(form), *map(_texts, form.questions))
     size = sum(len(text) for texts in parts for text in texts.values())
     if size > PAPER_CHARS_MAX:
-        text = (
+        text = later(
             "This ballot paper has {n} characters, and the limit is {most}. Shorten it, or move "
             "some questions to another vote."
         )
@@ -151,7 +151,7 @@ def length_fault(text: str, most: int = NAME_CHARS_MAX) -> str | None:
     """Returns what to say about a text that is too long, or None."""
     if len(text) <= most:
         return None
-    fault = "“{text}…” has {n} characters, and the limit is {most}. Shorten it."
+    fault = later("“{text}…” has {n} characters, and the limit is {most}. Shorten it.")
     return say(fault, text=" ".join(text[:30].split()), n=len(text), most=most)
 
 
@@ -199,7 +199,7 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
     elif questions:
         questions[0].about = form.about or msgspec.UNSET
     if questions and len(questions[0].about or "") > ABOUT_CHARS_MAX:
-        text = (
+        text = later(
             "The words for members and the text about the first question have more than {n} "
             "characters together. Shorten one of them."
         )
@@ -218,7 +218,7 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
     except ValueError as error:
         raise BadDraft(say("Reminders: {reason}.", reason=error)) from None
     if form.proxies and not limit_of(form.proxies):
-        text = "Votes for others: “{text}” is no number from 1."
+        text = later("Votes for others: “{text}” is no number from 1.")
         raise BadDraft(say(text, text=form.proxies[:20]))
     try:
         times = [time_ms(t, time_zone, only_once=True) for t in (form.opens, form.closes) if t]
@@ -372,7 +372,7 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
         if form.method == "motion" and (more := _majorities(form, by_share=by_share)):
             rules = more
     elif form.quorum or form.majority:
-        text = "This way to vote has no quorum and no majority. Empty these fields."
+        text = later("This way to vote has no quorum and no majority. Empty these fields.")
         raise BadDraft(say(text))
     if form.tie and form.method in OFFICERS_DECIDE_TIES:  # the form hides it for others
         rules["tie"] = "officers"
@@ -395,10 +395,10 @@ def _check_candidates(form: QuestionForm, *, is_secret: bool) -> None:
     if form.method == "motion":  # the form hides its candidates
         return
     if number > CANDIDATES_MAX:
-        text = "There are {n} candidates, and the limit is {most}. Split the question."
+        text = later("There are {n} candidates, and the limit is {most}. Split the question.")
         raise BadDraft(say(text, n=number, most=CANDIDATES_MAX))
     if is_secret and number > SECRET_CANDIDATES_MAX:
-        text = (
+        text = later(
             "There are {n} candidates, and the limit for secret ballots is {most}. Split the "
             "question."
         )
@@ -408,10 +408,10 @@ def _check_candidates(form: QuestionForm, *, is_secret: bool) -> None:
 def _check_share(form: QuestionForm) -> None:
     """Raises BadDraft if members with different numbers of votes cannot have this question."""
     if form.method.startswith("stv"):
-        text = "By share, members cannot rank for several seats. Choose another way to vote."
+        text = later("By share, members cannot rank for several seats. Choose another way to vote.")
         raise BadDraft(say(text))
     if form.tie and form.method in OFFICERS_DECIDE_TIES:
-        text = "By share, a lot decides ties: the history would say that two sums are equal."
+        text = later("By share, a lot decides ties: the history would say that two sums are equal.")
         raise BadDraft(say(text))
 
 
@@ -480,7 +480,7 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
         if fault := length_fault(name) or length_fault(link, ABOUT_CHARS_MAX):
             raise BadDraft(fault)
         if name.casefold() in names:
-            text = "“{name}” is there twice. Add what tells the two from each other."
+            text = later("“{name}” is there twice. Add what tells the two from each other.")
             raise BadDraft(say(text, name=name))
         names.add(name.casefold())
         stem = _stem(name)  # the same for all names without Latin letters
@@ -488,7 +488,7 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
         found[id] = Person(name, about=link or msgspec.UNSET)
     if form.none:
         if NOBODY.casefold() in names:
-            text = "“{name}” is there twice. Take it out of the list."
+            text = later("“{name}” is there twice. Take it out of the list.")
             raise BadDraft(say(text, name=NOBODY))
         if form.method not in ONE_SEAT and form.seats not in ("", "1"):
             raise BadDraft(say("“{name}” is for one seat only.", name=NOBODY))

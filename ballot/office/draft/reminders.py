@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.i18n.numbers import whole_number
 from ballot.office.clock import HOUR_MS
 
@@ -23,7 +23,7 @@ def hours_of(text: str) -> list[int]:
         raise ValueError(say("there can be at most {most}", most=TIMES_MAX))
     for word in words:
         if not 0 < (whole_number(word, 4) or 0) <= HOURS_MAX:
-            fault = "“{text}” is no number of hours from 1 to {most}"
+            fault = later("“{text}” is no number of hours from 1 to {most}")
             raise ValueError(say(fault, text=word[:20], most=HOURS_MAX))
     return [int(word) for word in words]
 

@@ -125,7 +125,9 @@ async def _counted(
     with suppress(JobError):
         async with _places:
             return await jobs.run(chosen_file.answer, name, content, method, seats, read)
-    text = "The file could not be counted here. `ballot count` has no limits of time and memory."
+    text = later(
+        "The file could not be counted here. `ballot count` has no limits of time and memory."
+    )
     return _problem(say(text))
 
 

@@ -224,11 +224,11 @@ async def _send(
         stage = say(stage_of(view.status).status)
         raise OfficeError(f"{stage}. {say('Nobody needs this mail now.')}")
     if not vote.backup_at:
-        text = "Download the backup first: only this site knows who has which link."
+        text = later("Download the backup first: only this site knows who has which link.")
         raise OfficeError(say(text))
     members = store.members(vote.key)
     if is_own and not to and _spoken(vote, members):
-        text = "Your members read several languages. Choose one to change its text."
+        text = later("Your members read several languages. Choose one to change its text.")
         raise OfficeError(say(text))
     mailing = mailings.mailing_of(form.id, kind, template, to)
     if mailing.id in view.mailings:  # the browser has sent the page again
@@ -266,7 +266,7 @@ async def _send(
         mailings.write(store, vote.key, mailing, now_ms())
     done = say_count(number, "{n} mail on the way.", "{n} mails on the way.")
     if needed := _needed(office):
-        return f"{done} {say('Time until all have left: {time}.', time=needed)}"
+        return done + " " + say("Time until all have left: {time}.", time=needed)
     return done
 
 

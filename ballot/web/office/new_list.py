@@ -19,7 +19,7 @@ from litestar.exceptions import ClientException
 from ballot.election.messages import VOTE
 from ballot.files.lists.people import read_people, weight_columns
 from ballot.files.reading import FileError
-from ballot.i18n.language import say, say_count
+from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError
 from ballot.office.members.language_column import HEADING as LANGUAGE
 from ballot.office.members.language_column import with_languages
@@ -61,7 +61,7 @@ class NewList(msgspec.Struct, frozen=True):
             )
             return DoubtfulRows("hidden", question, self.hidden)
         if asked != "total" and (found := totals(self.members)):
-            text = "“{name}” does not look like a name. Is it the total below the list?"
+            text = later("“{name}” does not look like a name. Is it the total below the list?")
             return DoubtfulRows("total", say(text, name=found[0].name), found)
         return None
 
@@ -117,7 +117,7 @@ def read_list(
             reason = str(error).replace(f"{file}: ", "It ").replace(f"{file}:", "Line ")
             raise OfficeError(say("This list cannot be read. {reason}", reason=reason)) from None
     if (number := len(present) + len(people.people)) > MEMBERS_MAX:
-        text = "With this list, the vote has {n} members, and the limit is {most}."
+        text = later("With this list, the vote has {n} members, and the limit is {most}.")
         raise OfficeError(say(text, n=number, most=MEMBERS_MAX))
     about_members = list[str]()
     members = [
@@ -129,10 +129,10 @@ def read_list(
     if shares is not None:
         members = with_shares(people, members, shares.column, shares.decimal)
     else:
-        text = "The column “{name}” is not used: each member has one vote."
+        text = later("The column “{name}” is not used: each member has one vote.")
         notes += [say(text, name=name) for name in weight_columns(people)]
     if people.hidden is None:
-        text = (
+        text = later(
             "This list does not say which rows are hidden, so all are members. Save it as xlsx, or "
             "compare the names."
         )

@@ -257,7 +257,7 @@ async def _count(
     """Enters the ballots of all questions. Raises OfficeError."""
     view, members = await office.changes(elections, vote).look()
     if half := [m.name for m in members if m.code and len(view.on_paper(m.code)) > 1]:
-        text = (
+        text = later(
             "Only some questions know that these members vote on paper: {names}. Mark them again, "
             "or give them a new link."
         )
@@ -285,14 +285,14 @@ async def _count(
             except JobError as error:
                 raise OfficeError(str(error)) from None
         elif question.needs_table and sum(number for number, _ in ballots[key]) < box:
-            text = "Choose a table with the ballots of “{title}”."
+            text = later("Choose a table with the ballots of “{title}”.")
             raise OfficeError(say(text, title=sealed.title))
     check_box(vote.sealed, box, ballots)
     if vote.secrecy == "secret":  # else some questions would close, and others not
         for key in ballots:
             others = view.from_browsers(key)
             if kind := needed(box, others):
-                text = (
+                text = later(
                     "It has {n} now. Change the closing time, so that more members can vote, or "
                     "declare the vote void."
                 )

@@ -253,7 +253,7 @@ def _quorums(vote: StoredVote, eligible: int, voted: int) -> list[str]:
                 needed, "The rules ask for {n} ballot.", "The rules ask for {n} ballots."
             )
             if voted >= needed:
-                text = f"{text} {say('This is reached.')}"
+                text = text + " " + say("This is reached.")
             found.append(answer(definition.title, text))
     return found
 

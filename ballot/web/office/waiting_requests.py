@@ -36,7 +36,7 @@ from ballot.election.paper_ballots import box_number
 from ballot.election.scores import choice_to_scores
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.waiting import ends_with
-from ballot.i18n.language import ENGLISH, current, say, say_count, speaking
+from ballot.i18n.language import ENGLISH, current, later, say, say_count, speaking
 from ballot.i18n.numbers import number
 from ballot.office.actions import Request, VoteState
 from ballot.office.database import Mailing, Member
@@ -272,10 +272,12 @@ class _Words:
             old = member.share if member else 0
             share = shares.get(hashed, old)
             if share != old:
-                text = "Votes: {new} in place of {old}."
+                text = later("Votes: {new} in place of {old}.")
                 facts.append(say(text, new=votes(share), old=votes(old)))
             if member and share != ((owner and owner.share) or old):
-                text = "The list of members would have another share for {name} than the count."
+                text = later(
+                    "The list of members would have another share for {name} than the count."
+                )
                 found.warnings.append(say(text, name=_name(member)))
             if member and self._view.has_ballot_or_slip(member.code):
                 facts.append(say("This member has voted, and this ballot will not count."))
@@ -286,7 +288,9 @@ class _Words:
     def _new_officers(self, action: ChangeOfficers, keys: Iterable[str]) -> Details:
         """Names say nothing about links: an officer could put a second own one beside any name."""
         present = [self._view.questions[key].officers for key in keys]
-        text = "{name} would be an officer with a personal link that this site does not know."
+        text = later(
+            "{name} would be an officer with a personal link that this site does not know."
+        )
         return Details(
             warnings=[
                 say(text, name=visible(each.name))
@@ -381,4 +385,6 @@ def _totals(contest: Contest, ballots: Ballots) -> str:
     pairs = [*((name, totals[id]) for id, name in names.items()), *others.items()]
     said = current().comma.join(f"{name} {number(total)}" for name, total in pairs)
     is_ranked = KIND_OF_METHOD[contest.method] == "r"
-    return say("First choices: {totals}" if is_ranked else "Totals: {totals}", totals=said)
+    return say(
+        later("First choices: {totals}") if is_ranked else later("Totals: {totals}"), totals=said
+    )
