@@ -12,7 +12,7 @@ import socket
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import Any
 
 from litestar import Request, Response, get, post
@@ -125,8 +125,13 @@ async def play(
     game = Game(killer, map, about)
     site = application(reader, routes=routes(game, reader))
     listener = socket.create_server(("127.0.0.1", 0))
+
+    async def watch() -> None:
+        with closing(map):
+            await reader.loops.start(map.step)
+
     async with serving(site, listener, on_stop=reader.streams.close), asyncio.TaskGroup() as tasks:
-        watching = tasks.create_task(map.run())
+        watching = tasks.create_task(watch())
         casting = tasks.create_task(load.run())
         with interrupted() as stop:
             announce(f"http://127.0.0.1:{listener.getsockname()[1]}{game.path}")

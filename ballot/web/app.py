@@ -244,7 +244,7 @@ def pages(
         reads_languages = asyncio.to_thread(languages)  # the log names damaged files
         tasks.append(asyncio.create_task(reads_languages))
         if opener is not None:
-            tasks.append(asyncio.create_task(opener.run()))
+            tasks.append(reader.loops.start(opener.step))
         for each in tasks:
             each.add_done_callback(_print_failure)
         try:

@@ -6,7 +6,8 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import NamedTuple, TypeVar
+from functools import partial
+from typing import TypeVar
 
 import msgspec
 from litestar.exceptions import ServiceUnavailableException
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 import otp
 from ballot.client import RETRYABLE, Elections
 from ballot.election.projections import Figures
+from ballot.office.clock import now_ms
 from ballot.replication.messages import Record
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.streams import Feed
@@ -43,7 +45,7 @@ AWAY_SECONDS_MIN = 1.0
 
 WATCHED_MAX = 5
 """Elections that a site watches at the same time. Maps of others show the state at load."""
-IDLE_SECONDS_MAX = 600.0
+IDLE_MS_MAX = 600_000
 """A map that nobody has asked for is not watched any longer."""
 
 T = TypeVar("T")
@@ -89,15 +91,10 @@ class MapWatcher:
         self._killed: dict[str, float] = {}
         self._answered: dict[str, float] = {}
 
-    async def run(self) -> None:
-        """Watches until it is cancelled."""
-        try:
-            while True:
-                await self.look()
-                paused = self.state is not None and not self.state.writer
-                await asyncio.sleep(PAUSE_POLL_SECONDS if paused else self._poll_seconds)
-        finally:
-            self.close()
+    async def step(self, now: int) -> float:
+        """Looks once. The next look comes sooner while no copy writes."""
+        state = await self.look()
+        return PAUSE_POLL_SECONDS if state is not None and not state.writer else self._poll_seconds
 
     def close(self) -> None:
         """Closes the connections."""
@@ -117,7 +114,7 @@ class MapWatcher:
                 for node in self.state.nodes
             )
             writer = "" if self.state.writer in names else self.state.writer
-            self._advance(replace(self.state, at=_now(), nodes=down, writer=writer))
+            self._advance(replace(self.state, at=now_ms(), nodes=down, writer=writer))
 
     async def look(self) -> MapState | None:
         """Asks all copies once, and returns the new state; None if no node answers."""
@@ -178,7 +175,7 @@ class MapWatcher:
         else:
             ballots, waiting = latest.casted_ballots if latest else 0, 0
         return MapState(
-            at=_now(),
+            at=now_ms(),
             key=self.key,
             title=self._title,
             status=status,
@@ -217,18 +214,14 @@ class MapWatcher:
             self.publish()
 
 
-def _now() -> int:
-    return time.time_ns() // 1_000_000
-
-
 # ------------------------------------------------------------ the maps of a site
 
 
-class Watched(NamedTuple):
+class Watched(msgspec.Struct):
     """A map that `task` keeps current, until nobody has asked for it for a while."""
 
     map: MapWatcher
-    idle: asyncio.Timeout
+    asked_at: int
     task: asyncio.Task[None]
 
 
@@ -241,17 +234,20 @@ class Maps:
 
     async def find(self, known: KnownElection) -> MapWatcher:
         """Returns the map of an election. Its state is None if no node answers."""
+        loops = self._reader.loops
         if watched := self._watched.get(known.key):
-            watched.idle.reschedule(asyncio.get_running_loop().time() + IDLE_SECONDS_MAX)
+            watched.asked_at = loops.clock()
+            if watched.map.state is None or watched.map.state.status != known.figures.status:
+                await watched.map.look()
             return watched.map
         exact, title = self._reader.live, known.sealed.title
         folders, feed = self._reader.folders, self._reader.feed
         map = MapWatcher(folders, known.key, title, feed, exact=exact)
         await map.look()
         if known.key not in self._watched and len(self._watched) < WATCHED_MAX:
-            idle = asyncio.timeout(IDLE_SECONDS_MAX)
-            task = asyncio.create_task(self._watch(map, idle))
-            self._watched[known.key] = Watched(map, idle, task)
+            task = loops.start(partial(self._step, map))
+            task.add_done_callback(lambda _: self._watched.pop(map.key).map.close())
+            self._watched[known.key] = Watched(map, loops.clock(), task)
         else:
             map.close()
         return map
@@ -263,14 +259,11 @@ class Maps:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _watch(self, map: MapWatcher, idle: asyncio.Timeout) -> None:
-        try:
-            async with idle:
-                await map.run()
-        except TimeoutError:
-            map.publish()  # browsers that still show the map ask for it, and it is watched again
-        finally:
-            del self._watched[map.key]
+    async def _step(self, map: MapWatcher, now: int) -> float | None:
+        if now - self._watched[map.key].asked_at < IDLE_MS_MAX:
+            return await map.step(now)
+        map.publish()  # browsers that still show the map ask for it, and it is watched again
+        return None
 
 
 def state_of(map: MapWatcher) -> MapState:

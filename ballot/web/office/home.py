@@ -38,6 +38,7 @@ from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import may_seal
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.forms import form_is
+from ballot.web.base.fresh import page_timeout
 from ballot.web.base.responses import go
 from ballot.web.office.context import (
     NotSignedIn,
@@ -49,7 +50,6 @@ from ballot.web.office.context import (
 )
 from ballot.web.results.counts import Counts
 
-ASKED_SECONDS_MAX = 2.0
 STEPS = (
     later("Ballot paper"),
     later("Members"),
@@ -133,7 +133,7 @@ async def _asked(office: Office, officer: SignedInOfficer, vote: StoredVote) -> 
     if not vote.sealed or vote.ended_at or not office.reader.folders:
         return ""
     try:
-        async with asyncio.timeout(ASKED_SECONDS_MAX):
+        async with page_timeout():
             view = await office.ask(officer, vote)
     except (OfficeError, TimeoutError):
         return ""

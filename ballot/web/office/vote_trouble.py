@@ -18,6 +18,7 @@ from ballot.report.opening_news import News, opening_news
 from ballot.report.sentences import answer
 from ballot.web.audit.log_jobs import broken_text
 from ballot.web.base.cluster_reader import opening_of
+from ballot.web.base.responses import NOT_CONNECTED
 from ballot.web.office.context import Office
 from ballot.web.results.counts import Counts
 
@@ -75,8 +76,7 @@ async def _news(office: Office, key: str, status: Status) -> News | None:
         return None
     known = office.reader.known(key)
     if known is None or (opening := await opening_of(office.reader, known)) is None:
-        text = "This site does not know the state of the envelopes yet. Load this page again."
-        return News(say(text))
+        return News(say(NOT_CONNECTED))
     if status == "sealed":
         text = "Voting can open as soon as the site of {community} has made its key."
         community = waits_for_key(opening)

@@ -8,8 +8,9 @@ a position for each question, since the sites can see their changes in another o
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 
 from ballot.election.history import Change
 from ballot.election.messages import Definition
@@ -56,6 +57,9 @@ class Topic:
         self._reader = reader
         self._changes: dict[str, list[Change]] = {question: [] for question in questions}
         self.channel = reader.streams.channel()
+        self.followed_at = reader.loops.clock()
+        """When it last had a reader, in ms since 1970."""
+        self._was_read = asyncio.Event()
 
     async def read(self) -> None:
         """Reads the nearest copies, and sends what is new."""
@@ -73,6 +77,13 @@ class Topic:
             self.channel.write(self._restart())
         elif any(len(self._changes[question]) > count for question, count in before.items()):
             self.channel.write(b"".join(self._events(before)))
+        self._was_read.set()
+
+    async def reaches(self, last_id: str) -> None:
+        """Waits until a read has found the changes up to an id."""
+        while self.positions(last_id) is None:
+            self._was_read.clear()
+            await self._was_read.wait()
 
     def all(self) -> tuple[HistoryChange, ...]:
         """Returns all changes, the oldest first."""
@@ -171,30 +182,31 @@ class Histories:
             if len(self._topics) >= TOPICS_MAX:
                 raise TooManyReaders
             topic = self._topics[key] = Topic(key, questions, self._reader)
-            task = asyncio.create_task(self._run(topic))
+            task = self._reader.loops.start(partial(self._step, topic))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         last_id = last_id[:ID_CHARS_MAX]
 
         async def begin() -> Callable[[], bytes]:
-            end = time.monotonic() + LATE_SECONDS
+            topic.followed_at = self._reader.loops.clock()
             await topic.read()
-            while last_id and topic.positions(last_id) is None and time.monotonic() < end:
-                await asyncio.sleep(POLL_SECONDS)
-                await topic.read()
+            if last_id:
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(topic.reaches(last_id), LATE_SECONDS)
             return lambda: topic.missed(last_id)
 
         return topic.channel.answer(begin, address)
 
-    async def _run(self, topic: Topic) -> None:
-        """Reads a topic again and again while it has readers."""
-        idle = 0.0
-        while idle <= 2 * LATE_SECONDS:  # the next reader may still wait for the first answer
-            await asyncio.sleep(POLL_SECONDS)
-            await topic.read()
-            idle = 0.0 if topic.channel.readers else idle + POLL_SECONDS
-        del self._topics[topic.key]
-        self._reader.streams.remove(topic.channel)
+    async def _step(self, topic: Topic, now: int) -> float | None:
+        """Reads a topic, or drops it. A new reader may wait `LATE_SECONDS` for its first answer."""
+        if topic.channel.readers:
+            topic.followed_at = now
+        elif now - topic.followed_at > 2_000 * LATE_SECONDS:
+            del self._topics[topic.key]
+            self._reader.streams.remove(topic.channel)
+            return None
+        await topic.read()
+        return POLL_SECONDS
 
     def close(self) -> None:
         """Stops reading."""

@@ -125,22 +125,21 @@ class Opener:
         self._places = asyncio.Semaphore(AT_ONCE_MAX)
         self._said: dict[str, str] = {}
 
-    async def run(self) -> None:
-        """Works until it is cancelled."""
-        while True:
-            secret = [each for each in self._reader.elections() if each.sealed.holders]
-            known = [each for each in secret if not each.closed]
-            try:
-                if known and self._reader.folders:
-                    if any(map(self._is_unchecked, known)):
-                        await self._ask_for_keys()
-                    sites = self._sites.values()
-                    async with Elections(self._reader.folders, sites=sites) as elections:
-                        await asyncio.gather(*(self._look(elections, each) for each in known))
-                await asyncio.gather(*map(self._forget, self._file.elections()))
-            except KeyFileError as error:
-                self._say("", str(error))
-            await asyncio.sleep(LOOK_SECONDS)
+    async def step(self, now: int) -> float:
+        """Looks once at all secret elections, and does what comes next for each."""
+        secret = [each for each in self._reader.elections() if each.sealed.holders]
+        known = [each for each in secret if not each.closed]
+        try:
+            if known and self._reader.folders:
+                if any(map(self._is_unchecked, known)):
+                    await self._ask_for_keys()
+                sites = self._sites.values()
+                async with Elections(self._reader.folders, sites=sites) as elections:
+                    await asyncio.gather(*(self._look(elections, each) for each in known))
+            await asyncio.gather(*(self._forget(key, now) for key in self._file.elections()))
+        except KeyFileError as error:
+            self._say("", str(error))
+        return LOOK_SECONDS
 
     @property
     def has_all_keys(self) -> bool:
@@ -408,14 +407,14 @@ class Opener:
 
     # ------------------------------------------------------------ the end
 
-    async def _forget(self, key: str) -> None:
+    async def _forget(self, key: str, now: int) -> None:
         """Deletes the keys of an election that does not need them any more."""
         known = self._reader.known(key)
         if known is None or known.definition is None:
             return
         has_ended = known.figures.closed_at or known.broken is not None
         # By the own clock: the writer could record any time, and deleted keys never come back.
-        is_old = has_ended and self._file.first_time(key, "ended") < time.time() - KEPT_SECONDS
+        is_old = has_ended and self._file.first_time(key, "ended") < now / 1000 - KEPT_SECONDS
         if is_old or await self._is_over(known):
             self._file.forget(key)
             self._audits.pop(key, None)

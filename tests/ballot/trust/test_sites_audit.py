@@ -181,10 +181,10 @@ async def test_a_site_stops_at_a_broken_rule_and_keeps_its_keys(world, capsys):
     assert capsys.readouterr().err.count("voters_removed: ") == 2  # once at CA, and once at MI
     forge(world, m.ElectionValidated)
     world.reads("MI")
-    await world.sites["MI"]._forget(KEY)
+    await world.sites["MI"]._forget(KEY, world.now)
     assert world.files["MI"].get(KEY, "key")
     world.now += 1000 * opener.KEPT_SECONDS + 1
-    await world.sites["MI"]._forget(KEY)
+    await world.sites["MI"]._forget(KEY, world.now)
     assert world.files["MI"].elections() == []
 
 
@@ -195,7 +195,7 @@ async def test_officers_can_declare_such_a_vote_void(world):
     await world.sites_work()
     await world.officer(m.InvalidateElection)
     assert world.reads("MI").stage().status == "Declared void"
-    await world.sites["MI"]._forget(KEY)
+    await world.sites["MI"]._forget(KEY, world.now)
     assert world.files["MI"].elections() == []
 
 
@@ -259,7 +259,7 @@ async def test_no_site_signs_before_the_day_of_an_inner_community_has_passed(wor
     await world.officer(m.ValidateElection)
     site, known = world.sites["MI"], world.reads("MI")
     for world.now, is_signed in ((really, False), (really + ABSENT_MS, True)):
-        await site._forget(KEY)
+        await site._forget(KEY, world.now)
         counts = Counts(site._reader, site._signer, opener=site)
         assert bool((await counts.result(known)).count.signature) == is_signed
 

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
+from pathlib import Path
 
 import pytest
 
 from ballot.election.projections import Figures
+from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.streams import Feed, Streams
-from ballot.web.map.watcher import AWAY_SECONDS_MIN, MapWatcher, Seen
+from ballot.web.map.watcher import AWAY_SECONDS_MIN, IDLE_MS_MAX, Maps, MapWatcher, Seen
+from tests.ballot.samples import definition
+from tests.ballot.web.sites import known
 
 
 def test_a_node_is_away_only_when_it_is_silent_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -29,3 +34,30 @@ def test_a_node_is_away_only_when_it_is_silent_for_a_while(monkeypatch: pytest.M
     assert shown(None) == "away"
     reader.killed(["MI-A-1"])
     assert shown(None) == "killed"
+
+
+def test_a_map_has_the_status_of_its_page_and_is_watched_until_nobody_asks(monkeypatch) -> None:
+    election, reader = known("lake/site", definition(), "open"), ClusterReader("MI", Path("none"))
+    looks, now = [], 0
+    reader.loops.clock = lambda: now
+
+    async def look(map):
+        looks.append(now)
+        map._advance(map._state({"MI-A-1": Seen("serve", 1, election.figures)}))
+        return map.state
+
+    async def run():
+        nonlocal now
+        maps = Maps(reader)
+        first = await maps.find(election)
+        election.figures = Figures("closed")
+        assert await maps.find(election) is first and first.state.status == "closed"
+        now = IDLE_MS_MAX - 1
+        await reader.loops.settle()
+        now = IDLE_MS_MAX
+        await reader.loops.settle()
+        assert looks[-1] == IDLE_MS_MAX - 1
+        assert await maps.find(election) is not first
+
+    monkeypatch.setattr(MapWatcher, "look", look)
+    asyncio.run(run())

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from ballot.election.history import Change
+from ballot.office.loops import Loops
 from ballot.web.base.streams import Streams
 from ballot.web.public import histories
 from ballot.web.public.histories import Histories
@@ -30,19 +31,20 @@ class Site:
 
     def __init__(self, **changes: list[Change]) -> None:
         self.changes = {"lake/one": [], **{key: [] for key in KEYS}, **changes}
+        self.now = 0
+        self.loops = Loops(lambda: self.now)
         reader = SimpleNamespace(streams=Streams(), history=self.history, known=lambda key: None)
+        reader.loops, self.reads = self.loops, 0
         self.histories = Histories(reader)  # type: ignore[arg-type]
-        self.read = asyncio.Event()
 
     async def history(self, key: str) -> list[Change]:
-        self.read.set()
+        self.reads += 1
         return [*self.changes[key]]
 
-    async def read_again(self) -> None:
-        """Waits until the site has read its copy twice."""
-        for _ in range(2):
-            self.read.clear()
-            await self.read.wait()
+    async def gets(self, *changes: Change, key: str = "lake/one") -> None:
+        """Gives the copy these changes, and lets the site read them."""
+        self.changes[key] = [*changes]
+        await self.loops.settle()
 
     def follow(self, last_id: str = "", key: str = "lake/one", questions: tuple = ()) -> SseReader:
         return SseReader(self.histories.follow(key, questions or (key,), last_id))
@@ -57,11 +59,6 @@ async def kinds(reader: SseReader, count: int) -> list[tuple[str, str]]:
     return found
 
 
-@pytest.fixture(autouse=True)
-def fast(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(histories, "POLL_SECONDS", 0.001)
-
-
 def test_a_reader_goes_on_at_another_site_without_a_change_missing_or_twice() -> None:
     async def run() -> None:
         first, second = Site(), Site()
@@ -73,14 +70,13 @@ def test_a_reader_goes_on_at_another_site_without_a_change_missing_or_twice() ->
         await reader.leave()
         second.changes["lake/one"] = [CREATED]  # its copy is late
         reader = second.follow(seen[-1][0])
-        await second.read_again()
+        await second.loops.settle()
         assert reader.wire.text == b""
-        second.changes["lake/one"] = [CREATED, OPENED]
+        await second.gets(CREATED, OPENED)
         await reader.events(1)
-        second.changes["lake/one"] = [CREATED, OPENED, CLOSED]
+        await second.gets(CREATED, OPENED, CLOSED)
         assert await kinds(reader, 1) == [(CLOSED.id, CLOSED.kind)]
-        second.changes["lake/one"] = [CREATED]  # another copy, which is late, changes nothing
-        await second.read_again()
+        await second.gets(CREATED)  # another copy, which is late, changes nothing
         assert reader.wire.text == b""
         await reader.leave()
 
@@ -102,6 +98,23 @@ def test_an_unknown_id_gets_everything_again(last_id: str, monkeypatch: pytest.M
     asyncio.run(run())
 
 
+def test_a_history_is_read_only_while_somebody_follows_it() -> None:
+    async def is_read_later(site: Site) -> bool:
+        site.now, before = site.now + 60_000, site.reads
+        await site.loops.settle()
+        return site.reads > before
+
+    async def run() -> None:
+        site = Site()
+        reader = site.follow()
+        await reader.events(1)
+        assert await is_read_later(site)
+        await reader.leave()
+        assert not await is_read_later(site)
+
+    asyncio.run(run())
+
+
 def test_after_a_recovery_the_same_number_has_another_id() -> None:
     async def run() -> None:
         site = Site()
@@ -109,7 +122,7 @@ def test_after_a_recovery_the_same_number_has_another_id() -> None:
         reader = site.follow()
         await reader.events(3)
         again = change(2, "recovered", run="x")
-        site.changes["lake/one"] = [CREATED, again]
+        await site.gets(CREATED, again)
         expected = [("", "restart"), (CREATED.id, CREATED.kind), (again.id, "recovered")]
         assert await kinds(reader, 3) == expected
         await reader.leave()
@@ -129,7 +142,7 @@ def test_the_questions_of_a_paper_have_one_history_whatever_their_order() -> Non
         assert last == f"{CREATED.id}.-"
         await reader.leave()
         reader = there.follow(last, "lake/board", KEYS)
-        there.changes[KEYS[0]] = [CREATED, OPENED]
+        await there.gets(CREATED, OPENED, key=KEYS[0])
         await reader.events(1)
         found = await kinds(reader, 2)
         assert sorted(found) == [

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import closing
-from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -30,6 +28,7 @@ from ballot.election.opening import keys_of, waits_for_key
 from ballot.election.projections import Figures
 from ballot.election.rules import ballots_counted, evolve
 from ballot.election.state import Election
+from ballot.office.clock import now_ms
 from ballot.replication.messages import START, Record, batch, entry_after
 from ballot.requests import LogPart, Projected
 from ballot.web.audit import audited_log
@@ -45,7 +44,7 @@ from tests.ballot.samples import KEY, ranked
 from tests.ballot.secret import CODES, NAMES, Vote, signer
 
 FIVE = CODES[:5]
-SECONDS_MAX = 60.0
+LOOKS_MAX = 100
 LOOKS = 5
 """After so many looks at all elections, a site has done what it can."""
 DAY_SECONDS = 86_400
@@ -71,9 +70,9 @@ class Cluster:
         self.keys = {name: signer(name).public_key().public_bytes_raw().hex() for name in NAMES}
         """What the sites say, None if one does not answer."""
         self.levels = dict.fromkeys(NAMES, LEVEL)
-        self.looks = dict.fromkeys(NAMES, 0)
+        self.running = {}
         self.openers = {}
-        self.tasks = self.asked = 0
+        self.tasks = self.asked = self.later_ms = 0
 
     # ------------------------------------------------------------ what sites call
 
@@ -144,37 +143,33 @@ class Cluster:
         self.openers[name] = Opener(Reader(name, self), Signer(name, signer(name)), file, sites)
         return self.openers[name], file
 
-    async def live(self, name):
-        """Runs a site, and starts it again each time that it is killed."""
-        while True:
-            site, file = self.site(name)
-            try:
-                await site.run()
-            except Killed:
-                continue
-            finally:
-                file.close()
+    async def step(self, name):
+        """Lets a site look once. After it was killed, the next look is that of a new process."""
+        if name not in self.running:
+            self.running[name] = self.site(name)
+        site, file = self.running[name]
+        try:
+            await site.step(now_ms() + self.later_ms)
+        except Killed:
+            file.close()
+            del self.running[name]
 
     def run(self, until=None, names=NAMES):
         """Runs sites until something is true, or until they have done what they can."""
-        looks = {name: self.looks[name] + LOOKS for name in names}
-
-        def looked():
-            return all(self.looks[name] >= looks[name] for name in names)
 
         async def run():
-            ended = asyncio.Event()
-            self.on_look = lambda: (until or looked)() and ended.set()
-            sites = asyncio.gather(*map(self.live, names))
-            waits = asyncio.create_task(ended.wait())
-            both = {sites, waits}
-            done, _ = await asyncio.wait(both, timeout=SECONDS_MAX, return_when="FIRST_COMPLETED")
-            for each in both:
-                each.cancel()
-            await asyncio.gather(*both, return_exceptions=True)
-            assert waits in done, done
+            for _ in range(LOOKS_MAX if until else LOOKS):
+                for name in names:
+                    if until and until():
+                        return
+                    await self.step(name)
+            assert until is None or until()
 
-        asyncio.run(run())
+        try:
+            asyncio.run(run())
+        finally:
+            while self.running:
+                self.running.popitem()[1][1].close()
 
 
 class Reader:
@@ -186,8 +181,6 @@ class Reader:
         self.community, self._cluster = community, cluster
 
     def elections(self):
-        self._cluster.looks[self.community] += 1
-        self._cluster.on_look()
         return [self.known(KEY)]
 
     def known(self, key):
@@ -211,7 +204,7 @@ def cluster(tmp_path, monkeypatch):
     monkeypatch.setattr(audited_log, "Elections", made)
     monkeypatch.setattr(opener, "ask_site", made.ask_site)
     monkeypatch.setattr(jobs, "run", made.run_task)
-    for name in ("LOOK_SECONDS", "KEYS_SECONDS", "PARTNER_SECONDS"):
+    for name in ("KEYS_SECONDS", "PARTNER_SECONDS"):
         monkeypatch.setattr(opener, name, 0)
     return made
 
@@ -344,10 +337,7 @@ def test_when_keys_are_deleted(cluster, monkeypatch, status, days, is_kept):
         cluster.vote.officer(ValidateElection)
     cluster.figures = {"status": status, "closed_at": 1 if days else 0}  # the writer says 1970
     cluster.run()
-    then = time.time() + days * DAY_SECONDS
-    monkeypatch.setattr(
-        opener, "time", SimpleNamespace(time=lambda: then, monotonic=time.monotonic)
-    )
+    cluster.later_ms = 1000 * days * DAY_SECONDS
     cluster.run()
     for name in NAMES:
         assert (cluster.kept(name) is not None) == is_kept
