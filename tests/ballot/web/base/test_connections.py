@@ -18,8 +18,10 @@ VOTE = "/vote/lake/board"
 
 
 @pytest.fixture
-def port() -> Iterator[int]:
+def port(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
     """A site for each test: the connections of an earlier one would still take places."""
+    for name in ("REQUEST_SECONDS_MAX", "STALLED_SECONDS"):  # no connection ends because of time
+        monkeypatch.setattr(server, name, 10 * SECONDS_MAX)
     election = known("lake/board", definition("motion", roll="codes"), "open")
     with running(StillReader([election])) as port:
         yield port
@@ -49,10 +51,9 @@ def test_silent_connections_never_keep_others_from_voting(port: int) -> None:
         assert silent[0].recv(1) == b""  # the oldest ones had to go
 
 
-def test_a_ballot_that_arrives_keeps_its_place(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_ballot_that_arrives_keeps_its_place(port: int) -> None:
     body = b"code=x"
     head = f"POST {VOTE} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
-    monkeypatch.setattr(server, "STALLED_SECONDS", SECONDS_MAX)  # this machine may be busy
     begun = connections(port, 1, head.encode() + body[:3])
     with begun as (ballot,), connections(port, server.CONNECTIONS_MAX + 10):
         assert get(port, VOTE)[0] == 200
