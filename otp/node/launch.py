@@ -7,6 +7,7 @@ authkey, only after the fork.
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import socket
@@ -21,13 +22,17 @@ from otp.zygote.zygote import Zygote
 def main() -> None:
     """Forks the zygote, then runs the node in this process."""
     ours, theirs = socket.socketpair()
+    gc.freeze()  # or the garbage collectors of both would search, and so copy, all these modules
     pid = os.fork()
     if pid == 0:
         _run_zygote(theirs)
     theirs.close()
+    gc.disable()  # imports leave hardly any garbage
     from otp.node import node  # only now: the zygote needs none of these modules
     from otp.supervisor.spawner import FirstZygote
 
+    gc.freeze()
+    gc.enable()
     node.main(FirstZygote(pid, ours))
 
 
