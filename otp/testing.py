@@ -199,7 +199,9 @@ T = TypeVar("T")
 EVENTUALLY_SECONDS = 10.0
 """Default timeout of `eventually`; long, because a busy machine is not an error."""
 POLL_SECONDS = 0.005
-"""`eventually` evaluates the condition at this interval."""
+"""`eventually` evaluates the condition at this interval at first."""
+POLL_SHARE, POLL_SECONDS_MAX = 0.2, 0.1
+"""Later it pauses for this share of the time so far, to leave the CPU to what it waits for."""
 
 
 class BreakableNode(StartedNode):
@@ -409,7 +411,7 @@ def eventually(
     Exceptions in `ignoring` count as false. Raises TimeoutError after `within` seconds, with `what`
     as the name of the condition, and its last value.
     """
-    deadline = time.monotonic() + within
+    begun = time.monotonic()
     never = threading.Event()
     while True:
         cause: Exception | None = None
@@ -419,8 +421,9 @@ def eventually(
                 return last
         except ignoring as error:
             cause = error
-        if time.monotonic() >= deadline:
+        waited = time.monotonic() - begun
+        if waited >= within:
             seen = f"{type(cause).__name__}: {cause}" if cause else repr(last)
             name = what or getattr(condition, "__qualname__", repr(condition))
             raise TimeoutError(f"{name}: not within {within:g} s; last: {seen}") from cause
-        never.wait(POLL_SECONDS)
+        never.wait(min(max(POLL_SECONDS, POLL_SHARE * waited), POLL_SECONDS_MAX, within - waited))

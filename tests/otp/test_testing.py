@@ -29,6 +29,13 @@ def test_eventually_names_the_condition_after_a_timeout() -> None:
         eventually(lambda: [], within=0)
 
 
+def test_eventually_asks_less_often_in_a_long_wait() -> None:
+    numbers = count()
+    with pytest.raises(TimeoutError):
+        eventually(lambda: next(numbers) < 0, within=0.5)
+    assert next(numbers) < 30  # not 100, as with the first interval
+
+
 def test_eventually_ignores_only_the_given_errors() -> None:
     answers: Iterator[int] = iter([1])
 
