@@ -7,9 +7,9 @@
 from __future__ import annotations
 
 import contextlib
-import gc
 import os
 import signal
+import tempfile
 from collections.abc import Iterator
 from pathlib import PurePath
 from typing import TYPE_CHECKING
@@ -20,6 +20,7 @@ from hypothesis import HealthCheck, settings
 
 from otp.client.run_dir import RUNS_DIR
 from tests.browser import SHARED_CHROMIUM, chromium
+from tests.gate import Gate
 from tests.orphans import describe, mark_session, survivors
 from tests.shared_node import Grow, SharedNode
 
@@ -58,14 +59,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.xdist_group(PurePath(item.path).name))
 
 
-def pytest_collection_finish() -> None:
-    """Keeps the garbage collector out of the tests' own objects, which would cost 0.3 s each time.
-
-    Some tests measure how long the product computes.
-    """
-    gc.freeze()
-
-
 @pytest.fixture(scope="session", autouse=True)
 def no_orphans() -> Iterator[None]:
     """Fails the session when a process that it started is left running at its end, and kills it."""
@@ -97,6 +90,13 @@ def on_shared_node(shared_node: SharedNode, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setenv(RUNS_DIR, shared_node.runs)
     yield shared_node.grow
     shared_node.clear()
+
+
+@pytest.fixture
+def gate() -> Iterator[Gate]:
+    """Where workers report to the test and wait for it. After the test, they all go on."""
+    with tempfile.TemporaryDirectory(prefix="gate", ignore_cleanup_errors=True) as folder:
+        yield Gate(folder)
 
 
 @pytest.fixture

@@ -9,8 +9,12 @@ from __future__ import annotations
 
 import os
 import uuid
+from collections.abc import Iterable
+from contextlib import suppress
 
 import psutil
+
+from otp.core.system.linux import subtree
 
 MARK = "OTP_TEST_SESSION"
 # How long processes that are about to end may take; a node stops its tree in less.
@@ -29,7 +33,15 @@ def mark_session() -> str:
 
 def marked(mark: str) -> list[psutil.Process]:
     """The processes that carry this mark and run: what was started under it, wherever it is."""
-    found = [process for process in psutil.process_iter() if _has(process, mark)]
+    return running(pid for pid in psutil.pids() if _has(pid, mark))
+
+
+def running(pids: Iterable[int]) -> list[psutil.Process]:
+    """The processes with these pids, except those that have exited."""
+    found = []
+    for pid in pids:
+        with suppress(psutil.NoSuchProcess):
+            found.append(psutil.Process(pid))
     return [process for process in found if _is_running(process)]
 
 
@@ -51,15 +63,14 @@ def describe(process: psutil.Process) -> str:
 
 
 def _running(mark: str) -> list[psutil.Process]:
-    me = psutil.Process()
-    found = {*me.children(recursive=True), *filter(lambda p: _has(p, mark), psutil.process_iter())}
-    return [process for process in found - {me} if _is_running(process)]
+    return list({*running(subtree(os.getpid())), *marked(mark)} - {psutil.Process()})
 
 
-def _has(process: psutil.Process, mark: str) -> bool:
-    try:
-        return mark in process.environ().get(MARK, "")
-    except psutil.Error:  # gone meanwhile, a zombie, or somebody else's
+def _has(pid: int, mark: str) -> bool:
+    try:  # not by psutil, which would parse the environment of each process of the machine
+        with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
+            return f"/{mark}".encode() in file.read()
+    except OSError:  # gone meanwhile, a zombie, or somebody else's
         return False
 
 

@@ -1,7 +1,7 @@
 """One node for all tests of a process: each test hangs its own children below the root.
 
-A node costs a test about half a second of CPU time, and children on a node that runs cost a tenth
-of that.
+A node costs a test about a third of a second of CPU time, and children on a node that runs cost a
+tenth of that.
 """
 
 from __future__ import annotations
@@ -21,15 +21,22 @@ from otp.zygote import faults
 RESTARTS_MAX = 1_000_000
 """The root never gives up, since it counts the restarts of all tests."""
 PRELOAD = (
+    "otp.tasks.runner",
     "tests.otp.programs",
     "tests.otp.counters",
     "tests.system.workers",
     "tests.system.odd_workers",
+    "tests.system.messages.task_workers",
     "tests.system.processes.care_workers",
 )
 """Small modules with the classes of workers. A worker of another module imports it."""
 
 Grow = Callable[[otp.Supervisor], BreakableNode]
+
+
+def _own_parts(node: otp.Node) -> set[int]:
+    """The pids of the node, its zygote, its mailroom and its logger."""
+    return {row.pid for row in node.processes() if row.path.partition("/")[0] != "root"}
 
 
 class SharedNode:
@@ -43,6 +50,7 @@ class SharedNode:
         self._folder = tempfile.TemporaryDirectory(prefix="otp")
         self.runs = os.path.join(self._folder.name, "runs")
         self._node: BreakableNode | None = None
+        self._parts: set[int] = set()
 
     def grow(self, tree: otp.Supervisor) -> BreakableNode:
         """Starts the children of `tree`. Their paths are the same as on a node of their own.
@@ -59,15 +67,23 @@ class SharedNode:
             self._node = launch(
                 BreakableNode, root, log="text", environ=environ, preload=PRELOAD, **self._options
             )
+            self._parts = _own_parts(self._node)
         for child in tree.children:
             self._node.start_child("/", child)
         return self._node
 
     def clear(self) -> None:
-        """Removes all children in reverse order, also those that the test has added."""
+        """Removes all children in reverse order, also those that the test has added.
+
+        If the test has killed a part of the node, such as its mailroom, the node is stopped: the
+        next test must not meet a restart that is under way.
+        """
         if self._node is None or self._node.lifeline.exit_reason():
             return
         self._node.heal()
+        if _own_parts(self._node) != self._parts:
+            self.stop()
+            return
         for child in reversed(self._node.which_children()):
             with suppress(otp.SupervisorError):  # a temporary child has exited meanwhile
                 self._node.terminate_child("/", child.id)

@@ -254,7 +254,7 @@ SHOWN = [(block, words) for block, words in command_lines() if words[0] in ("otp
 @pytest.mark.parametrize("shown", SHOWN, ids=lambda shown: f"{shown[0]} {' '.join(shown[1])}")
 def test_commands_exist_with_their_options(shown: tuple[Block, list[str]]) -> None:
     _, (program, command, *arguments) = shown
-    commands = parser(command) if program == "otp" else ballot.cli.command_line._parser()
+    commands = parser(command) if program == "otp" else ballot.cli.command_line._parser(command)
     assert isinstance(commands.parse_args([command, *arguments]), argparse.Namespace)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -13,17 +14,23 @@ NAMED = re.findall(r"\| `([\w/]+\.py)(?:::(\w+))?` \|$", (TESTS / "PROMISES.md")
 LONG = "pytest.mark.long"
 
 
+@cache
+def quick_tests(file: str) -> set[str]:
+    """The functions of a file that neither it nor they mark as long."""
+    body = ast.parse((TESTS / file).read_text(encoding="utf-8")).body
+    settings = [ast.unparse(node) for node in body if isinstance(node, ast.Assign)]
+    if any("pytestmark" in setting and LONG in setting for setting in settings):
+        return set()
+    return {
+        node.name
+        for node in body
+        if isinstance(node, ast.FunctionDef) and LONG not in map(ast.unparse, node.decorator_list)
+    }
+
+
 @pytest.mark.parametrize(("file", "function"), NAMED, ids=["::".join(n) for n in NAMED])
 def test_the_witness_of_a_promise_is_quick(file: str, function: str) -> None:
-    module = ast.parse((TESTS / file).read_text(encoding="utf-8"))
-    for statement in module.body:
-        if isinstance(statement, ast.Assign):
-            assert "pytestmark" not in ast.unparse(statement) or LONG not in ast.unparse(statement)
-    functions = {node.name: node for node in module.body if isinstance(node, ast.FunctionDef)}
-    if function:
-        assert function in functions
-        marks = [ast.unparse(decorator) for decorator in functions[function].decorator_list]
-        assert LONG not in marks
+    assert function in quick_tests(file) if function else quick_tests(file)
 
 
 def test_the_list_is_read() -> None:

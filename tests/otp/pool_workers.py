@@ -6,12 +6,13 @@ import os
 import signal
 
 import otp
+from tests.gate import Gate
 
 
 class Wait(otp.Request[int], frozen=True):
-    """Returns the worker's number as soon as the file exists."""
+    """Returns the worker's number as soon as the gate is open, or at once without a gate."""
 
-    file: str
+    gate: Gate | None = None
     customer: str = ""
 
 
@@ -29,6 +30,6 @@ class Worker(otp.GenServer):
         if isinstance(request, Die):
             os.kill(os.getpid(), signal.SIGKILL)
             return None
-        while not os.path.exists(request.file):
-            os.sched_yield()
+        if request.gate is not None:
+            request.gate.wait()
         return self.number

@@ -10,10 +10,11 @@ import pytest
 
 import otp
 from otp.testing import Start, eventually
+from tests.gate import Gate
 from tests.otp.pool_workers import Die, Wait, Worker
 from tests.otp.programs import Command
 from tests.shared_node import Grow
-from tests.system.help import row
+from tests.system.help import restart_mailroom, row
 
 
 @pytest.fixture
@@ -38,13 +39,12 @@ def node(on_shared_node: Grow, tree: otp.Supervisor) -> otp.Node:
     return on_shared_node(tree)
 
 
-def test_a_slow_call_blocks_nobody_else(node: otp.Node, tmp_path: Path, log: Path) -> None:
-    later = tmp_path / "later"
+def test_a_slow_call_blocks_nobody_else(node: otp.Node, gate: Gate) -> None:
     with ThreadPoolExecutor(1) as threads:
-        slow = threads.submit(node.call, "pool", Wait(str(later)))
-        eventually(log.exists)
-        numbers = {node.call("pool", Wait(str(log))) for _ in range(5)}
-        later.touch()
+        slow = threads.submit(node.call, "pool", Wait(gate))
+        gate.arrived()
+        numbers = {node.call("pool", Wait()) for _ in range(5)}
+        gate.open()
         assert numbers | {slow.result()} == {0, 1}
 
 
@@ -52,15 +52,14 @@ def test_a_crash_costs_one_call_and_starts_one_worker(node: otp.Node, log: Path)
     for _ in range(6):  # more than the default `max_restarts`
         with pytest.raises(otp.ServerDown):
             node.call("pool", Die())
-        assert node.call("pool", Wait(str(log))) in (0, 1)
+        assert node.call("pool", Wait()) in (0, 1)
     assert log.read_text().split().count("Die") == 6
     eventually(lambda: sum(row(node, f"root/pool/{one}").restarts for one in (0, 1)) == 6)
 
 
-def test_a_customer_has_one_worker(node: otp.Node, log: Path) -> None:
-    log.touch()
+def test_a_customer_has_one_worker(node: otp.Node) -> None:
     numbers = {
-        customer: {node.call("by_key", Wait(str(log), customer)) for _ in range(3)}
+        customer: {node.call("by_key", Wait(customer=customer)) for _ in range(3)}
         for customer in "abcdef"
     }
     assert all(len(workers) == 1 for workers in numbers.values())
@@ -68,27 +67,21 @@ def test_a_customer_has_one_worker(node: otp.Node, log: Path) -> None:
     assert otp.replica("by_key", "a", 3) == f"by_key/{numbers['a'].pop()}"
 
 
-def test_a_pool_outlives_the_mailroom(node: otp.Node, log: Path) -> None:
-    log.touch()
-    node.kill("mailroom")
-    answer = eventually(
-        lambda: [node.call("pool", Wait(str(log)))], ignoring=(otp.Disconnected, otp.NotRunning)
-    )
-    assert answer[0] in (0, 1)
+def test_a_pool_outlives_the_mailroom(otp_start: Start, tree: otp.Supervisor) -> None:
+    node = otp_start(tree)
+    restart_mailroom(node)
+    assert node.call("pool", Wait()) in (0, 1)
 
 
-def test_scale_under_load(
-    otp_main: Command, otp_start: Start, tree: otp.Supervisor, log: Path
-) -> None:
+def test_scale_under_load(otp_main: Command, otp_start: Start, tree: otp.Supervisor) -> None:
     node = otp_start(tree)  # `otp scale` changes only children of the declared tree
-    log.touch()
     stop = threading.Event()
     numbers: set[int] = set()
 
     def call() -> int:
         calls = 0
         while not stop.is_set():
-            numbers.add(node.call("pool", Wait(str(log))))
+            numbers.add(node.call("pool", Wait()))
             calls += 1
         return calls
 

@@ -18,8 +18,9 @@ from otp.client.run_dir import socket_in
 from otp.core.codec import decode_envelope, encode
 from otp.core.frames import HELLO, MSGPACK, Envelope
 from otp.core.requests import ProcessInfo
+from otp.core.system.linux import children, subtree
 from otp.testing import eventually
-from tests.orphans import MARK, mark_session, marked
+from tests.orphans import MARK, mark_session, marked, running
 from tests.system import workers as w
 
 GONE_SECONDS_MAX = 10.0
@@ -32,10 +33,7 @@ AUTHKEY = b"a key of the tests"
 
 def assert_gone(pids: Iterable[int], seconds: float = GONE_SECONDS_MAX) -> None:
     """None of these is alive after a while (a zombie that its parent leaves lying is not)."""
-    processes = []
-    for pid in pids:
-        with contextlib.suppress(psutil.NoSuchProcess):
-            processes.append(psutil.Process(pid))
+    processes = running(pids)
     eventually(lambda: not any(map(_alive, processes)), within=seconds, what=f"end of {processes}")
 
 
@@ -60,20 +58,19 @@ def _alive(process: psutil.Process) -> bool:
 
 def family(pid: int) -> set[int]:
     """A process and all below it."""
-    return {pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))}
+    return set(subtree(pid))
 
 
 def strangers(node: otp.StartedNode) -> list[psutil.Process]:
     """What runs below a node and is neither a part of it nor a worker."""
-    below = psutil.Process(node.pid).children(recursive=True)
+    below = running(family(node.pid) - {node.pid})
     return [process for process in below if "otp.zygote.zygote" not in process.cmdline()]
 
 
 def spares(node: otp.Node) -> list[psutil.Process]:
     """What the zygote has forked and no child is."""
-    zygote = psutil.Process(row(node, "zygote").pid)
-    known = {info.pid for info in node.processes()}
-    return [child for child in zygote.children() if child.pid not in known]
+    forked = children(row(node, "zygote").pid)
+    return running(forked - {info.pid for info in node.processes()})
 
 
 def row(node: otp.Node, path: str) -> ProcessInfo:
@@ -93,6 +90,12 @@ def restart(node: otp.Node, path: str) -> None:
         return found.state == "running" and found.pid != killed
 
     eventually(next_one_runs)
+
+
+def restart_mailroom(node: otp.Node) -> None:
+    """Kills the mailroom, and waits for the next one. A call then needs no second attempt."""
+    with node.expect(otp.ChildStarted, "otp/mailroom"):
+        node.kill("mailroom")
 
 
 def start_problem(node: otp.Node, child: otp.ChildSpec) -> str:
@@ -160,7 +163,7 @@ class Raw:
     def __init__(self, address: str | tuple[str, int]) -> None:
         family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
         self.sock = socket.socket(family, socket.SOCK_STREAM)
-        self.sock.settimeout(10)
+        self.sock.settimeout(PATIENCE_SECONDS)
         self.sock.connect(address)
 
     def __enter__(self) -> Self:

@@ -13,7 +13,8 @@ from typing import Any, Literal
 
 import otp
 from otp.core.system.notify import notify_ready
-from tests.system.workers import Pid, wait_for_ever
+from tests.gate import Gate
+from tests.system.workers import Counter, Pid, wait_for_ever
 
 # ---------------------------------------------------------------- starts that fail
 
@@ -49,9 +50,8 @@ class Ignores(otp.GenServer):
 
 
 class HangsInInit(otp.GenServer):
-    def __init__(self, file: str) -> None:
-        Path(file).touch()
-        wait_for_ever()
+    def __init__(self, gate: Gate) -> None:
+        gate.wait()
 
 
 # ---------------------------------------------------------------- functions
@@ -89,7 +89,7 @@ def notifies(file: str) -> None:
     wait_for_ever()
 
 
-def cleans_up(file: str) -> None:
+def cleans_up(file: str, gate: Gate) -> None:
     """Ends in order on SIGTERM, and says so."""
 
     def ends(*_: object) -> None:
@@ -97,14 +97,12 @@ def cleans_up(file: str) -> None:
         sys.exit(0)
 
     signal.signal(signal.SIGTERM, ends)
-    Path(file).write_text("ready", encoding="utf-8")
-    wait_for_ever()
+    gate.wait()
 
 
-def ignores_sigterm(file: str) -> None:
+def ignores_sigterm(gate: Gate) -> None:
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    Path(file).touch()
-    wait_for_ever()
+    gate.wait()
 
 
 class Tidy(otp.GenServer):
@@ -292,13 +290,13 @@ class Parrot(otp.GenServer):
 
 
 class Slow(otp.GenServer):
-    """Loops for ever if it is asked to."""
+    """Hangs if it is asked to."""
 
-    call_timeout = 0.05
+    call_timeout = 1.0
 
     def handle_call(self, request: bool, sender: otp.From[bool]) -> bool:
-        while request:
-            pass
+        if request:
+            wait_for_ever()
         return request
 
 
@@ -318,3 +316,20 @@ class Locks(otp.GenServer):
 
     def handle_call(self, request: str, sender: otp.From[Any]) -> Any:
         return threading.Lock()
+
+
+def clans(max_restarts: int = 100) -> otp.Supervisor:
+    """Workers and programs with all kinds of descendants."""
+    twice = "(setsid sleep 1001 &) & exec sleep 1002"
+    deaf = "trap '' TERM; sleep 1003; true"
+    return otp.Supervisor(
+        "root",
+        max_restarts=max_restarts,
+        children=[
+            otp.ChildSpec("clan", Clan),
+            otp.ChildSpec("counter", Counter),
+            otp.ChildSpec("function", waits),
+            otp.ChildSpec("twice", command=["sh", "-c", twice]),
+            otp.ChildSpec("deaf", command=["sh", "-c", deaf], shutdown=0.2),
+        ],
+    )

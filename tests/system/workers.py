@@ -9,6 +9,7 @@ import threading
 from typing import Any
 
 import otp
+from tests.gate import Gate
 
 
 def wait_for_ever() -> None:
@@ -39,13 +40,16 @@ class Leave(otp.Request[None], frozen=True):
 
 
 class Block(otp.Request[None], frozen=True):
-    """Never reply, and never read again."""
+    """Wait at the gate, and read nothing meanwhile."""
+
+    gate: Gate
 
 
 class Later(otp.Request[str], frozen=True):
-    """Reply from a timer."""
+    """Reply from a timer. Report at the gate, if there is one."""
 
     seconds: float
+    gate: Gate | None = None
 
 
 class Waiting(otp.Request[int], frozen=True):
@@ -117,9 +121,11 @@ class Counter(otp.GenServer):
                 sys.exit("left")
             case Leave(reason):
                 raise otp.Stop(reason)
-            case Block():
-                wait_for_ever()
-            case Later(seconds):
+            case Block(gate):
+                gate.wait()
+            case Later(seconds, gate):
+                if gate is not None:
+                    gate.report()
                 self.waiting.append(sender)
                 self.send_after(seconds, Answer())
                 return otp.NoReply
@@ -193,6 +199,13 @@ class AskVia(otp.Request[str], frozen=True):
     n: int
 
 
+class Relay(otp.Request[None], frozen=True):
+    """Call that server with this request, and wait for its reply."""
+
+    to: str
+    request: Block
+
+
 class Pursue(otp.Request[str], frozen=True):
     """The same by send_request: the reply comes when that one has."""
 
@@ -228,6 +241,8 @@ class Watcher(otp.GenServer):
                 return self.asked(to, n, seconds)
             case AskVia(key, n):
                 return self.asked(otp.Via("keys", key), n, 5.0)
+            case Relay(to, block):
+                self.call(to, block, timeout=60)
             case Pursue(to, n):
                 self.send_request(to, Add(n), lambda r, e: sender.reply(_said(r, e)))
                 return otp.NoReply
@@ -246,7 +261,7 @@ class Watcher(otp.GenServer):
             self.seen.append(f"exit {message.process} {message.reason.kind}")
 
 
-Asked = Watch | WatchVia | Unwatch | Tie | Untie | Seen | Pid | Ask | AskVia | Pursue
+Asked = Watch | WatchVia | Unwatch | Tie | Untie | Seen | Pid | Ask | AskVia | Relay | Pursue
 
 
 class Frail(Watcher):

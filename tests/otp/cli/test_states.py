@@ -17,7 +17,8 @@ import otp
 from otp.cli.view import state_text
 from otp.core.states import STATES, Name, is_down
 from otp.testing import Start, eventually
-from tests.otp.programs import Command
+from tests.gate import Gate
+from tests.otp.programs import SECONDS_MAX, Command
 from tests.ports import ports_in_a_row
 from tests.system import odd_workers as odd
 from tests.system.processes.test_dashboard import Visitor
@@ -27,15 +28,13 @@ DOWN: set[Name] = {"starting", "unready", "waiting", "restarting", "failed", "un
 """The states of children that should run, and do not."""
 
 
-def tree(folder: Path) -> otp.Supervisor:
+def tree(folder: Path, gate: Gate) -> otp.Supervisor:
     """Each child has the id of the state in which it will be."""
 
     def child(id: Name, *command: str, **fields: object) -> otp.ChildSpec:
         return otp.ChildSpec(id, command=command or ("sleep", "1000"), **fields)  # type: ignore[arg-type]
 
-    hangs = otp.ChildSpec(
-        "starting", start=odd.HangsInInit, args={"file": str(folder / "x")}, autostart=False
-    )
+    hangs = otp.ChildSpec("starting", start=odd.HangsInInit, args={"gate": gate}, autostart=False)
     never = {"exec": ["false"], "timeout": "10m"}
     ignores_term = "sh", "-c", f"trap '' TERM; touch {folder}/y; sleep 1000"
     return otp.Supervisor(
@@ -60,12 +59,12 @@ def tree(folder: Path) -> otp.Supervisor:
 
 
 def test_everything_reads_the_same_list(
-    otp_start: Start, otp_main: Command, tmp_path: Path
+    otp_start: Start, otp_main: Command, tmp_path: Path, gate: Gate
 ) -> None:
     pytest.importorskip("jinja2")
     port = ports_in_a_row(2)
     web, metrics = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
-    node = otp_start(tree(tmp_path), web=web, metrics=metrics)
+    node = otp_start(tree(tmp_path, gate), web=web, metrics=metrics)
     node.terminate_child("/", "stopped")
 
     eventually((tmp_path / "y").exists)
@@ -95,7 +94,7 @@ def test_everything_reads_the_same_list(
         status = otp_main("status")
         lines = [line.partition(":")[0].rpartition("/")[2] for line in status.stdout.splitlines()]
         assert (status.returncode, {*lines}) == (3, DOWN)
-        with urllib.request.urlopen(f"http://{metrics}/metrics", timeout=10) as answer:
+        with urllib.request.urlopen(f"http://{metrics}/metrics", timeout=SECONDS_MAX) as answer:
             found = re.findall(r'otp_child_down{.*?child="(.*?)".*?} (.)', answer.read().decode())
         down = {path.rpartition("/")[2] for path, value in found if value == "1"}
         assert down == DOWN

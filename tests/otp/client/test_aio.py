@@ -154,7 +154,8 @@ def test_stop_ends_the_node_before_the_block_does(home: Path) -> None:
         async with aio.start(TREE) as node:
             assert await node.call("counter", Add(0)) == 10
             waiting = asyncio.create_task(node.call("counter", Wait()))
-            await asyncio.wait({waiting}, timeout=0)
+            await asyncio.wait({waiting}, timeout=0)  # it is sent
+            await node.call("counter", Add(0))  # and has arrived
             await node.stop()
             assert not psutil.pid_exists(node.pid)
             with pytest.raises(otp.Disconnected):

@@ -23,6 +23,7 @@ from otp.core.frames import CALL, CAST, ERROR, HELLO, INFO, MSGPACK, REPLY, Enve
 from otp.core.messages import KILLED
 from otp.core.transport import FrameSocket
 from otp.testing import eventually
+from tests.otp.programs import SECONDS_MAX
 
 PID = "<1.c1@fake>"
 
@@ -320,7 +321,7 @@ def test_close_wakes_up_a_waiting_thread(client: Client, mailroom: FakeMailroom)
     waiting.start()
     eventually(lambda: len(mailroom.received) == 1)
     client.close()
-    waiting.join(10)
+    waiting.join(SECONDS_MAX)
     assert ended
 
 

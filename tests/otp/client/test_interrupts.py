@@ -17,8 +17,9 @@ import pytest
 import otp
 from otp.testing import eventually
 from tests.otp.client.test_client import Ask, FakeMailroom, reply
+from tests.otp.programs import SECONDS_MAX
 from tests.shared_node import Grow
-from tests.system.messages.task_workers import square
+from tests.system.messages.task_workers import square, waits
 
 FILES = ("otp/client/client.py", "otp/client/node.py", "otp/core/transport.py")
 
@@ -128,10 +129,6 @@ def in_wait() -> Iterator[Callable[[], None]]:
     signal.signal(signal.SIGUSR1, before)
 
 
-def pause(_: int) -> None:
-    signal.pause()
-
-
 def test_tasks_and_executors_work_after_an_interrupt(
     on_shared_node: Grow, in_wait: Callable[[], None]
 ) -> None:
@@ -140,17 +137,17 @@ def test_tasks_and_executors_work_after_an_interrupt(
     executor = otp.Executor(node)
     other, task = node.start_task(square, 5), node.start_task(signal.pause)
     call = executor.submit(signal.pause)
-    stream = node.async_stream(pause, [1], max_concurrency=1)
-    waits: list[Callable[[], Any]] = [task.result, stream.__next__, call.result]
-    for wait in waits:
+    stream = node.async_stream(waits, [1], max_concurrency=1)
+    ways: list[Callable[[], Any]] = [task.result, stream.__next__, call.result]
+    for wait in ways:
         in_wait()
         with pytest.raises(Interrupt):
             wait()
-        assert node.start_task(square, 3).result(10) == 9
-    assert other.result(10) == 25
+        assert node.start_task(square, 3).result(SECONDS_MAX) == 9
+    assert other.result(SECONDS_MAX) == 25
     task.cancel()
     node.kill("pool/0")
     with pytest.raises(otp.TaskFailed, match="killed"):
-        call.result(10)
-    assert executor.submit(square, 4).result(10) == 16
+        call.result(SECONDS_MAX)
+    assert executor.submit(square, 4).result(SECONDS_MAX) == 16
     executor.shutdown()

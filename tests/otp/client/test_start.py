@@ -30,11 +30,7 @@ from otp.spec.tree import NodeOptions
 from otp.testing import Start, eventually
 from tests.otp import programs
 from tests.otp.programs import tree
-
-
-class Broken(otp.GenServer):
-    def __init__(self) -> None:
-        raise SystemExit("no licence")
+from tests.system.odd_workers import Exits
 
 
 def gone(pid: int) -> bool:
@@ -136,7 +132,7 @@ def test_a_node_exits_when_its_program_is_killed(home: Path) -> None:
 
 
 def test_a_child_that_does_not_start_is_named(home: Path) -> None:
-    broken = otp.Supervisor("root", children=[*tree().children, otp.ChildSpec("x", Broken)])
+    broken = otp.Supervisor("root", children=[*tree().children, otp.ChildSpec("x", Exits)])
     with pytest.raises(otp.StartError, match=r"node local did not start: root/x: .*no licence"):
         otp.start(broken)
 

@@ -24,7 +24,7 @@ import os, socket, sys
 os.setuid(65534)
 with socket.socket(socket.AF_UNIX) as sock:
     sock.connect(sys.argv[1])
-    sock.settimeout(10)
+    sock.settimeout(SECONDS_MAX)
     print("closed" if sock.recv(1) == b"" else "heard")
 """
 

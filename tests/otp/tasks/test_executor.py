@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import pickle
 import random
-import signal
 import subprocess
 import sys
 import threading
@@ -15,7 +15,6 @@ from collections.abc import Iterator
 from concurrent.futures.process import BrokenProcessPool
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
@@ -23,9 +22,25 @@ import pytest
 import otp
 import otp.aio
 from otp.core import marker
-from otp.testing import eventually
+from otp.testing import Start, eventually
+from tests.gate import Gate
 from tests.otp.programs import SECONDS_MAX
-from tests.shared_node import Grow
+from tests.otp.tasks.functions import (
+    Exits,
+    Needs,
+    Old,
+    Plain,
+    Sum,
+    Unloadable,
+    chain,
+    collect,
+    colour,
+    make,
+    note,
+    rows,
+    set_colour,
+    warn,
+)
 from tests.system.messages.task_workers import dies, fails, note_and, odd, square
 
 
@@ -50,25 +65,6 @@ def test_exceptions_are_those_of_the_function(executor: otp.Executor) -> None:
     assert isinstance(executor.submit(square, threading.Lock()).exception(), TypeError)
 
 
-def chain(file: str) -> None:
-    try:
-        raise fails_with(file)
-    except ExceptionGroup as error:
-        raise ValueError("no settings") from error
-
-
-def fails_with(file: str) -> ExceptionGroup:
-    return ExceptionGroup("two", [Needs(file, 7), ExceptionGroup("one", [KeyError("port")])])
-
-
-class Needs(Exception):
-    """Cannot be created from its `args`."""
-
-    def __init__(self, file: str, line: int) -> None:
-        super().__init__(f"{file}:{line}")
-        self.line = line
-
-
 def test_causes_and_groups_of_exceptions_arrive(executor: otp.Executor) -> None:
     error = executor.submit(chain, "a").exception()
     assert isinstance(error, ValueError) and error.__cause__ is error.__context__
@@ -78,12 +74,12 @@ def test_causes_and_groups_of_exceptions_arrive(executor: otp.Executor) -> None:
 
 
 def test_a_future_that_the_program_settles_itself_stops_no_other_call(
-    executor: otp.Executor, tmp_path: Path
+    executor: otp.Executor, gate: Gate
 ) -> None:
-    future = executor.submit(exists, str(tmp_path / "file"))
-    eventually(future.running)
+    future = executor.submit(gate.wait)
+    gate.arrived()
     future.set_result(7)
-    (tmp_path / "file").touch()
+    gate.open()
     assert [executor.submit(square, n).result(SECONDS_MAX) for n in range(5)] == [0, 1, 4, 9, 16]
 
 
@@ -92,27 +88,9 @@ def test_it_uses_the_cpus_of_the_standard_pool(monkeypatch: pytest.MonkeyPatch) 
     assert otp.Executor()._max_workers == 3
 
 
-def collect(found: list[int], n: int) -> list[int]:
-    found.append(n)
-    return found
-
-
-class Sum:
-    """Has a state."""
-
-    def __init__(self) -> None:
-        self.total = 0
-
-    def add(self, n: int) -> int:
-        self.total += n
-        return self.total
-
-    __call__ = add
-
-
 def test_no_call_sees_the_state_of_another(executor: otp.Executor) -> None:
-    for make in (lambda: Sum().add, Sum, lambda: partial(collect, [])):
-        calls = [executor.submit(make(), 1).result() for _ in range(4)]
+    for create in (lambda: Sum().add, Sum, lambda: partial(collect, [])):
+        calls = [executor.submit(create(), 1).result() for _ in range(4)]
         assert calls in ([1] * 4, [[1]] * 4)
     assert list(executor.map(Sum(), [1] * 4, chunksize=1)) == [1] * 4
 
@@ -128,22 +106,11 @@ def test_a_crash_fails_one_call(executor: otp.Executor) -> None:
     assert repr(pickle.loads(pickle.dumps(info.value))) == repr(info.value)
 
 
-class Exits:
-    """Exits wherever it is unpickled."""
-
-    def __reduce__(self) -> Any:
-        return sys.exit, (1,)
-
-
 def test_a_result_that_exits_fails_its_call(executor: otp.Executor) -> None:
     assert isinstance(executor.submit(Exits).exception(SECONDS_MAX), RuntimeError)
     with pytest.raises(RuntimeError, match="unpickling the result raised SystemExit"):
         list(executor.map(make, [Exits] * 2, chunksize=2))
     assert executor.submit(square, 3).result(SECONDS_MAX) == 9
-
-
-def make(cls: type) -> Any:
-    return cls()
 
 
 def test_results_are_freed_when_the_program_forgets_them(executor: otp.Executor) -> None:
@@ -154,27 +121,6 @@ def test_results_are_freed_when_the_program_forgets_them(executor: otp.Executor)
             eventually(lambda known=known: known() is None)
 
 
-class Plain:
-    """Can have weak references."""
-
-
-def exists(file: str) -> bool:
-    """Notes that it runs, and waits for the file."""
-    Path(f"{file}.{os.getpid()}").touch()
-    return eventually(lambda: os.path.exists(file), within=SECONDS_MAX)
-
-
-def note(file: str, n: int) -> int:
-    """Notes that it has run. The process of number 5 crashes."""
-    with open(file, "a") as notes:
-        notes.write(f"{n} ")
-    if n == 5:
-        dies()
-    if n == 7:
-        raise ValueError("seven")
-    return n
-
-
 def test_a_crash_in_a_chunk_fails_one_item(executor: otp.Executor, tmp_path: Path) -> None:
     file = tmp_path / "notes"
     results = executor.map(partial(note, str(file)), range(10), chunksize=10)
@@ -183,6 +129,24 @@ def test_a_crash_in_a_chunk_fails_one_item(executor: otp.Executor, tmp_path: Pat
         next(results)
     eventually(lambda: file.read_text().endswith("9 "))
     assert file.read_text().split() == [str(n) for n in range(10)]  # each once
+
+
+def test_the_results_of_a_generator_come_one_by_one(executor: otp.Executor) -> None:
+    assert list(executor.generate(rows, 5)) == [0, 1, 2, 3, 4]
+    assert list(itertools.islice(executor.generate(rows, 10**12), 3)) == [0, 1, 2]
+    for options, error in (("fails_at", ValueError), ("kills_at", otp.TaskFailed)):
+        results = executor.generate(rows, 5, **{options: 2})
+        assert [next(results), next(results)] == [0, 1]
+        with pytest.raises(error, match="row"):
+            next(results)
+    with pytest.raises(TypeError):
+        next(executor.generate(square, 5))  # type: ignore[arg-type]
+
+
+def test_warnings_of_workers_are_shown_by_the_program(executor: otp.Executor) -> None:
+    with pytest.warns(Old, match="old name") as shown:
+        executor.submit(warn, "old name").result()
+    assert shown[0].filename == warn.__code__.co_filename
 
 
 def test_chunks(executor: otp.Executor) -> None:
@@ -208,13 +172,6 @@ def test_a_function_that_cannot_be_loaded_fails_each_time(executor: otp.Executor
             executor.submit(partial(print, Unloadable())).result()
 
 
-class Unloadable:
-    """Is large, and raises when it is unpickled."""
-
-    def __reduce__(self) -> Any:
-        return divmod, (1, 0), {"data": bytes(100_000)}
-
-
 def test_files_of_killed_programs_are_removed(tmp_path: Path) -> None:
     old, mine = tmp_path / f"otp-results-99999999-{'0' * 16}", tmp_path / "otp-results-june.csv"
     old.touch()
@@ -223,62 +180,58 @@ def test_files_of_killed_programs_are_removed(tmp_path: Path) -> None:
     assert [*tmp_path.iterdir()] == [mine]
 
 
-def test_a_chunk_can_time_out(executor: otp.Executor, tmp_path: Path) -> None:
-    file = tmp_path / "file"
+def test_a_chunk_can_time_out(executor: otp.Executor, gate: Gate) -> None:
     with pytest.raises(TimeoutError):
-        list(executor.map(exists, [str(file)] * 2, timeout=0.01, chunksize=2))
-    file.touch()
+        list(executor.map(Gate.wait, [gate] * 2, timeout=0.01, chunksize=2))
 
 
-def test_waiting_calls_can_be_cancelled(executor: otp.Executor, tmp_path: Path) -> None:
-    file = tmp_path / "file"
-    calls = [executor.submit(exists, str(file)) for _ in range(20)]
+def test_waiting_calls_can_be_cancelled(executor: otp.Executor, gate: Gate) -> None:
+    calls = [executor.submit(gate.wait) for _ in range(20)]
     assert calls[-1].cancel()
-    eventually(calls[0].running)
+    gate.arrived(2)  # in both processes
     assert not calls[0].cancel()
-    file.touch()
+    gate.open()
     assert all(call.result() for call in calls[:-1])
 
 
 def test_items_of_a_map_that_the_program_has_left_do_not_run(
-    executor: otp.Executor, tmp_path: Path
+    executor: otp.Executor, tmp_path: Path, gate: Gate
 ) -> None:
-    file, notes = tmp_path / "file", tmp_path / "notes"
+    notes = tmp_path / "notes"
     for _ in range(2):
-        executor.submit(exists, str(file))
-    eventually(lambda: len([*tmp_path.glob("file.*")]) == 2)  # in both processes
+        executor.submit(gate.wait)
+    gate.arrived(2)  # in both processes
     with pytest.raises(TimeoutError):
         next(executor.map(partial(note, str(notes)), range(5), timeout=0.05))
     next_call = executor.submit(square, 3)
     eventually(next_call.running)  # it took the place of the items
-    file.touch()
+    gate.open()
     assert next_call.result(SECONDS_MAX) == 9
     assert not notes.exists()
 
 
 def test_a_free_process_takes_over_a_call_that_waits_for_another(
-    executor: otp.Executor, tmp_path: Path
+    executor: otp.Executor, gate: Gate
 ) -> None:
-    files = [tmp_path / "a", tmp_path / "b"]
-    busy = [executor.submit(exists, str(file)) for file in files]
+    gates = [gate, gate.another("second")]
+    busy = [executor.submit(each.wait) for each in gates]
+    pids = [each.arrived()[0] for each in gates]
     waiting = [executor.submit(square, n) for n in range(2)]  # one for each process
-    files[0].touch()
-    assert [call.result(SECONDS_MAX) for call in (busy[0], *waiting)] == [True, 0, 1]
+    gate.open()
+    assert [call.result(SECONDS_MAX) for call in (busy[0], *waiting)] == [pids[0], 0, 1]
     assert not busy[1].done()
-    files[1].touch()
 
 
-def test_one_running_call_can_be_killed(executor: otp.Executor, tmp_path: Path) -> None:
+def test_one_running_call_can_be_killed(executor: otp.Executor, gate: Gate) -> None:
     """Calls that wait for the same process run elsewhere."""
-    file = tmp_path / "file"
-    stuck = [executor.submit(exists, str(file)) for _ in range(2)]
+    stuck = [executor.submit(gate.wait) for _ in range(2)]
+    gate.arrived(2)
     waiting = [executor.submit(square, n) for n in range(8)]
-    eventually(stuck[1].running)
     executor.kill(stuck[1])
     assert isinstance(stuck[1].exception(SECONDS_MAX), otp.TaskFailed)
     assert [call.result(SECONDS_MAX) for call in waiting] == [n * n for n in range(8)]
     assert not stuck[0].done()
-    file.touch()
+    gate.open()
     assert stuck[0].result(SECONDS_MAX)
     executor.kill(stuck[0])  # nothing runs any more
     assert executor.submit(square, 3).result(SECONDS_MAX) == 9
@@ -298,22 +251,14 @@ def test_each_call_runs_once_while_processes_crash(
     assert sorted(map(int, file.read_text().split())) == list(range(1000))
 
 
-def set_colour(colour: str) -> None:
-    os.environ["COLOUR"] = colour
-
-
-def colour() -> str:
-    return os.environ["COLOUR"]
-
-
-def test_a_pool_of_a_node(on_shared_node: Grow) -> None:
+def test_a_pool_of_a_node(otp_start: Start, gate: Gate) -> None:
     spec = otp.task_pool("pool", size=2, initializer=set_colour, initargs=("blue",))
     spec = msgspec.structs.replace(spec, shutdown="brutal_kill")  # it does not return
-    node = on_shared_node(otp.Supervisor("root", [spec]))
+    node = otp_start(otp.Supervisor("root", [spec]))
     with otp.Executor(node, "pool") as executor:
         assert executor.submit(colour).result() == "blue"
-        running = executor.submit(signal.pause)
-        eventually(running.running)
+        running = executor.submit(gate.wait)
+        gate.arrived()
         node.kill("mailroom")
         with pytest.raises(otp.Disconnected):
             running.result()

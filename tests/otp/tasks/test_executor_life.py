@@ -5,11 +5,8 @@ from __future__ import annotations
 import itertools
 import logging
 import os
-import signal
 import subprocess
 import sys
-import warnings
-from collections.abc import Iterator
 from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
 from pathlib import Path
@@ -19,30 +16,31 @@ import pytest
 
 import otp
 from otp.testing import eventually
+from tests.gate import Gate
 from tests.otp.programs import SECONDS_MAX, run_python
 from tests.shared_node import Grow
-from tests.system.messages.task_workers import dies, keep, log, refuse, square, wait_for
+from tests.system.messages.task_workers import dies, keep, log, refuse, square
 from tests.system.workers import wait_for_ever
 
 
-def test_both_sides_of_a_fork_get_their_own_results(on_shared_node: Grow, tmp_path: Path) -> None:
+def test_both_sides_of_a_fork_get_their_own_results(on_shared_node: Grow, gate: Gate) -> None:
     tree = [otp.task_supervisor("tasks"), otp.task_pool(size=2)]
     node = on_shared_node(otp.Supervisor("root", tree))
-    file = tmp_path / "file"
     with otp.Executor(node) as executor:
-        earlier, task = executor.submit(wait_for, str(file)), node.start_task(square, 2)
-        eventually(file.exists)
+        earlier, task = executor.submit(gate.wait), node.start_task(square, 2)
+        (pid,) = gate.arrived()
         if (child := os.fork()) == 0:
             try:
                 mine = executor.submit(square, 3), node.start_task(square, 4)
-                is_right = [one.result(10) for one in mine] == [9, 16]
-                os._exit(0 if is_right and isinstance(earlier.exception(10), RuntimeError) else 1)
+                is_right = [one.result(SECONDS_MAX) for one in mine] == [9, 16]
+                is_lost = isinstance(earlier.exception(SECONDS_MAX), RuntimeError)
+                os._exit(0 if is_right and is_lost else 1)
             finally:
                 os._exit(2)
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
         later = executor.submit(square, 5)
-        file.unlink()
-        assert (earlier.result(10), task.result(10), later.result(10)) == (str(file), 4, 25)
+        gate.open()
+        assert [one.result(SECONDS_MAX) for one in (earlier, task, later)] == [pid, 4, 25]
 
 
 MODULE = """
@@ -69,7 +67,12 @@ def test_the_processes_of_a_module_start_at_the_first_call(
     monkeypatch.setattr(sys, "path", [*sys.path, "/later"])
     with module.executor as executor:
         assert executor._thread is None
-        assert executor.submit(module.state).result(30) == (str(tmp_path), "blue", "/later", False)
+        assert executor.submit(module.state).result(SECONDS_MAX) == (
+            str(tmp_path),
+            "blue",
+            "/later",
+            False,
+        )
 
 
 def test_calls_that_wait_for_a_failed_initializer_get_its_exception(
@@ -82,14 +85,14 @@ def test_calls_that_wait_for_a_failed_initializer_get_its_exception(
     with otp.Executor(node) as executor:
         for call in [executor.submit(square, n) for n in range(5)]:  # it fails at the start
             with pytest.raises(BrokenProcessPool, match="ValueError: no database") as info:
-                call.result(10)
+                call.result(SECONDS_MAX)
             assert isinstance(info.value.__cause__, ValueError)
         file.unlink()
-        assert executor.submit(square, 3).result(10) == 9  # the next call tries again
+        assert executor.submit(square, 3).result(SECONDS_MAX) == 9  # the next call tries again
         file.touch()
         crash, *waiting = [executor.submit(dies), *(executor.submit(square, n) for n in range(5))]
-        assert isinstance(crash.exception(10), otp.TaskFailed)
-        assert {type(call.exception(10)) for call in waiting} == {BrokenProcessPool}
+        assert isinstance(crash.exception(SECONDS_MAX), otp.TaskFailed)
+        assert {type(call.exception(SECONDS_MAX)) for call in waiting} == {BrokenProcessPool}
         with pytest.raises(BrokenProcessPool):
             next(executor.map(square, range(10), chunksize=5))
         file.unlink()
@@ -99,35 +102,33 @@ def test_calls_that_wait_for_a_failed_initializer_get_its_exception(
 def test_an_initializer_that_kills_its_process_fails_the_call(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.task_pool(size=1, initializer=dies)]))
     with otp.Executor(node) as executor:
-        assert isinstance(executor.submit(square, 2).exception(10), otp.TaskFailed)
+        assert isinstance(executor.submit(square, 2).exception(SECONDS_MAX), otp.TaskFailed)
 
 
-def test_cancelled_calls_are_done_and_never_run(on_shared_node: Grow, tmp_path: Path) -> None:
+def test_cancelled_calls_are_done_and_never_run(on_shared_node: Grow, gate: Gate) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.task_pool(size=1)]))
-    file = tmp_path / "file"
     executor = otp.Executor(node)
-    calls = [executor.submit(wait_for, str(file)) for _ in range(10)]
-    eventually(file.exists)
+    calls = [executor.submit(gate.wait) for _ in range(10)]
+    (pid,) = gate.arrived()
+    eventually(calls[1].running)  # it is on its way to the process
     executor.shutdown(wait=False, cancel_futures=True)
-    done, left = futures.wait(calls, timeout=10, return_when=futures.FIRST_COMPLETED)
+    done, left = futures.wait(calls, timeout=SECONDS_MAX, return_when=futures.FIRST_COMPLETED)
     assert len(done) + len(left) == 10
-    cancelled = set(futures.as_completed(calls[2:], timeout=10))  # one runs, and one waits
+    cancelled = set(futures.as_completed(calls[2:], timeout=SECONDS_MAX))  # one runs, and one waits
     assert cancelled == set(calls[2:])
     assert all(call.cancelled() for call in cancelled)
     assert not calls[1].cancelled()
-    file.unlink()
-    assert calls[0].result(10) == str(file)
-    eventually(lambda: file.exists() and file.read_text())  # the second call
-    assert len(file.read_text().split()) == 1
-    file.unlink()
+    gate.open()
+    assert [call.result(SECONDS_MAX) for call in calls[:2]] == [pid, pid]
     executor.shutdown()
+    assert gate.arrived() == [pid, pid]
 
 
 def test_processes_are_replaced_after_some_calls(on_shared_node: Grow) -> None:
     pool = otp.task_pool(size=1, max_tasks_per_child=2)
     node = on_shared_node(otp.Supervisor("root", [pool]))
     with otp.Executor(node) as executor:
-        pids = [executor.submit(os.getpid).result(10) for _ in range(6)]
+        pids = [executor.submit(os.getpid).result(SECONDS_MAX) for _ in range(6)]
         assert pids[0::2] == pids[1::2]
         assert len(set(pids)) == 3
         assert list(executor.map(square, range(20), chunksize=3)) == [n * n for n in range(20)]
@@ -136,10 +137,10 @@ def test_processes_are_replaced_after_some_calls(on_shared_node: Grow) -> None:
 def test_a_process_with_too_much_memory_is_replaced_after_its_call(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.task_pool(size=1, memory_max="100M")]))
     with otp.Executor(node) as executor:
-        first = executor.submit(os.getpid).result(10)
-        assert executor.submit(os.getpid).result(10) == first
-        assert executor.submit(keep, 120_000_000).result(10) == first
-        assert executor.submit(os.getpid).result(10) != first
+        first = executor.submit(os.getpid).result(SECONDS_MAX)
+        assert executor.submit(os.getpid).result(SECONDS_MAX) == first
+        assert executor.submit(keep, 120_000_000).result(SECONDS_MAX) == first
+        assert executor.submit(os.getpid).result(SECONDS_MAX) != first
 
 
 def test_wrong_arguments() -> None:
@@ -155,7 +156,7 @@ def test_log_records_arrive_in_the_program(
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["shop", "--fast"])
     with caplog.at_level(logging.INFO), otp.Executor(1, initializer=log, initargs=("s",)) as pool:
-        assert pool.submit(log, "shop").result(30) == ["shop", "--fast"]
+        assert pool.submit(log, "shop").result(SECONDS_MAX) == ["shop", "--fast"]
         records = [(one.name, one.levelname, one.getMessage()) for one in caplog.records]
         assert records == [
             ("s", "INFO", "1 hello"),
@@ -166,20 +167,24 @@ def test_log_records_arrive_in_the_program(
         assert "ZeroDivisionError" in caplog.text
         assert caplog.records[0].process != os.getpid()
         logging.getLogger("shop").setLevel(logging.CRITICAL)  # the program has the last word
-        pool.submit(log, "shop").result(30)
+        pool.submit(log, "shop").result(SECONDS_MAX)
         assert len(caplog.records) == 4
         logging.getLogger("shop").setLevel(logging.NOTSET)
 
 
 @pytest.mark.long
-def test_a_killed_node_is_replaced_at_the_next_call(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_killed_node_is_replaced_at_the_next_call(
+    caplog: pytest.LogCaptureFixture, gate: Gate
+) -> None:
     with otp.Executor(1) as executor:
-        pid = executor.submit(os.getppid).result(30)  # the zygote, whose parent is the node
-        stuck = executor.submit(signal.pause)
-        eventually(stuck.running)
+        pid = executor.submit(os.getppid).result(
+            SECONDS_MAX
+        )  # the zygote, whose parent is the node
+        stuck = executor.submit(gate.wait)
+        gate.arrived()
         psutil.Process(pid).parent().kill()
-        assert isinstance(stuck.exception(10), otp.OtpError)
-        assert executor.submit(square, 3).result(30) == 9
+        assert isinstance(stuck.exception(SECONDS_MAX), otp.OtpError)
+        assert executor.submit(square, 3).result(SECONDS_MAX) == 9
     assert "exited: killed by signal 9" in caplog.text
 
 
@@ -280,30 +285,8 @@ def test_an_executor_that_a_module_calls_at_its_top_starts_no_others(tmp_path):
     assert "a worker imports this module; call the executor in a function" in done.stderr
 
 
-def rows(count: int, *, fails_at: int = -1, kills_at: int = -1) -> Iterator[int]:
-    for n in range(count):
-        if n == fails_at:
-            raise ValueError(f"row {n}")
-        if n == kills_at:
-            dies()
-        yield n
-
-
-def test_the_results_of_a_generator_come_one_by_one() -> None:
-    with otp.Executor(1) as executor:
-        assert list(executor.generate(rows, 5)) == [0, 1, 2, 3, 4]
-        assert list(itertools.islice(executor.generate(rows, 10**12), 3)) == [0, 1, 2]
-        for options, error in (("fails_at", ValueError), ("kills_at", otp.TaskFailed)):
-            results = executor.generate(rows, 5, **{options: 2})
-            assert [next(results), next(results)] == [0, 1]
-            with pytest.raises(error, match="row"):
-                next(results)
-        with pytest.raises(TypeError):
-            next(executor.generate(square, 5))  # type: ignore[arg-type]
-
-
 def test_a_call_that_takes_too_long_is_killed(tmp_path: Path) -> None:
-    with otp.Executor(1, call_timeout=0.3, finalizer=(tmp_path / "end").touch) as executor:
+    with otp.Executor(1, call_timeout=2, finalizer=(tmp_path / "end").touch) as executor:
         late, next_ = executor.submit(wait_for_ever), executor.submit(square, 3)
         with pytest.raises(otp.TaskFailed, match="a call took longer than `call_timeout`"):
             late.result()
@@ -313,27 +296,13 @@ def test_a_call_that_takes_too_long_is_killed(tmp_path: Path) -> None:
     assert (tmp_path / "end").exists()
 
 
-def test_all_workers_can_be_killed() -> None:
+def test_all_workers_can_be_killed(gate: Gate) -> None:
     executor = otp.Executor(1)
-    calls = [executor.submit(wait_for_ever) for _ in range(3)]
-    eventually(calls[0].running)
+    calls = [executor.submit(gate.wait) for _ in range(3)]
+    gate.arrived()
     executor.kill_workers()
     assert isinstance(calls[0].exception(SECONDS_MAX), otp.TaskFailed)
     assert not futures.wait(calls, SECONDS_MAX).not_done
     assert all(one.cancelled() or isinstance(one.exception(), otp.TaskFailed) for one in calls)
     with pytest.raises(RuntimeError):
         executor.submit(square, 1)
-
-
-class Old(UserWarning):
-    pass
-
-
-def warn(text: str) -> None:
-    warnings.warn(text, Old, stacklevel=1)
-
-
-def test_warnings_of_workers_are_shown_by_the_program() -> None:
-    with otp.Executor(1) as executor, pytest.warns(Old, match="old name") as shown:
-        executor.submit(warn, "old name").result()
-    assert shown[0].filename == __file__

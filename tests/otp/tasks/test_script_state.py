@@ -425,6 +425,11 @@ PROGRAMS = {
     "anew": (ANEW, ANEW_PRINTS),
     "by text": (BY_TEXT, BY_TEXT_PRINTS),
 }
+QUICK = {
+    "initializer": "file", "helpers": "stdin", "objects": "-c", "changes": "file", "anew": "file",
+    "by text": "-c",
+}  # fmt: skip
+"""How `make test` runs a program. The other ways are long tests."""
 
 
 def run(program: str, how: str, folder: Path) -> subprocess.CompletedProcess[str]:
@@ -446,17 +451,9 @@ def run(program: str, how: str, folder: Path) -> subprocess.CompletedProcess[str
 @pytest.mark.parametrize(
     ("name", "how"),
     [
-        ("initializer", "file"),
-        ("helpers", "stdin"),
-        ("objects", "-c"),
-        ("changes", "file"),
-        ("anew", "file"),
-        ("by text", "-c"),
-        *(
-            pytest.param(name, how, marks=pytest.mark.long)
-            for name in PROGRAMS
-            for how in ("file", "stdin", "-c")
-        ),
+        pytest.param(name, how, marks=() if QUICK.get(name) == how else pytest.mark.long)
+        for name in PROGRAMS
+        for how in ("file", "stdin", "-c")
     ],
 )
 def test_functions_of_a_script_run_elsewhere_as_in_the_script(

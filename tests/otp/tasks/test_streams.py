@@ -16,6 +16,7 @@ import otp.aio
 from otp.client.aio_tasks import AsyncTask
 from otp.testing import eventually
 from otp.worker.call import RunCall
+from tests.otp.programs import SECONDS_MAX
 from tests.shared_node import Grow
 from tests.system.messages.task_workers import square, waits
 
@@ -96,7 +97,7 @@ def test_a_task_is_done_when_its_node_was_stopped(home: Path) -> None:
         assert task.done
         await task.cancel()
         with pytest.raises(asyncio.CancelledError):
-            await task.result(5)
+            await task.result(SECONDS_MAX)
 
     asyncio.run(program())
 
@@ -127,7 +128,7 @@ def test_an_item_that_cannot_be_pickled_leaves_no_process_behind(on_shared_node:
 def test_the_root_is_also_found_by_its_id(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.Supervisor("pool")]))
     for supervisor, path in (("root", "a"), ("root/pool", "pool/a")):
-        node.start_child(supervisor, otp.ChildSpec("a", waits, args={"file": ""}))
+        node.start_child(supervisor, otp.ChildSpec("a", waits))
         assert node.whereis(path)
     with pytest.raises(otp.NoProcess):
         node.start_child("root/nobody", otp.ChildSpec("a", waits))

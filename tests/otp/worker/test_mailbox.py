@@ -14,6 +14,7 @@ from otp.core.errors import Overloaded
 from otp.core.transport import FrameSocket
 from otp.worker import mailbox as module
 from otp.worker.mailbox import MailroomConnection, flush
+from tests.otp.programs import SECONDS_MAX
 
 ROUNDS_MAX = 1_000  # far fewer are needed
 
@@ -117,7 +118,7 @@ def test_a_large_frame_is_written_in_parts(room: Room) -> None:
     reader.start()
     room.connection.send(frame, "a")
     room.connection.flush()
-    reader.join(10)
+    reader.join(SECONDS_MAX)
     assert got == [frame]
 
 
@@ -146,7 +147,7 @@ def test_sending_times_out_when_the_mailroom_does_not_read(
     until = time.monotonic() + 0.05
     with pytest.raises(Overloaded, match="while the mailroom does not read"):
         room.connection.send(b"one more", "b", until)
-    assert until <= time.monotonic() < until + 1
+    assert until <= time.monotonic() < until + module.SEND_SECONDS_MAX / 2
     monkeypatch.setattr(module, "SEND_SECONDS_MAX", 0.05)
     with pytest.raises(Overloaded):
         room.connection.send(b"one more", "b")

@@ -6,6 +6,7 @@ import os
 from typing import Any
 
 import otp
+from tests.gate import Gate
 from tests.system import workers as w
 
 
@@ -48,6 +49,7 @@ class Many(otp.Request[list[str]], frozen=True):
 class Hang(otp.Request[str], frozen=True):
     """Ask by the lane for what is never answered, and go on; the reply is the error."""
 
+    gate: Gate
     block: bool = True
 
 
@@ -122,8 +124,8 @@ class Laner(otp.GenServer):
                     self.lane_.cast(w.Note(str(number)))
                 self.lane_.send_request(w.Noted(), lambda r, e: sender.reply(r))
                 return otp.NoReply
-            case Hang(block):
-                what = w.Block() if block else w.Later(1e6)
+            case Hang(gate, block):
+                what = w.Block(gate) if block else w.Later(1e6, gate)
                 self.lane_.send_request(
                     what, lambda r, e: sender.reply(type(e).__name__), timeout=60
                 )

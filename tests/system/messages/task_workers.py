@@ -7,10 +7,10 @@ import os
 import signal
 import sys
 import threading
-from pathlib import Path
 from typing import Any
 
 import otp
+from tests.gate import Gate
 from tests.system.workers import wait_for_ever
 
 MESSAGE_MAX = 8 * 1024 * 1024
@@ -33,16 +33,8 @@ def dies() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def waits(file: str = "") -> None:
-    if file:
-        Path(file).write_text(str(os.getpid()))
+def waits(item: object = None) -> None:
     wait_for_ever()
-
-
-def waits_for(file: str) -> str:
-    """Returns when there is a reader at the other end of this pipe, and has written."""
-    with open(file) as pipe:
-        return pipe.read()
 
 
 def holds(fd_path: str) -> object:
@@ -53,27 +45,26 @@ def odd() -> object:
     return threading.Lock()
 
 
-def after(n: int, file: str) -> int:
+def after(n: int, gate: Gate) -> int:
     """The first one waits until the second one has run."""
     if n == 1:
-        waits_for(file)
+        gate.wait()
     else:
-        with open(file, "w") as pipe:
-            pipe.write("go")
+        gate.open()
     return n
 
 
 class Work(otp.Request[Any], frozen=True):
     what: str
     n: int = 0
-    file: str = ""
+    gate: Gate | None = None
 
 
 class Foreman(otp.GenServer):
     """Starts tasks from its handlers."""
 
     def __init__(self) -> None:
-        self.left: list[otp.Task[None]] = []
+        self.left: list[otp.Task[int]] = []
 
     def handle_call(self, request: Work, sender: otp.From[Any]) -> Any:
         match request.what:
@@ -84,18 +75,10 @@ class Foreman(otp.GenServer):
             case "stream":
                 return list(self.async_stream(square, range(request.n), max_concurrency=3))
             case "leave":
+                assert request.gate is not None
                 for link, name in ((True, "linked"), (False, "free")):
-                    self.left.append(self.start_task(waits, request.file + name, link=link))
+                    self.left.append(self.start_task(request.gate.another(name).wait, link=link))
         return None
-
-
-def wait_for(file: str) -> str:
-    """Notes its process in the file, and waits until the file is removed."""
-    with open(file, "a") as notes:
-        notes.write(f"{os.getpid()} ")
-    while os.path.exists(file):
-        os.sched_yield()
-    return file
 
 
 def refuse(file: str) -> None:

@@ -20,7 +20,7 @@ from otp.testing import Start, eventually
 from tests.shared_node import Grow
 from tests.system import odd_workers as odd
 from tests.system import workers as w
-from tests.system.help import restart, row
+from tests.system.help import PATIENCE_SECONDS, restart, row
 
 MESSAGE_MAX = 18 * 1024 * 1024
 TREE = otp.Supervisor(
@@ -138,12 +138,14 @@ def test_a_deferred_reply(node: otp.Node) -> None:
 
 
 def test_a_late_reply_is_a_timeout_and_is_ignored(node: otp.Node) -> None:
+    assert node.call("counter", w.Waiting()) == 0
     with pytest.raises(
         otp.CallTimeout, match=r"call Later to counter: no reply within 0.05 s"
     ) as info:
-        node.call("counter", w.Later(0.1), timeout=0.05)
+        node.call("counter", w.Later(60), timeout=0.05)
     assert isinstance(info.value, TimeoutError)
-    assert node.call("counter", w.Later(0.1)) == "later"
+    assert node.call("counter", w.Waiting()) == 1
+    node.send("counter", w.Answer())
     assert node.call("counter", w.Add(1)) == 11
 
 
@@ -183,7 +185,7 @@ def test_all_waiting_callers_get_server_down(node: otp.Node) -> None:
         eventually(lambda: node.call("counter", w.Waiting()) == 5)
         node.kill("counter")
     for thread in threads:
-        thread.join(10)
+        thread.join(PATIENCE_SECONDS)
     assert [type(error) for error in errors] == [otp.ServerDown] * 5
 
 

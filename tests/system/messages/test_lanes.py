@@ -14,13 +14,14 @@ import pytest
 import otp
 from otp.client.run_dir import socket_in
 from otp.testing import Start, eventually
+from tests.gate import Gate
 from tests.system import workers as w
-from tests.system.help import freeze, open_files, restart, row
+from tests.system.help import freeze, open_files, restart, restart_mailroom, row
 from tests.system.messages import laners as way
 from tests.system.messages.test_tls import Cluster as TlsCluster
 from tests.system.messages.test_tls import folder as certificates
 from tests.system.messages.test_two_nodes import Cluster as KeyCluster
-from tests.system.messages.test_two_nodes import kill, soon
+from tests.system.messages.test_two_nodes import kill
 
 Pair = tuple[otp.StartedNode, otp.StartedNode]
 folder = certificates
@@ -81,25 +82,24 @@ def test_one_message_goes_over_lanes_and_the_mailroom(node: otp.Node) -> None:
     eventually(lambda: node.call("counter", w.Noted()) == ["cast both"] * 2)
 
 
-def test_a_lane_works_after_a_crash_of_the_mailroom(node: otp.Node) -> None:
+def test_a_lane_works_after_a_crash_of_the_mailroom(otp_start: Start) -> None:
+    node = otp_start(way.TREE)
     node.call("laner", way.Open("counter"))
-    with node.expect(otp.ChildStarted, "otp/mailroom"):
-        node.kill("mailroom")
-    again = (otp.Disconnected, otp.NotRunning)
-    assert eventually(lambda: node.call("laner", way.By(1)), ignoring=again) == "11"
+    restart_mailroom(node)
+    assert node.call("laner", way.By(1)) == "11"
 
 
 @pytest.mark.parametrize("block", [True, False])
 def test_a_pending_call_fails_when_the_server_of_the_lane_exits(
-    node: otp.Node, block: bool
+    node: otp.Node, gate: Gate, block: bool
 ) -> None:
     node.call("laner", way.Open("counter"))
     pid = row(node, "root/counter").pid
     with (
         node.expect(otp.ChildStarted, "root/counter"),
-        soon(lambda: os.kill(pid, signal.SIGKILL)),
+        gate.on_arrival(lambda: os.kill(pid, signal.SIGKILL)),
     ):
-        assert node.call("laner", way.Hang(block), timeout=20) == "Disconnected"
+        assert node.call("laner", way.Hang(gate, block), timeout=20) == "Disconnected"
     assert node.call("laner", way.By(1)) == "Disconnected"
     assert node.call("laner", way.Open("counter")) == row(node, "root/counter").process
     assert node.call("laner", way.By(1)) == "11"
@@ -202,7 +202,7 @@ async def _async_lane_to_other_node(node: otp.Node) -> None:
         assert len(await lane.call(w.Echo(bytes(3_000_000)))) == 3_000_000
 
 
-def test_lanes_to_other_nodes(pair: Pair) -> None:
+def test_lanes_to_other_nodes(pair: Pair, gate: Gate) -> None:
     a, b = pair
     assert a.call("laner", way.Open("counter@b")) == row(b, "root/counter").process
     assert [a.call("laner", way.By(n)) for n in (1, 2)] == ["11", "13"]
@@ -226,6 +226,6 @@ def test_lanes_to_other_nodes(pair: Pair) -> None:
         b.kill("counter")
     eventually(lambda: a.call("laner", way.By(1)) == "Disconnected")
     assert a.call("laner", way.Open("counter@b")) == row(b, "root/counter").process
-    with soon(lambda: kill(b)):
-        assert a.call("laner", way.Hang(), timeout=20) == "Disconnected"
+    with gate.on_arrival(lambda: kill(b)):
+        assert a.call("laner", way.Hang(gate), timeout=20) == "Disconnected"
     assert eventually(lambda: a.call("laner", way.Open("counter@b")) == "NodeDown")

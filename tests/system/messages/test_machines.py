@@ -144,10 +144,11 @@ def test_state_timeouts(node: otp.Node) -> None:
     node.call("shop", w.Go("open", timeout=0.02))
     eventually(lambda: node.call("shop", w.GetLog()) == ["open is over"])
     assert node.get_state("shop")["state"] == "closed"
-    node.call("shop", w.Go("open", timeout=0.02))
+    node.call("shop", w.Go("open", timeout=2))
     node.call("shop", w.Go("open", timeout=60))
-    node.call("shop", w.Go("busy", timeout=0.02))
-    node.call("shop", w.Go("open"))
+    node.call("shop", w.Go("busy", timeout=2))
+    with node.expect_none(otp.ChildExited, within=2):  # until both would be over
+        node.call("shop", w.Go("open"))
     node.send("shop", w.Item(1))
     eventually(lambda: node.call("shop", w.GetLog())[1:] == ["1"])
     node.call("shop", w.Again())

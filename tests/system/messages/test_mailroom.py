@@ -45,7 +45,17 @@ from otp.mailroom.listener import HANDSHAKES_MAX
 from otp.testing import Start, eventually
 from tests.shared_node import Grow
 from tests.system import workers as w
-from tests.system.help import AUTHKEY, Local, Raw, envelope, free_ports, freeze, key_file, row
+from tests.system.help import (
+    AUTHKEY,
+    PATIENCE_SECONDS,
+    Local,
+    Raw,
+    envelope,
+    free_ports,
+    freeze,
+    key_file,
+    row,
+)
 from tests.system.help import MAILROOM_TREE as TREE
 
 Address = tuple[str, int]
@@ -108,7 +118,7 @@ def test_a_python_program_without_otp_can_call(node: otp.Node, address: Address)
         [sys.executable, "-I", "-S", "-c", TALK, str(address[1]), AUTHKEY.decode()],
         capture_output=True,
         text=True,
-        timeout=10,
+        timeout=PATIENCE_SECONDS,
         check=False,
     )
     assert (done.stdout, done.stderr) == (f"{expected}\n", "")

@@ -16,7 +16,7 @@ from otp.node.services import RESTARTS_MAX
 from otp.testing import Start, eventually
 from tests.system import workers as w
 from tests.system.help import MAILROOM_TREE as TREE
-from tests.system.help import freeze, row
+from tests.system.help import PATIENCE_SECONDS, freeze, restart_mailroom, row
 from tests.system.messages.test_gen_server import seen
 
 
@@ -34,22 +34,18 @@ def test_a_pending_call_fails_and_is_not_repeated(otp_start: Start) -> None:
     calling = threading.Thread(target=call)
     calling.start()
     eventually(lambda: node.call("counter", w.Waiting()) == 1)
-    node.kill("mailroom")
-    calling.join(10)
+    restart_mailroom(node)
+    calling.join(PATIENCE_SECONDS)
     assert [type(error) for error in errors] == [otp.Disconnected]
-    again = (otp.Disconnected, otp.NotRunning)
-    assert eventually(lambda: node.call("counter", w.Add(1)), ignoring=again) == before + 1
+    assert node.call("counter", w.Add(1)) == before + 1
 
 
 def test_workers_continue_with_the_next_mailroom(otp_start: Start) -> None:
     node = otp_start(TREE)
     pids = {row(node, f"root/{path}").pid for path in ("counter", "watcher")}
     for number in range(5):
-        with node.expect(otp.ChildStarted, "otp/mailroom"):
-            node.kill("mailroom")
-        again = (otp.Disconnected, otp.NotRunning)
-        asked = eventually(lambda: node.call("watcher", w.Ask("counter", 1)), ignoring=again)
-        assert asked == str(10 + number + 1)
+        restart_mailroom(node)
+        assert node.call("watcher", w.Ask("counter", 1)) == str(10 + number + 1)
     assert {row(node, f"root/{path}").pid for path in ("counter", "watcher")} == pids
 
 
@@ -78,10 +74,8 @@ def test_calls_time_out_while_the_mailroom_is_frozen(otp_start: Start) -> None:
     freeze(node, "mailroom")
     with pytest.raises(otp.CallTimeout):
         node.call("counter", w.Add(1), timeout=0.1)
-    with node.expect(otp.ChildStarted, "otp/mailroom"):
-        node.kill("mailroom")
-    again = (otp.Disconnected, otp.NotRunning)
-    assert eventually(lambda: node.call("victim", w.Add(1)), ignoring=again) == 1
+    restart_mailroom(node)
+    assert node.call("victim", w.Add(1)) == 1
 
 
 @pytest.mark.long
@@ -96,7 +90,7 @@ def test_the_node_exits_after_too_many_restarts_of_the_mailroom(otp_start: Start
             node.expect(otp.ChildStarted, "otp/mailroom"),
         ):
             node.kill("mailroom")
-    assert node.process.wait(15) == 1
+    assert node.process.wait(PATIENCE_SECONDS) == 1
 
 
 @pytest.mark.long
@@ -120,4 +114,4 @@ def test_a_mailroom_that_crashes_during_a_shutdown_is_restarted(
     with node.expect(otp.ChildExited, "root/slow", never=never) as ended:
         fifo.write_text("now\n")
     assert ended.report.reason == otp.Reason("shutdown")
-    assert node.process.wait(5) == 0
+    assert node.process.wait(PATIENCE_SECONDS) == 0

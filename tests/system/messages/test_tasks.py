@@ -7,7 +7,6 @@ import functools
 import os
 import threading
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,6 +14,7 @@ import pytest
 import otp
 from otp.testing import Start, eventually
 from otp.worker.task import AHEAD_MAX
+from tests.gate import Gate
 from tests.system.help import PATIENCE_SECONDS, assert_gone, restart, row
 from tests.system.messages import task_workers as w
 
@@ -37,11 +37,6 @@ def no_task_is_left(request: pytest.FixtureRequest) -> Iterator[None]:
     if "node" in request.fixturenames:
         node: otp.StartedNode = request.getfixturevalue("node")
         eventually(lambda: node.count_children("tasks").active == 0)
-
-
-def running(file: Path) -> int:
-    """Waits for a file with the pid of a task, and returns the pid."""
-    return eventually(lambda: int(file.read_text() or 0), ignoring=(FileNotFoundError,))
 
 
 # ---------------------------------------------------------------- one task
@@ -84,16 +79,14 @@ def test_a_failure_that_the_program_has_caught_is_not_printed(otp_start: Start, 
     assert capfd.readouterr().err == ""
 
 
-def test_threads_wait_for_tasks_of_one_program(node: otp.StartedNode, tmp_path: Path) -> None:
-    pipe = str(tmp_path / "pipe")
-    os.mkfifo(pipe)
-    slow, results = node.start_task(w.waits_for, pipe), list[str]()
+def test_threads_wait_for_tasks_of_one_program(node: otp.StartedNode, gate: Gate) -> None:
+    slow, results = node.start_task(gate.wait), list[int]()
     waiting = threading.Thread(target=lambda: results.append(slow.result()))
     waiting.start()
     assert [node.start_task(w.square, n).result() for n in range(5)] == [0, 1, 4, 9, 16]
-    Path(pipe).write_text("done")
+    gate.open()
     waiting.join()
-    assert results == ["done"]
+    assert results == gate.arrived()
 
 
 def test_many_threads_take_turns_in_reading(node: otp.StartedNode) -> None:
@@ -110,17 +103,14 @@ def test_many_threads_take_turns_in_reading(node: otp.StartedNode) -> None:
     assert results == [[0, 1, 4, 9, 16, 25]] * 4
 
 
-def test_a_task_survives_a_restart_of_the_mailroom(node: otp.StartedNode, tmp_path: Path) -> None:
-    pipe = str(tmp_path / "pipe")
-    os.mkfifo(pipe)
-    task = node.start_task(w.waits_for, pipe)
-    # Kill the mailroom only when the task runs: the request to run it could be lost otherwise, and
-    # only `result` repeats it.
-    writer = eventually(lambda: os.open(pipe, os.O_WRONLY | os.O_NONBLOCK), ignoring=(OSError,))
-    with os.fdopen(writer, "w") as end, node.expect(otp.ChildStarted, "otp/mailroom"):
+def test_a_task_survives_a_restart_of_the_mailroom(otp_start: Start, gate: Gate) -> None:
+    node = otp_start(TREE)
+    task = node.start_task(gate.wait)
+    (pid,) = gate.arrived()  # before that, the request to run it could be lost
+    with node.expect(otp.ChildStarted, "otp/mailroom"):
         node.kill("mailroom")
-        end.write("still here")
-    assert task.result() == "still here"
+        gate.open()
+    assert task.result() == pid
 
 
 # ---------------------------------------------------------------- links
@@ -134,11 +124,9 @@ def test_a_server_starts_tasks(node: otp.StartedNode) -> None:
     eventually(lambda: row(node, "root/foreman").state == "running")
 
 
-def test_linked_tasks_are_killed_when_their_server_exits(
-    node: otp.StartedNode, tmp_path: Path
-) -> None:
-    node.call("foreman", w.Work("leave", file=f"{tmp_path}/"))
-    linked, free = running(tmp_path / "linked"), running(tmp_path / "free")
+def test_linked_tasks_are_killed_when_their_server_exits(node: otp.StartedNode, gate: Gate) -> None:
+    node.call("foreman", w.Work("leave", gate=gate))
+    linked, free = (gate.another(name).arrived()[0] for name in ("linked", "free"))
     restart(node, "foreman")
     assert_gone([linked])
     eventually(lambda: node.count_children("tasks").active == 1)
@@ -147,10 +135,10 @@ def test_linked_tasks_are_killed_when_their_server_exits(
     node.kill(left.process)
 
 
-def test_tasks_are_killed_when_their_program_exits(node: otp.StartedNode, tmp_path: Path) -> None:
+def test_tasks_are_killed_when_their_program_exits(node: otp.StartedNode, gate: Gate) -> None:
     other = otp.Node(node.run_dir)
-    task = other.start_task(w.waits, str(tmp_path / "task"))
-    pid = running(tmp_path / "task")
+    task = other.start_task(gate.wait)
+    (pid,) = gate.arrived()
     waiting, errors = threading.Thread(target=lambda: wait_in_vain(task, errors)), list[str]()
     waiting.start()
     other.close()
@@ -159,7 +147,7 @@ def test_tasks_are_killed_when_their_program_exits(node: otp.StartedNode, tmp_pa
     assert errors in (["Disconnected"], ["TaskFailed"])  # the news of its end can come first
 
 
-def wait_in_vain(task: otp.Task[None], errors: list[str]) -> None:
+def wait_in_vain(task: otp.Task[int], errors: list[str]) -> None:
     try:
         task.result(30)
     except otp.OtpError as error:
@@ -169,15 +157,13 @@ def wait_in_vain(task: otp.Task[None], errors: list[str]) -> None:
 # ---------------------------------------------------------------- streams
 
 
-def test_a_stream_keeps_the_order_of_its_items(node: otp.StartedNode, tmp_path: Path) -> None:
+def test_a_stream_keeps_the_order_of_its_items(node: otp.StartedNode, gate: Gate) -> None:
     assert list(node.async_stream(w.square, range(20), max_concurrency=3)) == [
         n * n for n in range(20)
     ]
     assert list(node.async_stream(w.square, [])) == []
     for ordered in (True, False):
-        pipe = str(tmp_path / f"pipe {ordered}")
-        os.mkfifo(pipe)
-        later = functools.partial(w.after, file=pipe)
+        later = functools.partial(w.after, gate=gate.another(f"ordered {ordered}"))
         results = node.async_stream(later, [1, 2], max_concurrency=2, ordered=ordered)
         assert (list(results) if ordered else sorted(results)) == [1, 2]
 
@@ -238,7 +224,7 @@ def test_max_concurrency_must_be_positive(node: otp.StartedNode, most: int) -> N
 # ---------------------------------------------------------------- asyncio
 
 
-def test_tasks_of_an_asyncio_program(otp_start: Start, tmp_path: Path) -> None:
+def test_tasks_of_an_asyncio_program(otp_start: Start, gate: Gate) -> None:
     async def program() -> int:
         tree = otp.Supervisor("root", children=[otp.task_supervisor()])
         async with otp.aio.start(tree, message_max=w.MESSAGE_MAX) as node:
@@ -260,10 +246,11 @@ def test_tasks_of_an_asyncio_program(otp_start: Start, tmp_path: Path) -> None:
             assert [type(result) async for result in large] == [ValueError, bytes]
             late = node.async_stream(w.waits, [""] * 2, timeout=0.05, return_exceptions=True)
             assert [type(e) async for e in late] == [otp.CallTimeout] * 2
-            long = await node.start_task(w.waits, str(tmp_path / "task"))
+            long = await node.start_task(gate.wait)
+            (pid,) = await asyncio.to_thread(gate.arrived)
             await node.kill("mailroom")
             with pytest.raises(otp.CallTimeout):
                 await long.result(0.05)
-            return running(tmp_path / "task")
+            return pid
 
     assert_gone([asyncio.run(program())])

@@ -17,7 +17,7 @@ from otp.core.frames import CALL, HELLO, PICKLE, REPLY, TlsPem
 from otp.core.tls import problem_with, uri_of
 from otp.testing import Start
 from tests.system import workers as w
-from tests.system.help import Raw, envelope, free_ports, freeze
+from tests.system.help import PATIENCE_SECONDS, Raw, envelope, free_ports, freeze
 from tests.system.messages.test_gen_server import seen
 from tests.system.messages.test_two_nodes import kill, tree
 
@@ -92,7 +92,7 @@ class Talk(Raw):
 
     def __init__(self, sock: ssl.SSLSocket) -> None:
         self.sock = sock
-        self.sock.settimeout(10)
+        self.sock.settimeout(PATIENCE_SECONDS)
 
 
 def test_any_program_with_a_certificate_may_call_but_is_no_node(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -15,8 +14,9 @@ import pytest
 import otp
 from otp.testing import Start, eventually
 from otp.worker.call import RunCall
+from tests.gate import Gate
 from tests.system import workers as w
-from tests.system.help import free_ports, freeze, key_file, restart, row
+from tests.system.help import PATIENCE_SECONDS, free_ports, key_file, restart, row
 from tests.system.messages import name_workers as names
 from tests.system.messages.test_gen_server import seen
 
@@ -111,7 +111,8 @@ def test_errors_come_back_as_they_are(pair: Pair) -> None:
     ):
         a.call("counter@b", w.Crash("boom"))
     with pytest.raises(otp.CallTimeout):
-        a.call("counter@b", w.Later(0.1), timeout=0.02)
+        a.call("counter@b", w.Later(60), timeout=0.02)
+    a.send("counter@b", w.Answer())  # the late reply
     assert a.call("counter@b", w.Add(0)) == 10
 
 
@@ -229,26 +230,16 @@ def test_a_lost_node_is_felt_by_all_who_are_tied_to_it(cluster: Cluster) -> None
     assert eventually(lambda: a.call("counter@b", w.Add(1)), ignoring=(otp.NodeDown,)) == 11
 
 
-@contextlib.contextmanager
-def soon(deed: Callable[[], object]) -> Iterator[None]:
-    """It is done in a moment, while the block runs."""
-    timer = threading.Timer(0.1, deed)
-    timer.start()
-    yield
-    timer.join()
-
-
 def kill(node: otp.StartedNode) -> None:
     os.kill(node.pid, signal.SIGKILL)
 
 
-def test_a_call_under_way_hears_of_a_lost_node(cluster: Cluster) -> None:
+def test_a_call_under_way_hears_of_a_lost_node(cluster: Cluster, gate: Gate) -> None:
     a, b = cluster.start("a"), cluster.start("b")
     with a.expect(otp.PeerUp, "b"):
         a.call("counter@b", w.Add(0))
-    freeze(b, "counter")
-    with pytest.raises(otp.NodeDown, match="node b"), soon(lambda: kill(b)):
-        a.call("counter@b", w.Add(1), timeout=20)
+    with pytest.raises(otp.NodeDown, match="node b"), gate.on_arrival(lambda: kill(b)):
+        a.call("counter@b", w.Block(gate), timeout=PATIENCE_SECONDS)
 
 
 @pytest.mark.long
@@ -397,12 +388,13 @@ def test_a_key_that_has_moved_is_found_again(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_a_call_that_was_passed_on_hears_of_the_node_it_waits_for(cluster: Cluster) -> None:
+def test_a_call_that_was_passed_on_hears_of_the_node_it_waits_for(
+    cluster: Cluster, gate: Gate
+) -> None:
     a, c = cluster.start("a"), cluster.start("c")
     cluster.start("b", tree=tree(manager_to="counter@c"))
-    freeze(c, "counter")
-    with pytest.raises(otp.NodeDown), soon(lambda: kill(c)):
-        a.call(otp.Via("keys", "1"), w.Add(1), timeout=20)
+    with pytest.raises(otp.NodeDown), gate.on_arrival(lambda: kill(c)):
+        a.call(otp.Via("keys", "1"), w.Block(gate), timeout=PATIENCE_SECONDS)
 
 
 @pytest.mark.long

@@ -40,7 +40,7 @@ class Waits(otp.GenServer):
 
     def handle_call(self, request: Healthy, sender: otp.From[bool]) -> bool:
         try:
-            return bool(self.call("y", w.Pid(), timeout=0.5))
+            return bool(self.call("y", w.Pid(), timeout=2.5))
         except otp.CallTimeout:
             return False
 

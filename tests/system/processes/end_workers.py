@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import otp
+from tests.gate import Gate
 from tests.system.workers import wait_for_ever
 
 SHARED = tempfile.TemporaryDirectory(prefix="otp-test-")
@@ -54,10 +55,9 @@ class Registers(otp.GenServer):
         raise otp.Stop("normal")
 
 
-def sleeps(folder: str) -> None:
+def sleeps(folder: str, gate: Gate) -> None:
     register(folder)
-    Path(folder, "ready").touch()
-    wait_for_ever()
+    gate.wait()
 
 
 def returns(folder: str) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import otp
+from tests.gate import Gate
 
 
 class Get(otp.Request[int], frozen=True):
@@ -21,6 +22,8 @@ class Pids(otp.Request[list[int]], frozen=True):
 class Busy(otp.Request[int], frozen=True):
     """Never gets a reply: the handler loops."""
 
+    gate: Gate
+
 
 class Parent(otp.GenServer):
     """Starts a child process; writes the exit reason to a file in `terminate`."""
@@ -31,6 +34,7 @@ class Parent(otp.GenServer):
 
     def handle_call(self, request: Get | Pids | Busy, sender: otp.From[Any]) -> Any:
         if isinstance(request, Busy):
+            request.gate.report()
             while True:
                 pass
         return [os.getpid(), self.program.pid] if isinstance(request, Pids) else 1
@@ -40,8 +44,8 @@ class Parent(otp.GenServer):
             Path(self.file).write_text(str(reason), encoding="utf-8")
 
 
-def compute(file: str) -> None:
+def compute(gate: Gate) -> None:
     """A plain function as a child, in a busy loop."""
-    Path(file).touch()
+    gate.report()
     while True:
         pass

@@ -14,10 +14,19 @@ import pytest
 import otp
 from otp.client.expect import Wanted
 from otp.testing import Expect, eventually
+from tests.gate import Gate
 from tests.shared_node import Grow
 from tests.system import odd_workers as odd
 from tests.system import workers as w
-from tests.system.help import assert_gone, free_ports, leaves_nothing, lines, row, start_problem
+from tests.system.help import (
+    PATIENCE_SECONDS,
+    assert_gone,
+    free_ports,
+    leaves_nothing,
+    lines,
+    row,
+    start_problem,
+)
 from tests.system.processes import care_workers as care
 
 SERVER = """
@@ -138,9 +147,10 @@ def test_a_program_that_is_never_ready_says_why(
 ) -> None:
     mood.write_text(answer)
     ready = {key: value.format(port) if key == "http" else value for key, value in how.items()}
-    spec = server("x", port, mood, ready=ready | {"timeout": 0.6}, env={"CODE": "4"})
-    text = start_problem(on_shared_node(tree()), spec)
-    assert f"root/x: killed: not ready after 0.6 s: {why.format(port)}" in text
+    node = on_shared_node(tree(server("probed", port, mood, ready={"tcp": f"127.0.0.1:{port}"})))
+    spec = otp.ChildSpec("x", command=SLEEP, ready=ready | {"timeout": 1}, env={"CODE": "4"})
+    text = start_problem(node, spec)
+    assert f"root/x: killed: not ready after 1 s: {why.format(port)}" in text
     assert "no answer" in text or answer != "silence"
 
 
@@ -211,9 +221,8 @@ def test_another_user_can_say_that_it_is_ready(on_shared_node: Grow) -> None:
     assert row(node, "root/x").state == "running"
 
 
-def test_an_init_that_never_returns_is_ended(on_shared_node: Grow, tmp_path: Path) -> None:
-    args = {"file": str(tmp_path / "file")}
-    spec = otp.ChildSpec("x", odd.HangsInInit, args=args, start_timeout=0.1)
+def test_an_init_that_never_returns_is_ended(on_shared_node: Grow, gate: Gate) -> None:
+    spec = otp.ChildSpec("x", odd.HangsInInit, args={"gate": gate}, start_timeout=0.1)
     text = "root/x: killed: __init__ did not return within 0.1 s (start_timeout)"
     assert start_problem(on_shared_node(tree()), spec) == text
 
@@ -258,7 +267,7 @@ def test_a_port_that_is_not_open_any_more_is_a_sign_of_death(on_shared_node: Gro
 def test_a_hung_worker_is_killed_and_restarted(
     on_shared_node: Grow, otp_expect: Expect, how: str
 ) -> None:
-    node = on_shared_node(tree(otp.ChildSpec("x", w.Counter, heartbeat=0.3)))
+    node = on_shared_node(tree(otp.ChildSpec("x", w.Counter, heartbeat=1)))
     with otp_expect(node, (otp.ChildExited, "root/x"), (otp.ChildStarted, "root/x")) as seen:
         if how == "frozen":
             node.freeze("x")
@@ -266,22 +275,22 @@ def test_a_hung_worker_is_killed_and_restarted(
             node.hang("x")
     exited = seen.reports[0]
     assert isinstance(exited, otp.ChildExited)
-    assert exited.reason == otp.Reason("killed", "no heartbeat within 0.3 s")
+    assert exited.reason == otp.Reason("killed", "no heartbeat within 1 s")
 
 
 def test_a_worker_that_waits_for_a_reply_is_not_hung(on_shared_node: Grow) -> None:
     """Its loop goes on, and its wait has a deadline of its own."""
-    spec = otp.ChildSpec("x", care.Waits, heartbeat=0.1)
+    spec = otp.ChildSpec("x", care.Waits, heartbeat=1)
     node = on_shared_node(tree(spec, otp.ChildSpec("y", w.Counter)))
     with node.expect_none((otp.ChildExited, "root/x")):
         node.freeze("y")
-        assert node.call("x", care.Healthy(), timeout=5) is False
+        assert node.call("x", care.Healthy(), timeout=PATIENCE_SECONDS) is False
 
 
 @pytest.mark.parametrize("part", ["mailroom", "zygote"])
 def test_the_nodes_own_parts_are_looked_after(part: str, otp_expect: Expect) -> None:
     spec = tree(otp.ChildSpec("counter", w.Counter))
-    with otp.start(spec, heartbeat=0.3) as node:
+    with otp.start(spec, heartbeat=1) as node:
         pid = node.call("counter", w.Pid())
         signs: dict[str, Wanted] = {
             "mailroom": (otp.ChildStarted, "otp/mailroom"),

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ import pytest
 import otp
 from otp.client.control_connection import ControlConnection
 from otp.testing import Start, eventually
+from tests.gate import Gate
 from tests.shared_node import Grow
 from tests.system import odd_workers as odd
 from tests.system import workers as w
@@ -136,17 +138,18 @@ def test_a_worker_that_does_not_stop_is_killed(on_shared_node: Grow, frozen: boo
     assert_gone([pid])
 
 
-def test_a_worker_stops_while_it_waits_for_a_reply(on_shared_node: Grow) -> None:
+def test_a_worker_stops_while_it_waits_for_a_reply(on_shared_node: Grow, gate: Gate) -> None:
     node = on_shared_node(
         tree(otp.ChildSpec("asks", w.Watcher, shutdown=20), otp.ChildSpec("deaf", w.Counter))
     )
-    freeze(node, "deaf")
-    with pytest.raises(otp.CallTimeout):
-        node.call("asks", w.Ask("deaf", 1, seconds=60), timeout=0.05)
-    with node.expect(otp.ChildExited, "root/asks") as exited:
-        node.terminate_child("/", "asks")
+    with (
+        node.expect(otp.ChildExited, "root/asks") as exited,
+        gate.on_arrival(lambda: node.terminate_child("/", "asks")),
+        pytest.raises(otp.ServerDown),
+    ):
+        node.call("asks", w.Relay("deaf", w.Block(gate)), timeout=PATIENCE_SECONDS)
     assert exited.report.reason == otp.Reason("shutdown")
-    node.kill("deaf")
+    gate.open()
 
 
 @pytest.mark.parametrize(
@@ -165,15 +168,14 @@ def test_a_terminate_that_fails_is_why_a_worker_ended(
 
 @pytest.mark.parametrize("shutdown", [0.2, "brutal_kill"])
 def test_a_supervisor_that_does_not_stop_in_time_is_killed_with_all_below(
-    on_shared_node: Grow, tmp_path: Path, shutdown: float | str
+    on_shared_node: Grow, gate: Gate, shutdown: float | str
 ) -> None:
     def deaf(name: str) -> otp.ChildSpec:
-        file = {"file": str(tmp_path / name)}
-        return otp.ChildSpec(name, odd.ignores_sigterm, args=file, shutdown="infinity")
+        return otp.ChildSpec(name, odd.ignores_sigterm, args={"gate": gate}, shutdown="infinity")
 
     inner = otp.Supervisor("inner", children=[deaf("b"), deaf("c")])
     node = on_shared_node(tree(otp.Supervisor("pool", [deaf("a"), inner], shutdown=shutdown)))
-    eventually(lambda: all((tmp_path / name).exists() for name in "abc"))
+    gate.arrived(3)
     pids = [row(node, f"root/pool/{path}").pid for path in ("a", "inner/b", "inner/c")]
     node.terminate_child("/", "pool")
     assert not any(psutil.pid_exists(pid) for pid in pids)  # it is answered when all are gone
@@ -209,18 +211,18 @@ def test_functions_end_as_they_end(on_shared_node: Grow) -> None:
         node.terminate_child("pool", name)
 
 
-def test_a_function_is_asked_to_stop_by_a_signal(on_shared_node: Grow, tmp_path: Path) -> None:
+def test_a_function_is_asked_to_stop_by_a_signal(
+    on_shared_node: Grow, tmp_path: Path, gate: Gate
+) -> None:
     file = tmp_path / "file"
     node = on_shared_node(
         tree(
             otp.ChildSpec("plain", odd.waits),
-            otp.ChildSpec("clean", odd.cleans_up, args={"file": str(file)}),
-            otp.ChildSpec(
-                "deaf", odd.ignores_sigterm, args={"file": str(tmp_path / "deaf")}, shutdown=0.1
-            ),
+            otp.ChildSpec("clean", odd.cleans_up, args={"file": str(file), "gate": gate}),
+            otp.ChildSpec("deaf", odd.ignores_sigterm, args={"gate": gate}, shutdown=0.1),
         )
     )
-    eventually(lambda: list(lines(file)) == ["ready"] and (tmp_path / "deaf").exists())
+    gate.arrived(2)
     for name, kind in (("plain", "shutdown"), ("clean", "normal"), ("deaf", "killed")):
         with node.expect(otp.ChildExited, f"root/{name}") as exited:
             node.terminate_child("/", name)
@@ -283,18 +285,16 @@ def test_a_host_that_leaves_after_a_signal_is_no_second_one(
 
 @pytest.mark.long
 def test_a_start_that_hangs_does_not_keep_a_node_from_stopping(
-    otp_start: Start, tmp_path: Path
+    otp_start: Start, gate: Gate
 ) -> None:
-    file = tmp_path / "hangs"
     node = otp_start(tree(otp.Supervisor("pool")))
-    hangs = otp.ChildSpec("hangs", odd.HangsInInit, args={"file": str(file)}, shutdown="infinity")
-    everyone = family(node.pid)
-    with pytest.raises(otp.CallTimeout):
-        node.call("pool", otp.start_child(hangs), timeout=0.1)
-    eventually(file.exists)
-    assert row(node, "root/pool/hangs").state == "starting"
-    everyone |= family(node.pid)
-    psutil.Process(node.pid).terminate()
+    hangs = otp.ChildSpec("hangs", odd.HangsInInit, args={"gate": gate}, shutdown="infinity")
+    with ThreadPoolExecutor(1) as threads:
+        threads.submit(node.call, "pool", otp.start_child(hangs), timeout=PATIENCE_SECONDS)
+        gate.arrived()
+        assert row(node, "root/pool/hangs").state == "starting"
+        everyone = family(node.pid)
+        psutil.Process(node.pid).terminate()
     assert node.process.wait(PATIENCE_SECONDS) == IN_ORDER
     assert_gone(everyone)
 
@@ -327,10 +327,9 @@ def test_a_significant_child_ends_the_node_in_order(otp_start: Start) -> None:
 
 
 @pytest.mark.long
-def test_requests_that_wait_hear_of_a_lost_zygote(otp_start: Start, tmp_path: Path) -> None:
+def test_requests_that_wait_hear_of_a_lost_zygote(otp_start: Start, gate: Gate) -> None:
     node = otp_start(tree(otp.Supervisor("pool"), otp.ChildSpec("boss", w.Boss)))
-    file = tmp_path / "hangs"
-    hangs = otp.ChildSpec("hangs", odd.HangsInInit, args={"file": str(file)})
+    hangs = otp.ChildSpec("hangs", odd.HangsInInit, args={"gate": gate})
     errors: list[otp.OtpError] = []
 
     def ask() -> None:
@@ -342,7 +341,7 @@ def test_requests_that_wait_hear_of_a_lost_zygote(otp_start: Start, tmp_path: Pa
 
     asking = threading.Thread(target=ask)
     asking.start()
-    eventually(file.exists)
+    gate.arrived()
     before = family(node.pid) - {node.pid}
     with node.expect(otp.ChildStarted, "root/boss"):
         node.kill("zygote")
@@ -385,7 +384,7 @@ def test_modules_in_the_current_folder_are_not_python_s_own(tmp_path: Path) -> N
         env=os.environ | {"PYTHONPATH": root},
         capture_output=True,
         text=True,
-        timeout=20,
+        timeout=PATIENCE_SECONDS,
         check=False,
     )
     assert (done.stdout, done.stderr) == ("1\n", "")
@@ -406,7 +405,11 @@ with otp.start(tree, log="text") as node:
     print(node.call("c", w.Add(1)))
 """
     done = subprocess.run(
-        [sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, timeout=20, check=True
+        [sys.executable, "-c", script],
+        stdout=subprocess.PIPE,
+        text=True,
+        timeout=PATIENCE_SECONDS,
+        check=True,
     )
     assert done.stdout == "1\n"
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import threading
-import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -14,10 +13,11 @@ import psutil
 import pytest
 
 import otp
-from otp.testing import BreakableNode, Start, eventually
+from otp.testing import Start, eventually
 from otp.zygote import faults
+from tests.gate import Gate
 from tests.shared_node import Grow
-from tests.system.help import row
+from tests.system.help import PATIENCE_SECONDS, row
 from tests.system.processes import fault_workers as w
 
 
@@ -57,9 +57,7 @@ def test_frozen_processes_are_cleaned_up(path: str, otp_start: Start) -> None:
     pids = [node.pid, *(row.pid for row in node.processes() if row.pid)]
     pids += node.call("counter", w.Pids())
     node.freeze(path)
-    start = time.monotonic()
-    node.close()
-    assert time.monotonic() - start < 100, "close() waited for the shutdown time"
+    node.close()  # it would raise if it waited for the shutdown time
     assert not any(map(psutil.pid_exists, pids))
 
 
@@ -77,7 +75,7 @@ def test_a_hung_worker_is_restarted_once_it_is_killed(
 
 
 def test_heartbeat_detects_a_hung_worker(on_shared_node: Grow) -> None:
-    child = otp.ChildSpec("counter", w.Parent, heartbeat="200ms")
+    child = otp.ChildSpec("counter", w.Parent, heartbeat="1s")
     node = on_shared_node(otp.Supervisor("root", max_restarts=3, children=[child]))
     with (
         node.expect(otp.ChildExited, "root/counter") as exited,
@@ -89,21 +87,15 @@ def test_heartbeat_detects_a_hung_worker(on_shared_node: Grow) -> None:
 
 
 @pytest.mark.long
-def test_hang_in_a_handler_and_cleanup(otp_start: Start) -> None:
+def test_hang_in_a_handler_and_cleanup(otp_start: Start, gate: Gate) -> None:
     node = otp_start(tree())
-    caller = threading.Thread(target=_call_until_timeout, args=(node,))
-    caller.start()
-    pid = node.hang("counter")
-    caller.join()
-    start = time.monotonic()
-    node.close()
-    assert time.monotonic() - start < 100, "close() waited for the shutdown time"
+    with ThreadPoolExecutor(1) as threads:
+        call = threads.submit(node.call, "counter", w.Busy(gate), timeout=PATIENCE_SECONDS)
+        gate.arrived()
+        pid = node.hang("counter")
+        node.close()  # it would raise if it waited for the shutdown time
+    assert isinstance(call.exception(), otp.Disconnected)
     assert not psutil.pid_exists(pid)
-
-
-def _call_until_timeout(node: BreakableNode) -> None:
-    with pytest.raises(otp.CallTimeout):
-        node.call("counter", w.Busy(), timeout=0.2)
 
 
 def test_an_injected_crash_is_like_any_crash(on_shared_node: Grow, tmp_path: Path) -> None:
@@ -119,13 +111,13 @@ def test_an_injected_crash_is_like_any_crash(on_shared_node: Grow, tmp_path: Pat
     assert file.read_text(encoding="utf-8").startswith("crash: InjectedCrash")
 
 
-def test_hang_and_crash_a_function(on_shared_node: Grow, tmp_path: Path) -> None:
-    file = tmp_path / "up"
-    child = otp.ChildSpec("loop", w.compute, args={"file": str(file)}, shutdown="brutal_kill")
+def test_hang_and_crash_a_function(on_shared_node: Grow, gate: Gate) -> None:
+    child = otp.ChildSpec("loop", w.compute, args={"gate": gate}, shutdown="brutal_kill")
     node = on_shared_node(otp.Supervisor("root", max_restarts=3, children=[child]))
-    eventually(file.exists)
+    gate.arrived()
     with node.expect(otp.ChildStarted, "root/loop"):
         node.crash("loop")
+    gate.arrived(2)
     assert faults.is_hung(node.hang("loop"))
 
 

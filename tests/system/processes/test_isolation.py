@@ -24,8 +24,9 @@ TREE = otp.Supervisor(
 )
 SCRIPT = """
 import otp
-from tests.system import test_isolation as t, workers as w
-with otp.start(t.TREE, isolation="pidns") as node:
+from tests.system import workers as w
+tree = otp.Supervisor("root", [otp.ChildSpec("counter", w.Counter)])
+with otp.start(tree, isolation="pidns") as node:
     print(node.call("counter", w.Add(7)), node.call("counter", w.Pid()))
 """
 

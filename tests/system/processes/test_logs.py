@@ -26,7 +26,7 @@ from tests.otp.programs import SECONDS_MAX, run_otp
 from tests.shared_node import Grow, SharedNode
 from tests.system import odd_workers as odd
 from tests.system import workers as w
-from tests.system.help import freeze, open_files, row, start_problem
+from tests.system.help import PATIENCE_SECONDS, freeze, open_files, row, start_problem
 
 SH = "/bin/sh"
 
@@ -374,7 +374,7 @@ def test_a_readiness_probe_waits_for_a_line(grow: Grow, logged: Logged, tmp_path
     eventually(lambda: logged.texts("root/server") == ["starting"], ignoring=(FileNotFoundError,))
     assert not logged.lines("root/next", "report") and starting.is_alive()
     (tmp_path / "gate").write_text("go\n")
-    starting.join(10)
+    starting.join(PATIENCE_SECONDS)
     logged.ended("root/next")
     (node,) = started
     with node.expect(otp.ChildExited, "root/server"):

@@ -15,6 +15,7 @@ import otp
 from otp.testing import Start, eventually
 from tests.ports import ports_in_a_row
 from tests.system import odd_workers as odd
+from tests.system.help import PATIENCE_SECONDS
 
 TREE = otp.Supervisor("root", max_restarts=5, children=[otp.ChildSpec("busy", odd.Metered)])
 
@@ -29,7 +30,7 @@ def read(text: str) -> dict[tuple[str, str], float]:
 
 
 def scrape(address: str) -> dict[tuple[str, str], float]:
-    with urllib.request.urlopen(f"http://{address}/metrics", timeout=10) as answer:
+    with urllib.request.urlopen(f"http://{address}/metrics", timeout=PATIENCE_SECONDS) as answer:
         assert answer.headers["Content-Type"].startswith("text/plain; version=0.0.4")
         return read(answer.read().decode())
 

@@ -24,30 +24,12 @@ from otp.testing import BreakableNode, Start, eventually
 from otp.zygote.zygote import SPARES_MAX
 from tests.orphans import MARK, marked
 from tests.system import odd_workers as odd
-from tests.system import workers as w
 from tests.system.help import GONE_SECONDS_MAX, assert_gone, family, freeze, row
 
 # Whose last argument is one of these: what the programs of the tree, and nobody else, have started.
 SLEEPERS = {"1001", "1002", "1003"}
 # What clan, twice and deaf have started: processes that no node knows of.
 UNSEEN = 5 + 1 + 1
-
-
-def tree(max_restarts: int = 100) -> otp.Supervisor:
-    """Workers and programs with all kinds of descendants."""
-    twice = "(setsid sleep 1001 &) & exec sleep 1002"
-    deaf = "trap '' TERM; sleep 1003; true"
-    return otp.Supervisor(
-        "root",
-        max_restarts=max_restarts,
-        children=[
-            otp.ChildSpec("clan", odd.Clan),
-            otp.ChildSpec("counter", w.Counter),
-            otp.ChildSpec("function", odd.waits),
-            otp.ChildSpec("twice", command=["sh", "-c", twice]),
-            otp.ChildSpec("deaf", command=["sh", "-c", deaf], shutdown=0.2),
-        ],
-    )
 
 
 @pytest.fixture
@@ -96,7 +78,7 @@ def settled(node: BreakableNode, mark: str, isolation: str) -> set[int]:
 
 def up(otp_start: Start, mark: str, isolation: str, **more: int) -> tuple[BreakableNode, set[int]]:
     """A node with the tree, and all its processes."""
-    node = otp_start(tree(**more), environ=environ(mark), isolation=isolation)
+    node = otp_start(odd.clans(**more), environ=environ(mark), isolation=isolation)
     return node, settled(node, mark, isolation)
 
 
@@ -223,8 +205,8 @@ def test_an_isolated_node_leaves_nothing_whatever_is_killed(
 
 HOST = """
 import os, sys, otp
-from tests.system.processes.test_no_orphans import tree
-with otp.start(tree()) as node:
+from tests.system.odd_workers import clans
+with otp.start(clans()) as node:
     print("up", node.pid, file=sys.stderr, flush=True)
     sys.stdin.read()
     if sys.argv[1] == "leaves at once":

@@ -15,6 +15,7 @@ import pytest
 import otp
 from otp.core.system.linux import orphans_by_owner
 from otp.testing import Start, eventually
+from tests.gate import Gate
 from tests.shared_node import Grow
 from tests.system import odd_workers as odd
 from tests.system import workers as w
@@ -87,19 +88,19 @@ def test_a_lost_mailroom_takes_nobody_along(otp_start: Start) -> None:
 
 BOOTING = """
 import sys, otp
+from tests.gate import Gate
 from tests.system import odd_workers as odd
 otp.start(otp.Supervisor("root", children=[
     otp.ChildSpec("parent", odd.Parent),
-    otp.ChildSpec("hangs", odd.HangsInInit, args={"file": sys.argv[1]}),
+    otp.ChildSpec("hangs", odd.HangsInInit, args={"gate": Gate(sys.argv[1])}),
 ]))
 """
 
 
 @pytest.mark.long
-def test_a_host_lost_while_its_tree_starts(tmp_path: object) -> None:
-    file = f"{tmp_path}/hangs"
-    with subprocess.Popen([sys.executable, "-c", BOOTING, file]) as host:
-        eventually(lambda: os.path.exists(file), within=PATIENCE_SECONDS)
+def test_a_host_lost_while_its_tree_starts(gate: Gate) -> None:
+    with subprocess.Popen([sys.executable, "-c", BOOTING, gate.folder]) as host:
+        gate.arrived()
         pids = family(host.pid) - {host.pid}
         assert len(pids) > 4
         host.kill()

@@ -18,7 +18,7 @@ import pytest
 import otp
 from otp.testing import Start, eventually
 from tests.system import workers as w
-from tests.system.help import MAILROOM_TREE, free_ports, key_file, row
+from tests.system.help import MAILROOM_TREE, PATIENCE_SECONDS, free_ports, key_file, row
 from tests.system.processes import user_workers as u
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="only root can start another user")
@@ -68,7 +68,7 @@ def test_a_user_on_the_port_of_a_dead_node_cannot_relay_the_handshake(
         assert relay.stdout is not None and relay.stdout.readline() == "listening\n"
         with contextlib.suppress(otp.NodeDown, otp.CallTimeout):
             node.call("counter@b", w.Add(1), timeout=3)
-        assert relay.communicate(timeout=10)[1] == "refused\n"
+        assert relay.communicate(timeout=PATIENCE_SECONDS)[1] == "refused\n"
 
 
 # ---------------------------------------------------------------- a worker with `user:`

@@ -9,6 +9,7 @@ import pytest
 
 import otp
 from otp.testing import Start, eventually
+from tests.gate import Gate
 from tests.shared_node import Grow
 from tests.system.processes import end_workers as w
 
@@ -30,11 +31,14 @@ def test_a_server_ends_in_order(on_shared_node: Grow, tmp_path: Path, how: str) 
 
 
 @pytest.mark.parametrize("function", [w.sleeps, w.returns])
-def test_a_function_ends_in_order(on_shared_node: Grow, tmp_path: Path, function) -> None:
-    child = otp.ChildSpec("job", function, args={"folder": str(tmp_path)}, restart="temporary")
+def test_a_function_ends_in_order(
+    on_shared_node: Grow, tmp_path: Path, gate: Gate, function
+) -> None:
+    args = {"folder": str(tmp_path)} | ({"gate": gate} if function is w.sleeps else {})
+    child = otp.ChildSpec("job", function, args=args, restart="temporary")
     node = on_shared_node(otp.Supervisor("root", [child]))
     if function is w.sleeps:
-        eventually((tmp_path / "ready").exists)
+        gate.arrived()
         node.terminate_child("/", "job")
     eventually(lambda: node.count_children().active == 0)
     assert w.left_in(tmp_path) == ALL

@@ -18,7 +18,7 @@ from otp.core.system import linux
 
 SCRIPT = """
 import os, random, sys
-from otp.core import linux
+from otp.core.system import linux
 if "plain" in sys.argv:
     os.open = lambda *_: (_ for _ in ()).throw(FileNotFoundError())
 from otp.core.system.linux import children

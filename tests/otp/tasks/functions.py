@@ -1,0 +1,106 @@
+"""What executors run in the tests. A worker that imported a test module would load pytest."""
+
+from __future__ import annotations
+
+import os
+import sys
+import warnings
+from collections.abc import Iterator
+from typing import Any
+
+from tests.system.messages.task_workers import dies
+
+
+def chain(file: str) -> None:
+    try:
+        raise fails_with(file)
+    except ExceptionGroup as error:
+        raise ValueError("no settings") from error
+
+
+def fails_with(file: str) -> ExceptionGroup:
+    return ExceptionGroup("two", [Needs(file, 7), ExceptionGroup("one", [KeyError("port")])])
+
+
+class Needs(Exception):
+    """Cannot be created from its `args`."""
+
+    def __init__(self, file: str, line: int) -> None:
+        super().__init__(f"{file}:{line}")
+        self.line = line
+
+
+def collect(found: list[int], n: int) -> list[int]:
+    found.append(n)
+    return found
+
+
+class Sum:
+    """Has a state."""
+
+    def __init__(self) -> None:
+        self.total = 0
+
+    def add(self, n: int) -> int:
+        self.total += n
+        return self.total
+
+    __call__ = add
+
+
+class Exits:
+    """Exits wherever it is unpickled."""
+
+    def __reduce__(self) -> Any:
+        return sys.exit, (1,)
+
+
+def make(cls: type) -> Any:
+    return cls()
+
+
+class Plain:
+    """Can have weak references."""
+
+
+def note(file: str, n: int) -> int:
+    """Notes that it has run. The process of number 5 crashes."""
+    with open(file, "a") as notes:
+        notes.write(f"{n} ")
+    if n == 5:
+        dies()
+    if n == 7:
+        raise ValueError("seven")
+    return n
+
+
+class Unloadable:
+    """Is large, and raises when it is unpickled."""
+
+    def __reduce__(self) -> Any:
+        return divmod, (1, 0), {"data": bytes(100_000)}
+
+
+def set_colour(colour: str) -> None:
+    os.environ["COLOUR"] = colour
+
+
+def colour() -> str:
+    return os.environ["COLOUR"]
+
+
+def rows(count: int, *, fails_at: int = -1, kills_at: int = -1) -> Iterator[int]:
+    for n in range(count):
+        if n == fails_at:
+            raise ValueError(f"row {n}")
+        if n == kills_at:
+            dies()
+        yield n
+
+
+class Old(UserWarning):
+    pass
+
+
+def warn(text: str) -> None:
+    warnings.warn(text, Old, stacklevel=1)
