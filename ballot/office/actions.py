@@ -49,8 +49,6 @@ T = TypeVar("T")
 
 SECONDS_MAX = 8.0
 """How long an officer waits for the writers."""
-NUMBER_CHARS_MAX = 18
-"""Of a number in a form: Python refuses to read very long ones, and messages have 64 bits."""
 NO_ANSWER = later(
     "The elections do not answer now. Perhaps it was done: try again, which does no harm."
 )

@@ -96,8 +96,3 @@ def form_is(kind: type[msgspec.Struct]) -> dict[str, Provide]:
         return await read_form(request, kind)
 
     return {"form": Provide(form)}
-
-
-def field(form: Form, name: str) -> str:
-    """Returns the text of a field, without spaces around it."""
-    return "".join(form.get(name, ())[:1]).strip()

@@ -26,7 +26,7 @@ from ballot.office.database import OfficeError, StoredVote
 from ballot.office.draft.form import form_of
 from ballot.office.member_changes import settle
 from ballot.requests import OfficeStatus
-from ballot.web.base.forms import field, form_data
+from ballot.web.base.forms import form_is, read_form
 from ballot.web.base.guard import RESTORE_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download
 from ballot.web.office.context import Office, SignedInOfficer, sign_in
@@ -38,6 +38,20 @@ ELECTIONS_ASKED_MAX = 100
 """Elections that are asked whether a link is that of an officer, the newest first."""
 ASK_SECONDS_MAX = 8.0
 _LINK = re.compile(rb'name="token"\r\n(?:[^\r\n]+\r\n)*\r\n([^\r\n]*)\r\n')
+
+
+class BackupForm(msgspec.Struct, frozen=True):
+    """Locks a backup. Programs need not send the passphrase `again`."""
+
+    passphrase: str = ""
+    again: str | None = None
+
+
+class RestoreForm(msgspec.Struct, frozen=True):
+    """Loads a backup. `_link_first` reads its first field."""
+
+    file: UploadFile | None = None
+    passphrase: str = ""
 
 
 @get(PATH, include_in_schema=False)
@@ -63,25 +77,24 @@ def _page(
     )
 
 
-@post(PATH, include_in_schema=False, status_code=200)
+@post(PATH, include_in_schema=False, status_code=200, dependencies=form_is(BackupForm))
 async def backup_file(
-    request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
+    form: NamedDependency[BackupForm],
 ) -> Response[Any]:
     """Returns the locked file."""
-    form, store = await form_data(request), office.store
+    store = office.store
     vote = office.vote(vote.key)  # as it is after the wait: it may be sealed now
     members = store.members(vote.key)
     backup = backup_of(vote, members, store.mails(vote.key))
-    passphrase = field(form, "passphrase")
-    if "again" in form and field(form, "again") != passphrase:
+    if form.again not in (None, form.passphrase):
         problem = say("The two passphrases differ. Type both once more.")
         return _page(office, officer, vote, problem)
     try:
         async with office.passphrases:
-            file = await asyncio.to_thread(locked, backup, passphrase)
+            file = await asyncio.to_thread(locked, backup, form.passphrase)
         if vote.sealed:  # whoever knows the passphrase has the links
             valid = sum(bool(member.code) for member in members)
             await office.report_download(officer, vote, valid, locked=True)
@@ -120,12 +133,11 @@ async def restore_form(
                     "one that you had before the site was lost."
                 )
                 raise OfficeError(say(text))
-        form = await sent.form()
-        file, passphrase = form.get("file"), str(form.get("passphrase") or "").strip()
-        if not isinstance(file, UploadFile) or not file.filename:
+        form = await read_form(sent, RestoreForm)
+        if form.file is None:
             raise OfficeError(say("Choose the file of the backup."))
         async with office.passphrases:
-            saved = await asyncio.to_thread(unlocked, await file.read(), passphrase)
+            saved = await asyncio.to_thread(unlocked, await form.file.read(), form.passphrase)
         await _restore(office, saved, token)
     except OfficeError as error:
         return office.page("office_restore.html", problem=str(error))

@@ -22,7 +22,6 @@ from ballot.office import sessions
 from ballot.office.actions import (
     NO_ANSWER,
     NO_OFFICER,
-    NUMBER_CHARS_MAX,
     Missing,
     NoOfficer,
     OfficerActions,
@@ -282,11 +281,6 @@ async def admitted(office: Office, officer: SignedInOfficer, key: str) -> Stored
             is_out=is_out,
         )
         raise NotAdmitted(page) from None
-
-
-def revision_of(text: str) -> int:
-    """Returns the revision of a draft that a page has shown. No draft has the revision -1."""
-    return int(text) if text.isdecimal() and len(text) <= NUMBER_CHARS_MAX else -1
 
 
 def sign_in(

@@ -11,7 +11,6 @@ from typing import Any
 
 import msgspec
 from litestar import Request, Response, get, post
-from litestar.datastructures import UploadFile
 from litestar.di import NamedDependency
 from litestar.exceptions import ClientException
 from litestar.params import FromQuery
@@ -23,7 +22,7 @@ from ballot.files.sheets.cells import without_formulas
 from ballot.files.sheets.decimals import AmbiguousNumber
 from ballot.files.sheets.xlsx import MEDIA_TYPE, workbook
 from ballot.i18n.language import languages, later, say, speaking
-from ballot.i18n.numbers import exact
+from ballot.i18n.numbers import exact, whole_number
 from ballot.office.actions import LOOK_AGAIN, VoteState, mark
 from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import limit_of
@@ -36,12 +35,12 @@ from ballot.report.html import fill, safe
 from ballot.report.names import printable
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES
-from ballot.web.base.forms import Form, field, form_data
+from ballot.web.base.forms import Texts, form_is, read_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download, go
-from ballot.web.office.context import Office, SignedInOfficer, revision_of
+from ballot.web.office.context import Office, SignedInOfficer
 from ballot.web.office.home import steps
-from ballot.web.office.new_list import ShareColumn, answered_text, read_list
+from ballot.web.office.new_list import ListForm, ShareColumn, read_list
 
 PATH = "/office/{facility:str}/{id:str}"
 ROWS_MAX = 200
@@ -49,6 +48,29 @@ ROWS_MAX = 200
 WIDTHS = (28, 32, 24, 60, 60)
 """Of the columns in the table of links, in characters."""
 _NUMBER = re.compile(r"member(\d{1,9})")
+
+
+class MembersForm(msgspec.Struct, frozen=True):
+    """A change of the list after sealing. `texts` has the mark of each chosen member."""
+
+    action: str = ""
+    id: str = ""
+    seen: str = ""
+    reason: str = ""
+    find: str = ""
+    text: str = ""
+    name: str = ""
+    address: str = ""
+    share: str = ""
+    returned: bool = False
+    texts: Texts = {}
+
+
+class LinksForm(msgspec.Struct, frozen=True):
+    """Says `who` needs a link, and in which `form`."""
+
+    who: str = ""
+    form: str = ""
 
 
 class MemberRow(msgspec.Struct, frozen=True):
@@ -137,12 +159,10 @@ async def _members_page(
     vote: StoredVote,
     find: str = "",
     problem: str = "",
-    form: Form | None = None,
+    form: MembersForm | None = None,
     page: int = 1,
 ) -> Response[Any]:
     """The list after sealing. A refused `form` is there again, apart from the chosen members."""
-    names = ("action", "text", "address", "reason", "name", "share")
-    typed = {name: field(form or {}, name) for name in names}
     async with office.elections(officer.token) as elections:
         view, members = await office.changes(elections, vote).look()
     answers = {(m.member, m.address): m.answer for m in office.store.refused_mails(vote.key)}
@@ -183,7 +203,7 @@ async def _members_page(
         has_slips=any(question.slips.out for question in view.questions.values()),
         can_judge=view.status == "closed" and vote.secrecy == "named",
         problem=problem,
-        typed=typed,
+        typed=form or MembersForm(),
     )
 
 
@@ -216,7 +236,7 @@ async def members_page(
     """The list of members, or the place to add it. `read` is the revision of the page before."""
     if vote.sealed:
         return await _members_page(office, officer, vote, page=page)
-    if read and revision_of(read) != vote.revision:
+    if read and whole_number(read) != vote.revision:
         return _list_page(office, officer, vote, say(LOOK_AGAIN))
     return _list_page(office, officer, vote, page=page)
 
@@ -235,31 +255,33 @@ async def members_form(
 ) -> Response[Any]:
     """Takes a new list before sealing; after it, changes single members."""
     if vote.sealed:
-        form = await form_data(request)
-        if field(form, "action") == "find":  # names do not belong into an address
-            return await _members_page(office, officer, vote, field(form, "find"))
+        form = await read_form(request, MembersForm)
+        if form.action == "find":  # names do not belong into an address
+            return await _members_page(office, officer, vote, form.find)
         try:
             async with office.elections(officer.token) as elections:
                 await _change(office.store, office.changes(elections, vote), vote, form)
         except OfficeError as error:
-            find = field(form, "find")
-            return await _members_page(office, officer, vote, find, str(error), form)
+            return await _members_page(office, officer, vote, form.find, str(error), form)
         return go(f"/office/{vote.key}/members")
-    sent = await request.form()
-    file, notes = sent.get("list"), [str(note) for note in sent.getall("note", [])]
-    content, name = answered_text(sent).encode(), "list.csv"
-    if isinstance(file, UploadFile) and file.filename:
-        content, name = await file.read(), file.filename
+    return await _new_list(office, officer, vote, await read_form(request, ListForm))
+
+
+async def _new_list(
+    office: Office, officer: SignedInOfficer, vote: StoredVote, form: ListForm
+) -> Response[Any]:
+    """Saves the list of a vote that is not sealed, or asks about it first."""
+    content, name, notes = form.answered_text().encode(), "list.csv", [*form.note]
+    if form.list is not None:
+        content, name = await form.list.read(), form.list.filename
     try:
         most = limit_of(vote.paper.proxies)
         shares = None
         if vote.paper.shares:
-            column = "" if "asked" in sent else str(sent.get("share_column") or "").strip()
-            shares = ShareColumn(column, str(sent.get("decimal") or "")[:1])
+            shares = ShareColumn(form.share_column if form.asked is None else "", form.decimal[:1])
         new = await asyncio.to_thread(read_list, content, name, notes, most, shares)
         notes = [*dict.fromkeys([*notes, *new.shared])]  # an answer brings those of the question
-        revision = revision_of(str(sent.get("revision")))
-        if doubt := new.doubt(str(sent.get("asked"))):
+        if doubt := new.doubt(form.asked or ""):
             return office.vote_page(
                 "office_doubt.html",
                 officer,
@@ -267,17 +289,17 @@ async def members_form(
                 steps=steps(1),
                 doubt=doubt,
                 text=new.text(),
-                revision=revision,
+                revision=form.revision,
                 notes=notes,
             )
         if vote.paper.shares and (without := [m for m in new.members if not m.share]):
             text = later("{name} has no share. Write one into the list.")
             raise OfficeError(say(text, name=without[0].name))
         with office.store.change():
-            changed = office.store.edit(vote.key, revision, members_by=officer.name)
+            changed = office.store.edit(vote.key, form.revision, members_by=officer.name)
             office.store.replace_members(vote.key, new.members)
     except (OfficeError, AmbiguousNumber) as error:
-        pasted = "" if "asked" in sent else str(sent.get("text") or "")
+        pasted = form.text if form.asked is None else ""
         problem = str(error)
         if isinstance(error, AmbiguousNumber):
             text = later("{reason} Or choose below which sign stands before decimals.")
@@ -287,24 +309,24 @@ async def members_form(
     return _list_page(office, officer, changed, notes=notes, new=new.members, lines=new.lines)
 
 
-async def _change(store: OfficeStore, changes: MemberChanges, vote: StoredVote, form: Form) -> None:
+async def _change(
+    store: OfficeStore, changes: MemberChanges, vote: StoredVote, form: MembersForm
+) -> None:
     """Carries out a button of the page after sealing. Raises OfficeError."""
-    chosen = [match for name in form if (match := _NUMBER.fullmatch(name))]
-    marks = {int(match[1]): field(form, match[0]) for match in chosen}
-    returned = "returned" in form
-    click = Click(field(form, "id"), field(form, "seen"), field(form, "reason"), marks, returned)
-    match field(form, "action"):
+    chosen = filter(None, map(_NUMBER.fullmatch, form.texts))
+    marks = {int(match[1]): form.texts[match[0]] for match in chosen}
+    click = Click(form.id, form.seen, form.reason, marks, form.returned)
+    match form.action:
         case "new-link":
-            share = field(form, "share")
-            owner = NewOwner(field(form, "name"), one_share(share) if share else 0)
-            await changes.new_links(click, field(form, "address"), owner)
+            owner = NewOwner(form.name, one_share(form.share) if form.share else 0)
+            await changes.new_links(click, form.address, owner)
         case "remove":
             await changes.remove(click)
         case "add":
             notes = list[str]()
             try:
                 new = read_list(
-                    field(form, "text").encode(),
+                    form.text.encode(),
                     "list.csv",
                     notes,
                     limit_of(vote.paper.proxies),
@@ -336,16 +358,15 @@ async def _change(store: OfficeStore, changes: MemberChanges, vote: StoredVote, 
 # ------------------------------------------------------------ links on paper
 
 
-@post(f"{PATH}/links", include_in_schema=False, status_code=200)
+@post(f"{PATH}/links", include_in_schema=False, status_code=200, dependencies=form_is(LinksForm))
 async def links(
-    request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
+    form: NamedDependency[LinksForm],
 ) -> Response[Any]:
     """The links as a table or as letters. The history says who has got them."""
-    form = await form_data(request)
-    everybody = field(form, "who") == "all"
+    everybody = form.who == "all"
     members = [
         member
         for member in office.store.members(vote.key)
@@ -366,10 +387,10 @@ async def links(
         query = language_for(member, vote, link=True).query
         links = [personal_link(url, vote.key, member.code, query) for url in office.urls]
         urls[member.number] = links
-    if field(form, "form") == "letters":
+    if form.form == "letters":
         return await asyncio.to_thread(_letters, office, vote, members, urls)
     rows = _table(members, urls)
-    if field(form, "form") == "workbook":
+    if form.form == "workbook":
         content = await asyncio.to_thread(workbook, rows, WIDTHS)
         return download(content, f"{vote.key}-links.xlsx", MEDIA_TYPE, NO_CACHE)
     text = io.StringIO()

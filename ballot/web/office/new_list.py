@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Literal
 
 import msgspec
-from litestar.datastructures import FormMultiDict
+from litestar.datastructures import UploadFile
 from litestar.exceptions import ClientException
 
 from ballot.election.messages import VOTE
@@ -27,6 +27,7 @@ from ballot.office.members.member_list import NUMBER, members_of, shared_lines, 
 from ballot.office.members.proxies import HEADING, with_number, with_proxies
 from ballot.office.members.share_column import HEADING as SHARE
 from ballot.office.members.share_column import with_shares
+from ballot.web.base.forms import NO_NUMBER, Verbatim
 
 MEMBERS_MAX = 100_000
 """For so many, the officers' process has the memory, and a backup can be restored."""
@@ -142,15 +143,28 @@ def read_list(
     return NewList(members, len(set(lines)), unseen, shared_lines(people), about_members)
 
 
-def answered_text(form: FormMultiDict) -> str:
-    """Returns the list in a form. Without some rows, if that was the answer to a question."""
-    text = str(form.get("text") or "")
-    match form.get("answer"):
-        case "leave-out":
-            numbers = set(str(form.get("doubtful")).split())
-            lines = [line for line in text.split("\n") if line.partition(",")[0] not in numbers]
-            return "\n".join(lines)
-        case None if form.get("asked"):
+class ListForm(msgspec.Struct, frozen=True):
+    """A new list, as a file or as `text`.
+
+    The `answer` to a question comes with what was `asked`, the numbers of the `doubtful` members,
+    and each `note` about the file.
+    """
+
+    revision: int = NO_NUMBER
+    list: UploadFile | None = None
+    text: Verbatim = Verbatim("")
+    share_column: str = ""
+    decimal: str = ""
+    asked: str | None = None
+    answer: str | None = None
+    doubtful: str = ""
+    note: tuple[str, ...] = ()
+
+    def answered_text(self) -> str:
+        """Returns the list in `text`. Without some rows, if that was the answer to a question."""
+        if self.asked and self.answer is None:
             raise ClientException(say("This is no answer of this page."))
-        case _:
-            return text
+        numbers = {*self.doubtful.split()} if self.answer == "leave-out" else ()
+        return "\n".join(
+            line for line in self.text.split("\n") if line.partition(",")[0] not in numbers
+        )

@@ -15,7 +15,7 @@ from ballot.office.mail.mail_texts import can_get, filled, new_mails
 from ballot.office.member_changes import Click, MemberChanges
 from ballot.office.members.proxies import check_limit, refreshed, sentences
 from ballot.office.sealing import freeze
-from ballot.web.office.new_list import answered_text, read_list
+from ballot.web.office.new_list import ListForm, read_list
 from tests.ballot.office.mails import KEY, SITES, START, member, sample_vote, store_with
 from tests.ballot.office.test_member_changes import Questions, status
 
@@ -46,7 +46,7 @@ def test_rows_that_are_left_out_change_no_proxy(place):
     rows.insert(place, "Total: 4,")
     found = read("\n".join(["name,proxy", *rows]))
     gone = " ".join(str(each.number) for each in found.doubt().members)
-    left = answered_text({"answer": "leave-out", "doubtful": gone, "text": found.text()})
+    left = ListForm(answer="leave-out", doubtful=gone, text=found.text()).answered_text()
     again = {each.name: each.proxy and each.proxy.name for each in read(left).members}
     assert again == {"Ann": None, "Bo": "Ann", "Cy": None, "Di": "Cy"}
 

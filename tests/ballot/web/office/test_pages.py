@@ -28,6 +28,7 @@ from ballot.office.mail.link_again import send_links
 from ballot.office.mail.mail_texts import TEMPLATES, filled, new_mails, sample_mail
 from ballot.office.mail.smtp import _message
 from ballot.requests import OfficeStatus
+from ballot.web.base import forms
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.results.counts import Counts
 from tests.ballot.files.sheets.test_workbooks import PEOPLE, write_hidden, write_xlsx, xlsx_space
@@ -80,7 +81,7 @@ def test_a_backup_is_reported_if_the_vote_is_sealed_while_the_form_arrives(site,
     async def report(officer, vote, members, *, locked):
         reported.append((officer.name, members, locked))
 
-    monkeypatch.setattr(backup_page, "form_data", form_data)
+    monkeypatch.setattr(forms, "form_data", form_data)
     monkeypatch.setattr(office, "report_download", report)
     assert client.post(f"/office/{KEY}/backup").status_code == 200
     assert reported == [("Ann", 2, True)]
@@ -177,7 +178,7 @@ def test_a_total_below_the_list_has_a_button_to_leave_it_out(site, total):
 )
 def test_odd_lines_are_not_added_to_a_sealed_list(site, text, problem):
     """A link for each new member leaves at once, so the page does not guess."""
-    form = {"action": ["add"], "text": [text], "id": ["01" * 16]}
+    form = members_page.MembersForm(action="add", text=text, id="01" * 16)
     changes = SimpleNamespace(add=lambda *_: pytest.fail("they were added"))
     with pytest.raises(OfficeError, match=problem):
         asyncio.run(members_page._change(site[1].store, changes, sample_vote(), form))
