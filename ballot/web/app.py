@@ -34,6 +34,13 @@ from ballot.report.html import (
     vote_script,
     vote_style,
 )
+from ballot.web.base.access import (
+    NotAdmitted,
+    NotSignedIn,
+    check_access,
+    checked_officer,
+    checked_vote,
+)
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.fresh import FreshReads, noting
 from ballot.web.base.guard import BODY_BYTES_MAX, Guard
@@ -44,6 +51,7 @@ from ballot.web.map.watcher import Maps
 from ballot.web.office import (
     backup_page,
     count_page,
+    downloads,
     draft_page,
     home,
     mail_pages,
@@ -51,7 +59,7 @@ from ballot.web.office import (
     paper_ballots_page,
     vote_page,
 )
-from ballot.web.office.context import NotAdmitted, NotSignedIn, Office, signed_in, signed_in_vote
+from ballot.web.office.context import Office
 from ballot.web.office_process import OfficeProcess
 from ballot.web.public import api_routes, page_routes
 from ballot.web.public.api_routes import ABOUT_API
@@ -78,6 +86,7 @@ PUBLIC_ROUTES = (*page_routes.ROUTES, *api_routes.ROUTES, *vote_routes.ROUTES, h
 OFFICE_ROUTES = (
     *(*home.ROUTES, *draft_page.ROUTES, *members_page.ROUTES, *vote_page.ROUTES),
     *(*mail_pages.ROUTES, *backup_page.ROUTES, *count_page.ROUTES, *paper_ballots_page.ROUTES),
+    *downloads.ROUTES,
 )
 
 
@@ -105,8 +114,15 @@ def use_language(request: Request[Any, Any, Any]) -> None:
 
 
 async def _before(request: Request[Any, Any, Any]) -> Response[Any] | None:
-    """Runs in the task of the request, so that all of its texts are in one language."""
+    """Runs before each route and in its task, so that all of its texts are in one language."""
     use_language(request)
+    if (answer := _new_language(request)) is None:
+        await check_access(request)
+    return answer
+
+
+def _new_language(request: Request[Any, Any, Any]) -> Redirect | None:
+    """Remembers the language that an officer has chosen, and loads the page again."""
     path, query = request.url.path, request.query_params.dict()
     asked = "".join(query.pop("lang", ()))
     if not (asked and path.startswith("/office") and request.method == "GET"):
@@ -147,7 +163,8 @@ def _office_error(request: Request[Any, Any, Any], error: OfficeError) -> Respon
 
 
 def _not_admitted(request: Request[Any, Any, Any], error: NotAdmitted) -> Response[Any]:
-    return error.page
+    office: Office = request.app.state.access
+    return office.refusal(error)
 
 
 def _fault(request: Request[Any, Any, Any], error: Exception) -> Response[Any]:
@@ -271,8 +288,8 @@ def pages(
             "histories": Provide(lambda: histories, sync_to_thread=False),
             "maps": Provide(lambda: maps, sync_to_thread=False),
             "known": Provide(find),
-            "officer": Provide(signed_in),
-            "vote": Provide(signed_in_vote),
+            "officer": Provide(checked_officer),
+            "vote": Provide(checked_vote),
         },
         middleware=[FreshReads(reader).waiting],
         before_request=_before,
@@ -285,7 +302,7 @@ def pages(
         after_exception=[_print_exception],
         logging_config=None,
         lifespan=[running],
-        state=State({"community": reader.community, "language": language}),
+        state=State({"community": reader.community, "language": language, "access": office}),
         request_max_body_size=BODY_BYTES_MAX,
         openapi_config=OpenAPIConfig(
             "Ballot",

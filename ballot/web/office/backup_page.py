@@ -26,12 +26,18 @@ from ballot.office.database import OfficeError, StoredVote
 from ballot.office.draft.form import form_of
 from ballot.office.member_changes import settle
 from ballot.requests import OfficeStatus
+from ballot.web.base.access import (
+    FOR_EVERYBODY,
+    VOTE_PATH,
+    SignedInOfficer,
+    sign_in,
+)
 from ballot.web.base.forms import form_is, read_form
 from ballot.web.base.guard import RESTORE_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download
-from ballot.web.office.context import Office, SignedInOfficer, sign_in
+from ballot.web.office.context import Office
 
-PATH = "/office/{facility:str}/{id:str}/backup"
+PATH = f"{VOTE_PATH}/backup"
 LINK_BYTES_MAX = 10_000
 """The link must be within the first bytes of the form."""
 ELECTIONS_ASKED_MAX = 100
@@ -108,7 +114,7 @@ async def backup_file(
 # ------------------------------------------------------------ at another site
 
 
-@get("/office/restore", include_in_schema=False)
+@get("/office/restore", include_in_schema=False, opt=FOR_EVERYBODY)
 async def restore_page(office: NamedDependency[Office]) -> Response[Any]:
     """Asks for a backup of another community, and for the officer's link."""
     return office.page("office_restore.html", problem="")
@@ -117,6 +123,7 @@ async def restore_page(office: NamedDependency[Office]) -> Response[Any]:
 @post(
     "/office/restore",
     include_in_schema=False,
+    opt=FOR_EVERYBODY,
     status_code=200,
     request_max_body_size=RESTORE_BYTES_MAX,
 )

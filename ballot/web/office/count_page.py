@@ -28,12 +28,14 @@ from ballot.report.html import (
     vote_style,
 )
 from ballot.web.base import jobs
+from ballot.web.base.access import (
+    SignedInOfficer,
+)
 from ballot.web.base.forms import form_is
 from ballot.web.base.guard import UPLOAD_BYTES_MAX, Guard
 from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import NO_CACHE, html
 from ballot.web.office import chosen_file
-from ballot.web.office.context import SignedInOfficer
 from otp.web.hosting import Application
 
 PATH = "/office/count"

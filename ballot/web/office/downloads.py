@@ -21,6 +21,9 @@ from ballot.report.minutes import MinutesQuestion, minutes, question
 from ballot.report.names import question_titles
 from ballot.report.sentences import answer, result_status
 from ballot.report.stages import AFTER_CLOSE
+from ballot.web.base.access import (
+    VOTE_PATH,
+)
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download
 from ballot.web.office.context import Office
 from ballot.web.public.election_pages import NO_HISTORY
@@ -29,10 +32,8 @@ from ballot.web.results.counts import Counts, result_of
 from ballot.web.results.exports import Exports, signed_counts
 from ballot.web.results.other_sites import OtherSites
 
-PATH = "/office/{facility:str}/{id:str}"
 
-
-@get(f"{PATH}/minutes", include_in_schema=False)
+@get(f"{VOTE_PATH}/minutes", include_in_schema=False)
 async def minutes_file(
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
@@ -55,7 +56,7 @@ async def minutes_file(
     return download(text, f"{vote.key}.html", MediaType.HTML, NO_CACHE)
 
 
-@get(f"{PATH}/export/{{number:int}}", include_in_schema=False)
+@get(f"{VOTE_PATH}/export/{{number:int}}", include_in_schema=False)
 async def export_file(
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],

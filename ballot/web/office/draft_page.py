@@ -31,6 +31,10 @@ from ballot.office.draft.form import (
 from ballot.replication.messages import Record
 from ballot.report.names import ANSWERS, NOBODY
 from ballot.requests import VoterStatus
+from ballot.web.base.access import (
+    VOTE_PATH,
+    SignedInOfficer,
+)
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import (
     NO_NUMBER,
@@ -41,12 +45,11 @@ from ballot.web.base.forms import (
 )
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
-from ballot.web.office.context import Office, SignedInOfficer
+from ballot.web.office.context import Office
 from ballot.web.office.home import steps
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_page import BallotPage, WriterClient
 
-PATH = "/office/{facility:str}/{id:str}"
 NOWHERE = Record(0, "", (), "pending", None, 0, "")
 """The record of a question that no node has yet."""
 
@@ -90,7 +93,7 @@ def _page(
     )
 
 
-@get(f"{PATH}/paper", include_in_schema=False)
+@get(f"{VOTE_PATH}/paper", include_in_schema=False)
 async def paper_page(
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
@@ -101,7 +104,7 @@ async def paper_page(
 
 
 @post(
-    f"{PATH}/paper",
+    f"{VOTE_PATH}/paper",
     include_in_schema=False,
     status_code=200,
     request_max_body_size=UPLOAD_BYTES_MAX,
@@ -167,7 +170,9 @@ class _Preview(BallotPage):
         return texts.ONE_COMPUTER if found == texts.SECRET and self.has_all_keys else found
 
 
-@route(f"{PATH}/preview", http_method=["GET", "POST"], include_in_schema=False, status_code=200)
+@route(
+    f"{VOTE_PATH}/preview", http_method=["GET", "POST"], include_in_schema=False, status_code=200
+)
 async def preview_page(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],

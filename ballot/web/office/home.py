@@ -36,18 +36,19 @@ from ballot.office.draft.form import (
 )
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import may_seal
-from ballot.web.base.cluster_reader import ClusterReader
-from ballot.web.base.forms import form_is
-from ballot.web.base.fresh import page_timeout
-from ballot.web.base.responses import go
-from ballot.web.office.context import (
+from ballot.web.base.access import (
+    FOR_EVERYBODY,
     NotSignedIn,
-    Office,
     SignedInOfficer,
     officer_of,
     sign_in,
     signed_in,
 )
+from ballot.web.base.cluster_reader import ClusterReader
+from ballot.web.base.forms import form_is
+from ballot.web.base.fresh import page_timeout
+from ballot.web.base.responses import go
+from ballot.web.office.context import Office
 from ballot.web.results.counts import Counts
 
 STEPS = (
@@ -70,7 +71,7 @@ def steps(done: int) -> list[tuple[str, str]]:
     ]
 
 
-@get("/office", include_in_schema=False)
+@get("/office", include_in_schema=False, opt=FOR_EVERYBODY)
 async def office_home(
     request: Request[Any, Any, Any], office: NamedDependency[Office]
 ) -> Response[Any]:
@@ -164,7 +165,13 @@ class HomeForm(msgspec.Struct, frozen=True, rename="kebab"):
     run_off: str = ""
 
 
-@post("/office", include_in_schema=False, status_code=200, dependencies=form_is(HomeForm))
+@post(
+    "/office",
+    include_in_schema=False,
+    opt=FOR_EVERYBODY,
+    status_code=200,
+    dependencies=form_is(HomeForm),
+)
 async def office_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],

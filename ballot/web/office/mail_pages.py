@@ -38,12 +38,16 @@ from ballot.office.mail.smtp import members_of
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import check_versions
 from ballot.report.stages import stage_of
+from ballot.web.base.access import (
+    VOTE_PATH,
+    SignedInOfficer,
+)
 from ballot.web.base.forms import form_is
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
-from ballot.web.office.context import Office, SignedInOfficer, admitted
+from ballot.web.office.context import Office
 
-PATH = "/office/{facility:str}/{id:str}/mail"
+PATH = f"{VOTE_PATH}/mail"
 SHOWN_MAX = 300
 """Mails on the page of the outbox, the newest first."""
 
@@ -375,7 +379,7 @@ async def outbox_with_links(
     form: NamedDependency[OutboxForm],
 ) -> Response[Any]:
     """The mails of one vote with their links. Its history says who has got them."""
-    vote = await admitted(office, officer, form.key)
+    vote = await office.admitted(officer, form.key)
     members = {n for mail in office.store.mails(vote.key) for n in (mail.member, *mail.also) if n}
     await office.report_download(officer, vote, len(members))
     return await _outbox(office, officer, vote.key, shows_codes=True)

@@ -35,14 +35,17 @@ from ballot.report.html import fill, safe
 from ballot.report.names import printable
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES
+from ballot.web.base.access import (
+    VOTE_PATH,
+    SignedInOfficer,
+)
 from ballot.web.base.forms import Texts, form_is, read_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download, go
-from ballot.web.office.context import Office, SignedInOfficer
+from ballot.web.office.context import Office
 from ballot.web.office.home import steps
 from ballot.web.office.new_list import ListForm, ShareColumn, read_list
 
-PATH = "/office/{facility:str}/{id:str}"
 ROWS_MAX = 200
 """Members on one page."""
 WIDTHS = (28, 32, 24, 60, 60)
@@ -225,7 +228,7 @@ def search_text(member: Member) -> str:
     return f"{member.name} {member.email} {proxy}".casefold()
 
 
-@get(f"{PATH}/members", include_in_schema=False)
+@get(f"{VOTE_PATH}/members", include_in_schema=False)
 async def members_page(
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
@@ -242,7 +245,7 @@ async def members_page(
 
 
 @post(
-    f"{PATH}/members",
+    f"{VOTE_PATH}/members",
     include_in_schema=False,
     status_code=200,
     request_max_body_size=UPLOAD_BYTES_MAX,
@@ -358,7 +361,9 @@ async def _change(
 # ------------------------------------------------------------ links on paper
 
 
-@post(f"{PATH}/links", include_in_schema=False, status_code=200, dependencies=form_is(LinksForm))
+@post(
+    f"{VOTE_PATH}/links", include_in_schema=False, status_code=200, dependencies=form_is(LinksForm)
+)
 async def links(
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],

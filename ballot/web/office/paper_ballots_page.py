@@ -30,15 +30,19 @@ from ballot.office.paper_ballots import (
 )
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.web.base import jobs
+from ballot.web.base.access import (
+    VOTE_PATH,
+    SignedInOfficer,
+)
 from ballot.web.base.forms import Files, Texts, form_is
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import go
 from ballot.web.office.chosen_file import paper_table
-from ballot.web.office.context import Office, SignedInOfficer
+from ballot.web.office.context import Office
 from ballot.web.office.members_page import search_text
 
-PATH = "/office/{facility:str}/{id:str}/slips"
+PATH = f"{VOTE_PATH}/slips"
 ROWS_MAX = 30
 """Members on the page. More need a search."""
 DIGITS_MAX = 9

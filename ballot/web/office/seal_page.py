@@ -23,7 +23,10 @@ from ballot.office.sealing import check_paper, create, freeze, may_seal
 from ballot.report.conditions import conditions
 from ballot.report.names import with_usual_answers
 from ballot.report.sentences import method_sentences
-from ballot.web.office.context import Office, SignedInOfficer
+from ballot.web.base.access import (
+    SignedInOfficer,
+)
+from ballot.web.office.context import Office
 from ballot.web.office.home import steps
 from ballot.web.voting import voter_texts as texts
 

@@ -37,13 +37,16 @@ from ballot.report.action_words import ACTION_WORDS
 from ballot.report.names import candidate_names, visible
 from ballot.report.sentences import answer
 from ballot.report.shares import members_sentence
+from ballot.web.base.access import (
+    VOTE_PATH,
+    SignedInOfficer,
+)
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import NO_NUMBER, as_struct, form_data
 from ballot.web.base.jobs import CountError
 from ballot.web.base.responses import go
-from ballot.web.office import downloads
 from ballot.web.office.buttons import COMMAND_OF_BUTTON, action_form
-from ballot.web.office.context import Office, SignedInOfficer
+from ballot.web.office.context import Office
 from ballot.web.office.home import steps
 from ballot.web.office.seal_page import seal, seal_page
 from ballot.web.office.vote_trouble import broken_rules, changed_key, envelope_news
@@ -52,7 +55,6 @@ from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import vote_history
 from ballot.web.results.counts import Counts
 
-PATH = "/office/{facility:str}/{id:str}"
 STEP_OF = {
     "absent": 2,
     "sealed": 3,
@@ -296,7 +298,7 @@ async def _show(
         )
 
 
-@get(PATH, include_in_schema=False)
+@get(VOTE_PATH, include_in_schema=False)
 async def vote_page(
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
@@ -310,7 +312,7 @@ async def vote_page(
     return await _show(office, counts, officer, vote, say(LOOK_AGAIN) if read else "")
 
 
-@post(PATH, include_in_schema=False, status_code=200)
+@post(VOTE_PATH, include_in_schema=False, status_code=200)
 async def vote_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
@@ -360,4 +362,4 @@ async def _answer(
         await actions.confirm(found[0].request, form.seen)
 
 
-ROUTES = (vote_page, vote_form, *downloads.ROUTES)
+ROUTES = (vote_page, vote_form)

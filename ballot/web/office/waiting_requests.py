@@ -45,7 +45,9 @@ from ballot.report.action_words import NOTHING, candidates_in_words, whole_names
 from ballot.report.names import question_titles, visible, with_usual_answers
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
-from ballot.web.office.context import SignedInOfficer
+from ballot.web.base.access import (
+    SignedInOfficer,
+)
 from ballot.web.voting.ballot_form import TOO_MANY
 
 Hashes: TypeAlias = Callable[[Iterable[str]], Sequence[bytes]]

@@ -23,9 +23,12 @@ from tests.ballot.web.board_site import (
 
 pytest.importorskip("litestar")
 
+from litestar import post
+from litestar.testing import TestClient
+
 from ballot.web import app as site
+from ballot.web.base import access
 from ballot.web.base.lookup import SCHEMA
-from ballot.web.office import home
 
 VOTE = "/office/{facility:str}/{id:str}"
 ANY = ({},)
@@ -127,6 +130,26 @@ def closed(tmp_path_factory):
         yield board
 
 
+def test_each_route_passes_the_check_and_only_signing_in_needs_no_officer(closed):
+    app = site.pages(closed.office.reader, site.OFFICE_ROUTES, sites={}, office=closed.office)
+    handlers = [(route.path, each) for route in app.routes for each in route.route_handlers]
+    assert {each.resolve_before_request() for _, each in handlers} == {app.before_request}
+    for_all = {path for path, each in handlers if each.opt == access.FOR_EVERYBODY}
+    assert for_all == {"/office", "/office/restore"}
+
+
+def test_a_new_route_cannot_forget_the_check(closed, monkeypatch):
+    @post(["/office/new", f"{VOTE}/new"], status_code=200)
+    async def careless() -> str:
+        return "a secret"
+
+    app = site.pages(closed.office.reader, [careless], sites={}, office=closed.office)
+    monkeypatch.setattr(closed, "client", TestClient(app))
+    for path, statuses in (("/office/new", [303, 200, 200]), (f"{PATH}/new", [303, 403, 200])):
+        found = [closed.send(name, path, "POST").status_code for name in ("", "Cat", "Ann")]
+        assert found == statuses
+
+
 def test_each_route_is_known(closed):
     found = routes(closed)
     public = {(method, path) for method, path in found if path in PUBLIC}
@@ -140,10 +163,10 @@ def test_each_route_is_known(closed):
 )
 def test_no_route_gives_a_vote_to_who_is_not_its_officer(closed, monkeypatch, capsys, name, status):
     async def guest(office, token):
-        return home.Officer("Gus", token, only=("mi/other",))
+        return access.SignedInOfficer("Gus", token, only=("mi/other",))
 
     if name == "Gus":
-        monkeypatch.setattr(home, "officer_of", guest)
+        monkeypatch.setattr(access, "officer_of", guest)
     before = everything(closed)
     for route, answer in answers(closed, name, OF_VOTE):
         assert answer.status_code == status, route

@@ -17,7 +17,9 @@ from ballot.election.messages import (
 from ballot.office.actions import VoteState
 from ballot.office.database import Proxy
 from ballot.requests import OfficeStatus
-from ballot.web.office.context import SignedInOfficer
+from ballot.web.base.access import (
+    SignedInOfficer,
+)
 from ballot.web.office.waiting_requests import waiting_requests
 from tests.ballot.office.mails import KEY, START, member
 

@@ -1,0 +1,227 @@
+"""Who has sent a request to the officers' pages, and which votes this officer gets.
+
+`check_access` runs before every route of the site. Below `/office`, it lets only officers through,
+and to the path of a vote only the officers of this vote. So a new route needs no check of its own.
+It can name the dependencies `officer` and `vote`. A route that everybody may open says so with
+`opt=FOR_EVERYBODY`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+import msgspec
+from litestar import Request
+from litestar.exceptions import HTTPException, NotFoundException
+from litestar.response import Redirect
+
+from ballot.client import Elections
+from ballot.election.messages import credential_hash
+from ballot.i18n.language import later, say
+from ballot.office import sessions
+from ballot.office.actions import (
+    NO_ANSWER,
+    NO_OFFICER,
+    Missing,
+    NoOfficer,
+    OfficerActions,
+    VoteState,
+)
+from ballot.office.clock import now_ms
+from ballot.office.database import OfficeError, OfficeStore, StoredVote
+from ballot.web.base.cluster_reader import ClusterReader
+from ballot.web.base.responses import go
+
+VOTE_PATH: Final = "/office/{facility:str}/{id:str}"
+"""The path of each page about one vote begins with this."""
+FOR_EVERYBODY: Final = {"needs_officer": False}
+
+
+class SignedInOfficer(msgspec.Struct, frozen=True):
+    """The sender of a request. A guest sees `only` some votes: see `StoredVote.guests`."""
+
+    name: str
+    token: str
+    only: tuple[str, ...] | None = None
+
+    def sees(self, vote: StoredVote) -> bool:
+        """Returns whether a vote is one of this officer, or of the officer's community."""
+        if self.only is not None:
+            return vote.key in self.only
+        hashed = credential_hash(self.token)
+        return not vote.guests or hashed in {guest.token for guest in vote.guests}
+
+    def was_sealed_in(self, vote: StoredVote) -> bool:
+        """Returns whether the sealed questions name this officer, who can have a newer link now."""
+        return all(
+            self.name in {each.name for each in question.officers or ()}
+            for question in vote.sealed.values()
+        )
+
+
+class NotSignedIn(HTTPException):
+    """The browser has no valid link of an officer."""
+
+    status_code = 401
+
+
+class NotAdmitted(Exception):
+    """An officer does not get a vote now. The page may show only its title, and the `reason`."""
+
+    def __init__(self, officer: SignedInOfficer, vote: StoredVote, reason: OfficeError) -> None:
+        self.officer, self.vote, self.reason = officer, vote, reason
+
+
+class OfficeAccess:
+    """Knows the officers of a site and of its votes. Without a store, `problem` says why not."""
+
+    def __init__(
+        self,
+        reader: ClusterReader,
+        sites: Mapping[str, str],
+        store: OfficeStore | None,
+        token: str,
+        problem: str,
+    ) -> None:
+        self.reader, self.sites, self.token = reader, dict(sites), token
+        self._store, self._problem = store, problem
+        self.community = reader.community
+        self.cookie = f"ballot-office-{self.community}"
+        """Sites on one host name share cookies, whatever their ports."""
+        self.is_https = urlsplit(sites.get(self.community, "")).scheme == "https"
+
+    @property
+    def store(self) -> OfficeStore:
+        """The file with officers and members. Raises OfficeError if this site has none."""
+        if self._store is None:
+            raise OfficeError(self._problem or say("This site has no pages for officers."))
+        return self._store
+
+    def elections(self, token: str) -> Elections:
+        """Returns a client with the token of an officer, or of the cluster. Close it."""
+        return Elections(self.reader.folders, token=token, sites=self.sites.values())
+
+    def vote(self, key: str) -> StoredVote:
+        """Reads a vote again that `vote_for` has given out. Raises NotFoundException."""
+        vote = self.store.vote(key)
+        if vote is None:
+            text = later("The officers of {community} have no vote {key}.")
+            raise NotFoundException(say(text, community=self.community, key=key))
+        return vote
+
+    async def ask(self, officer: SignedInOfficer, vote: StoredVote) -> VoteState:
+        """Returns the state of a sealed vote. Raises OfficeError if its officers are others now."""
+        if not self.reader.folders:  # no node runs on this machine
+            raise OfficeError(say(NO_ANSWER))
+        async with self.elections(officer.token) as elections:
+            return await OfficerActions(elections, vote).look()
+
+    async def vote_for(self, officer: SignedInOfficer, key: str) -> StoredVote:
+        """Returns a vote if this is one of its officers now. No route gets a vote in another way.
+
+        Each question of a sealed vote is asked. Raises NotFoundException, and OfficeError, also if
+        one of them does not answer.
+        """
+        vote = self.vote(key)
+        if not officer.sees(vote):
+            raise NotFoundException(say("You are a guest of this site, for another vote."))
+        if not vote.sealed:
+            return vote
+        try:
+            await self.ask(officer, vote)
+        except Missing:
+            if not officer.was_sealed_in(vote):
+                raise NoOfficer(say(NO_OFFICER)) from None
+        return self.vote(key)  # as it is after the wait
+
+    async def admitted(self, officer: SignedInOfficer, key: str) -> StoredVote:
+        """Returns a vote for one of its officers. Raises NotAdmitted, and NotFoundException."""
+        try:
+            return await self.vote_for(officer, key)
+        except OfficeError as error:
+            raise NotAdmitted(officer, self.vote(key), error) from None
+
+
+async def check_access(request: Request[Any, Any, Any]) -> None:
+    """Refuses a request to an officers' page before its form is read, or notes officer and vote.
+
+    Raises what `signed_in` and `OfficeAccess.admitted` raise.
+    """
+    is_office = request.scope["path_template"].startswith("/office")
+    if not is_office or not request.route_handler.opt.get("needs_officer", True):
+        return
+    office: OfficeAccess = request.app.state.access
+    # This comes first: nobody else learns which votes there are.
+    request.scope["user"] = officer = await signed_in(request, office)
+    if "facility" in (parts := request.path_params):
+        key = f"{parts['facility']}/{parts['id']}"
+        request.scope["auth"] = await office.admitted(officer, key)
+
+
+async def checked_officer(request: Request[SignedInOfficer, Any, Any]) -> SignedInOfficer:
+    """The dependency `officer`: whom `check_access` has let through."""
+    return request.user
+
+
+async def checked_vote(request: Request[Any, StoredVote, Any]) -> StoredVote:
+    """The dependency `vote`: what `check_access` has given to this officer."""
+    return request.auth
+
+
+async def signed_in(request: Request[Any, Any, Any], office: OfficeAccess) -> SignedInOfficer:
+    """Returns who has sent a request. Raises NotSignedIn, and OfficeError."""
+    cookie = request.cookies.get(office.cookie, "")
+    token = sessions.token_of(office.store, cookie, now_ms())
+    officer = await officer_of(office, token) if token else None
+    if officer is None:
+        raise NotSignedIn(say("Open your personal link again."))
+    return officer
+
+
+async def officer_of(office: OfficeAccess, token: str) -> SignedInOfficer | None:
+    """Returns whose token this is, None if nobody has it now.
+
+    The elections say who their officers are. Raises OfficeError if they do not answer.
+    """
+    if (name := office.store.officer(token)) is not None:
+        return SignedInOfficer(name, token)
+    hashed = credential_hash(token)
+    votes = [v for v in office.store.votes() if hashed in {guest.token for guest in v.guests}]
+
+    async def name_in(vote: StoredVote) -> str | OfficeError | None:
+        try:
+            view = await OfficerActions(cluster, vote).look()
+        except OfficeError as error:
+            return error
+        return next((each.name for each in view.officer_list if each.token == hashed), None)
+
+    async with office.elections(office.token) as cluster:
+        found = await asyncio.gather(*map(name_in, votes))
+    names = {v.key: name for v, name in zip(votes, found, strict=True) if isinstance(name, str)}
+    if names:
+        return SignedInOfficer(next(iter(names.values())), token, tuple(names))
+    for problem in found:
+        if isinstance(problem, OfficeError):
+            raise problem
+    return None
+
+
+def sign_in(
+    request: Request[Any, Any, Any], office: OfficeAccess, token: str, path: str = "/office"
+) -> Redirect:
+    """Ends the session of this browser, and begins one with a token, if any. Goes to a page."""
+    answer = go(path)
+    sessions.end(office.store, request.cookies.get(office.cookie, ""))
+    answer.set_cookie(
+        office.cookie,
+        value=sessions.begin(office.store, token, now_ms()) if token else "",
+        path="/office",
+        max_age=sessions.SESSION_MS // 1000 if token else 0,
+        httponly=True,
+        samesite="lax",  # also for links in webmail; the guard refuses forms of other sites
+        secure=office.is_https,
+    )
+    return answer
