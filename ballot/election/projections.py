@@ -101,7 +101,7 @@ class Figures(msgspec.Struct, frozen=True):
     slips_counted: bool = False
     tie_decisions: int = 0
 
-    def counts_slips(self, now: int) -> bool:
+    def awaits_paper_ballots(self, now: int) -> bool:
         """Returns whether voting is over at a time in ms, but ballots on paper are missing."""
         is_over = self.status == "open" and 0 < self.closes <= now
         return is_over and self.slips > 0 and not self.slips_counted
@@ -119,7 +119,7 @@ class Summary(Projection):
         self._closes = self._missing_codes = self._closed_at = 0
         self._is_secret = False
         self._candidates = UNCHANGED
-        self._slips, self._slips_counted, self._tie_decisions = 0, False, 0
+        self._paper_ballots, self._has_box, self._tie_decisions = 0, False, 0
         self._on_paper = set[bytes]()
 
     def value(self) -> Figures:
@@ -134,8 +134,8 @@ class Summary(Projection):
             self._missing_codes,
             self._closed_at,
             self._candidates,
-            self._slips,
-            self._slips_counted,
+            self._paper_ballots,
+            self._has_box,
             self._tie_decisions,
         )
 
@@ -164,7 +164,7 @@ class Summary(Projection):
         self._casted = self._validated = self._invalidated = 0
 
     def election_closed(self, event: ElectionClosed) -> None:
-        only_on_paper = self._slips_counted and self._casted == self._slips > 0
+        only_on_paper = self._has_box and self._casted == self._paper_ballots > 0
         self._change(event, "opening" if self._is_secret and not only_on_paper else "closed")
         self._closed_at = event.at
 
@@ -191,7 +191,7 @@ class Summary(Projection):
         self._casted -= event.ballots
         returned = self._on_paper.intersection(event.credentials)
         self._on_paper -= returned
-        self._slips -= len(returned)
+        self._paper_ballots -= len(returned)
 
     def action_requested(self, event: ElectionEvent) -> None:
         self._version = event.version
@@ -207,12 +207,12 @@ class Summary(Projection):
     def slips_given(self, event: SlipsGiven) -> None:
         self._version = event.version
         self._on_paper.update(event.credentials)
-        self._slips += len(event.credentials)
+        self._paper_ballots += len(event.credentials)
 
     def slips_counted(self, event: SlipsCounted) -> None:
-        self._version, self._slips_counted = event.version, True
-        self._slips = sum(number for number, _ in event.ballots)
-        self._casted += self._slips
+        self._version, self._has_box = event.version, True
+        self._paper_ballots = sum(number for number, _ in event.ballots)
+        self._casted += self._paper_ballots
 
     def tie_decided(self, event: TieDecided) -> None:
         self._version = event.version

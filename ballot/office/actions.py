@@ -201,7 +201,7 @@ class VoteState(msgspec.Struct, frozen=True):
         """Returns whether there is a ballot for every question, also if it is on paper."""
         return bool(code) and all(self.ballots.get(code, {"": None}).values())
 
-    def has_ballot_or_slip(self, code: str) -> bool:
+    def has_any_ballot(self, code: str) -> bool:
         """Returns whether there is a ballot for some question, also if it is on paper."""
         return any(self.ballots.get(code, {}).values())
 
@@ -229,7 +229,7 @@ class VoteState(msgspec.Struct, frozen=True):
         """Returns whether all questions that are not closed know that a code votes on paper."""
         return self.on_paper(code) == {True}
 
-    def counts_slips(self, now: int) -> bool:
+    def awaits_paper_ballots(self, now: int) -> bool:
         """Returns whether voting is over at a time in ms, but ballots on paper are missing."""
         return any(
             each.status == "open" and are_missing(each.slips) and 0 < each.closes <= now

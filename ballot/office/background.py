@@ -26,7 +26,7 @@ from ballot.office.mail.mail_texts import new_mails
 from ballot.office.mail.mailings import write_recorded
 from ballot.office.mail.smtp import MailServer, send_mails
 from ballot.office.mail.to_officers import tell_officers
-from ballot.office.member_changes import settle, with_slip
+from ballot.office.member_changes import settle, with_paper_ballot
 
 WATCH_SECONDS = 5.0
 FORGET_SECONDS = 3600.0
@@ -163,7 +163,7 @@ def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
         closed_at=vote.closed_at or (0 if open_until else now),
         ended_at=now if has_ended else 0,
         is_void=view.status == "voided",
-        counts_slips=view.counts_slips(now),
+        counts_slips=view.awaits_paper_ballots(now),
         guests=view.any_officers if vote.guests else (),
         candidates={
             question: each.candidates
@@ -180,7 +180,7 @@ def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
     for member in store.members(key):
         if member.code not in view.ballots:  # the code is newer than the view
             continue
-        ballots = with_slip(member, view.ballots[member.code])
+        ballots = with_paper_ballot(member, view.ballots[member.code])
         new = _noticed(member, view, ballots, now, is_last=has_ended)
         if new != member:
             changed.append(new)

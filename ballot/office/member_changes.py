@@ -72,7 +72,9 @@ def _is_new_on_paper(view: VoteState, member: Member) -> bool:
     return member.slip != member.code and view.is_on_paper(member.code)
 
 
-def with_slip(member: Member, ballots: Mapping[str, bytes | None]) -> Mapping[str, bytes | None]:
+def with_paper_ballot(
+    member: Member, ballots: Mapping[str, bytes | None]
+) -> Mapping[str, bytes | None]:
     """Returns the ballots of a member, with what the cluster lacks after `ballot recover`."""
     if not member.slip or member.slip != member.code:
         return ballots
@@ -138,7 +140,7 @@ class MemberChanges:
             _check_no_request(view, member)
         return view, found
 
-    async def give_slips(self, click: Click) -> list[Member]:
+    async def give_paper_ballots(self, click: Click) -> list[Member]:
         """Marks members who vote on paper. Returns them: each can get one ballot now.
 
         Raises OfficeError, also if only some questions accept it: then nobody gets a ballot. Who

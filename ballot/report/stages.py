@@ -193,15 +193,15 @@ def stage_of(
     closes: int = 0,
     planned: int = 0,
     is_counted: bool = True,
-    counts_slips: bool = False,
+    awaits_paper_ballots: bool = False,
 ) -> Stage:
     """Returns the stage of an election.
 
     - closes, planned: when it closes by itself, now and as it was sealed; 0 without a schedule
     - is_counted: whether the site has a result with all ballots
-    - counts_slips: whether voting is over, but ballots on paper are missing
+    - awaits_paper_ballots: whether voting is over, but ballots on paper are missing
     """
-    if counts_slips:
+    if awaits_paper_ballots:
         return STAGES["on paper"]
     if status == "open":
         return STAGES["extended" if planned and closes != planned else "open"]

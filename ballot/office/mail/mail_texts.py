@@ -366,7 +366,7 @@ def stage_of_vote(vote: StoredVote) -> Stage:
     if vote.is_void:
         return stage_of("voided")
     if vote.counts_slips:
-        return stage_of("open", counts_slips=True)
+        return stage_of("open", awaits_paper_ballots=True)
     return stage_of("certified" if vote.ended_at else "closed" if vote.closed_at else "open")
 
 

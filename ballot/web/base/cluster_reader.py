@@ -141,7 +141,7 @@ class KnownElection(msgspec.Struct):
             closes=self.figures.closes,
             planned=planned,
             is_counted=is_counted,
-            counts_slips=self.figures.counts_slips(int(time.time() * 1000)),
+            awaits_paper_ballots=self.figures.awaits_paper_ballots(int(time.time() * 1000)),
         )
 
     def info(self) -> ElectionInfo:

@@ -69,20 +69,20 @@ def _zones() -> list[str]:
 
 
 def _page(
-    office: Office, officer: SignedInOfficer, vote: StoredVote, paper: DraftForm, problem: str = ""
+    office: Office, officer: SignedInOfficer, vote: StoredVote, draft: DraftForm, problem: str = ""
 ) -> Response[Any]:
-    is_full = len(paper.questions) >= QUESTIONS_MAX
+    is_full = len(draft.questions) >= QUESTIONS_MAX
     return office.vote_page(
-        "office_paper.html",
+        "office_draft_form.html",
         officer,
         vote,
-        title=paper.title or vote.key,
+        title=draft.title or vote.key,
         steps=steps(0),
-        paper=paper,
+        draft=draft,
         methods={value: say(text) for value, text in METHODS.items()},
         nobody=NOBODY,
         answers=[(answer.lower(), say(answer)) for answer in ANSWERS],
-        motions=motion_buttons(paper),
+        motions=motion_buttons(draft),
         no_more=say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX) if is_full else "",
         zones=_zones(),
         site_zone=machine_zone(),
@@ -94,7 +94,7 @@ def _page(
 
 
 @get(f"{VOTE_PATH}/paper", include_in_schema=False)
-async def paper_page(
+async def draft_page(
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
@@ -110,44 +110,44 @@ async def paper_page(
     request_max_body_size=UPLOAD_BYTES_MAX,
     dependencies=form_is(SentDraft),
 )
-async def paper_form(
+async def draft_form(
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
     form: NamedDependency[SentDraft],
 ) -> Response[Any]:
     """Saves the ballot paper, also an incomplete one, and adds, changes or removes questions."""
-    paper, action, changed = draft_of(form.texts), form.action, ""
-    is_full = len(paper.questions) >= QUESTIONS_MAX
+    draft, action, changed = draft_of(form.texts), form.action, ""
+    is_full = len(draft.questions) >= QUESTIONS_MAX
     if action == "add" and not is_full:
-        paper = msgspec.structs.replace(paper, questions=(*paper.questions, QuestionForm()))
-        changed = f"#question{len(paper.questions)}"
+        draft = msgspec.structs.replace(draft, questions=(*draft.questions, QuestionForm()))
+        changed = f"#question{len(draft.questions)}"
     elif action.startswith("remove"):
-        left = [q for n, q in enumerate(paper.questions, start=1) if action != f"remove{n}"]
-        paper = msgspec.structs.replace(paper, questions=tuple(left))
+        left = [q for n, q in enumerate(draft.questions, start=1) if action != f"remove{n}"]
+        draft = msgspec.structs.replace(draft, questions=tuple(left))
         changed = "#main"  # without a place, browsers keep the one of the page before
     elif action.startswith("motion"):
         if "title" not in form.texts:  # the page of the vote has this button, but no other field
-            paper = vote.paper
-        for number in motion_buttons(paper):
+            draft = vote.paper
+        for number in motion_buttons(draft):
             if action == f"motion{number}":
-                paper, changed = with_motions(paper, number), f"#question{number}"
+                draft, changed = with_motions(draft, number), f"#question{number}"
     try:
-        check_size(paper)
+        check_size(draft)
         vote = office.store.edit(
             vote.key,
             form.revision,
-            paper=paper,
-            contact=paper.contact,
+            paper=draft,
+            contact=draft.contact,
             paper_by=officer.name,
         )
         if action == "add" and is_full:
             raise BadDraft(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
         if action not in ("save", "preview"):  # so the back button finds the page, not the form
             return go(f"/office/{vote.key}/paper{changed}")
-        definitions(paper, vote.key)
+        definitions(draft, vote.key)
     except (BadDraft, OfficeError) as error:
-        return _page(office, officer, vote, paper, str(error))
+        return _page(office, officer, vote, draft, str(error))
     if action == "preview":
         return go(f"/office/{vote.key}/preview")
     has_members = bool(office.store.members(vote.key))
@@ -207,4 +207,4 @@ async def preview_page(
     return await preview.answer("check" if as_struct(SentDraft, form).action == "check" else "")
 
 
-ROUTES = (paper_page, paper_form, preview_page)
+ROUTES = (draft_page, draft_form, preview_page)

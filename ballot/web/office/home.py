@@ -205,7 +205,7 @@ async def office_form(
         return await _home(office, officer, say("Give the vote a title."))
     reads = current().code  # probably, the members read the same as this officer
     is_usual = reads == (office.language or "en")
-    paper = DraftForm(title=title, secret="1", language=office.language if is_usual else reads)
+    draft = DraftForm(title=title, secret="1", language=office.language if is_usual else reads)
     try:
         copied = await office.vote_for(officer, form.copy)
     except NotFoundException:
@@ -214,7 +214,7 @@ async def office_form(
         return await _home(office, officer, str(error))
     if copied is not None:
         secret = "" if copied.paper.shares else "1"
-        paper = msgspec.structs.replace(
+        draft = msgspec.structs.replace(
             copied.paper, title=title, opens="", closes="", secret=secret
         )
         if form.run_off:
@@ -229,9 +229,9 @@ async def office_form(
                     "No seat of this vote was decided by lot or is open, so there is no run-off."
                 )
                 return await _home(office, officer, problem)
-            paper = msgspec.structs.replace(paper, questions=questions)
+            draft = msgspec.structs.replace(draft, questions=questions)
     vote = StoredVote(
-        key=_new_key(office, title), paper=paper, contact=paper.contact, paper_by=officer.name
+        key=_new_key(office, title), paper=draft, contact=draft.contact, paper_by=officer.name
     )
     if copied is not None and form.members:
         members = _same_members(office.store.members(copied.key))

@@ -203,7 +203,7 @@ async def _members_page(
         by_share=bool(vote.paper.shares),
         proxies=any(member.proxy for member in members),
         open=view.status in ("sealed", "open"),
-        has_slips=any(question.slips.out for question in view.questions.values()),
+        has_paper_ballots=any(question.slips.out for question in view.questions.values()),
         can_judge=view.status == "closed" and vote.secrecy == "named",
         problem=problem,
         typed=form or MembersForm(),

@@ -174,14 +174,14 @@ async def _page(
     rows = _rows(view, members, find, again)
     out = max((each.slips.out for each in view.questions.values()), default=0)
     return office.vote_page(
-        "office_slips.html",
+        "office_paper_ballots.html",
         officer,
         vote,
         find=find,
         rows=rows[:ROWS_MAX] if find or len(rows) <= ROWS_MAX else [],
         total=len(rows),
         is_open=all(each.status in NOT_CLOSED for each in view.questions.values()),
-        is_over=view.counts_slips(now_ms()),
+        is_over=view.awaits_paper_ballots(now_ms()),
         out=out,
         few=0 < out < SECRET_BALLOTS_MIN and vote.secrecy == "named",
         advice=advice(vote, view, members),
@@ -198,7 +198,7 @@ async def _page(
 
 
 @get(PATH, include_in_schema=False)
-async def slips_page(
+async def paper_ballots_page(
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
@@ -216,7 +216,7 @@ async def slips_page(
     request_max_body_size=UPLOAD_BYTES_MAX,
     dependencies=form_is(PaperBallotsForm),
 )
-async def slips_form(
+async def paper_ballots_form(
     office: NamedDependency[Office],
     officer: NamedDependency[SignedInOfficer],
     vote: NamedDependency[StoredVote],
@@ -247,7 +247,7 @@ async def _mark(changes: MemberChanges, value: str, seen: str) -> str:
     if (number := whole_number(written, DIGITS_MAX)) is None:
         raise OfficeError(say("Choose a member."))
     click = Click(id, seen, marks={number: shown})
-    (member,) = await changes.give_slips(click)
+    (member,) = await changes.give_paper_ballots(click)
     return member.name
 
 
@@ -316,4 +316,4 @@ async def _count(
     office.boxes.enter(vote.key, officer.name, ballots)
 
 
-ROUTES = (slips_page, slips_form)
+ROUTES = (paper_ballots_page, paper_ballots_form)

@@ -281,7 +281,7 @@ class _Words:
                     "The list of members would have another share for {name} than the count."
                 )
                 found.warnings.append(say(text, name=_name(member)))
-            if member and self._view.has_ballot_or_slip(member.code):
+            if member and self._view.has_any_ballot(member.code):
                 facts.append(say("This member has voted, and this ballot will not count."))
             found.members.append(_line(_name(member) if member else _strangers(1), facts))
         found.warnings += [_foreign_links(foreign)] if foreign else []

@@ -118,8 +118,8 @@ def test_nobody_closes_before_the_count_and_browsers_vote_until_the_closing_time
     assert closes_by_schedule(meeting) is None
     late = refuse(meeting.state, meeting.votes(CODES[2], "a"), at=meeting.at)
     assert late.reason == "not_open" and "voting has closed" in late.text
-    assert meeting.project(Summary()).counts_slips(meeting.at)
-    assert not meeting.project(Summary()).counts_slips(meeting.at - 1)
+    assert meeting.project(Summary()).awaits_paper_ballots(meeting.at)
+    assert not meeting.project(Summary()).awaits_paper_ballots(meeting.at - 1)
     meeting.does(CountSlips, **slips((1, ranked("c a"))))
     assert refuse(meeting.state, meeting.votes(CODES[2], "a")).reason == "not_open"
     assert "are counted" in meeting.refused(RemoveVoters, credentials=HASHES[:1], ballots=(b"",))
@@ -127,7 +127,7 @@ def test_nobody_closes_before_the_count_and_browsers_vote_until_the_closing_time
     assert ballots_counted(meeting.state) == {ranked("b"): 1, ranked("c a"): 1}
     figures = meeting.project(Summary())
     assert (figures.status, figures.casted_ballots, figures.slips) == ("closed", 2, 1)
-    assert not figures.counts_slips(meeting.at)
+    assert not figures.awaits_paper_ballots(meeting.at)
 
 
 def test_without_a_closing_time_the_count_closes_the_vote() -> None:

@@ -137,18 +137,18 @@ def test_a_desk_hands_out_a_ballot_only_if_all_questions_accept_it(tmp_path):
     questions, changes, click = hall(tmp_path)
     questions.refuses = "b"
     with pytest.raises(OfficeError, match="no answer"):
-        asyncio.run(changes.give_slips(click(1)))
+        asyncio.run(changes.give_paper_ballots(click(1)))
     questions.refuses = ""
-    assert [each.number for each in asyncio.run(changes.give_slips(click(1)))] == [1]
+    assert [each.number for each in asyncio.run(changes.give_paper_ballots(click(1)))] == [1]
     assert [key for _, key in questions.sent] == ["a", "b", "b"]  # only what was missing
     questions.ballots["b"][member(2).code] = b"id"
     with pytest.raises(OfficeError, match="new link first"):
-        asyncio.run(changes.give_slips(click(2)))
+        asyncio.run(changes.give_paper_ballots(click(2)))
 
 
 def test_marks_that_a_recovered_cluster_lacks_are_sent_again(tmp_path):
     questions, changes, click = hall(tmp_path)
-    asyncio.run(changes.give_slips(click(1)))
+    asyncio.run(changes.give_paper_ballots(click(1)))
     questions.ballots["a"][member(1).code] = questions.ballots["b"][member(1).code] = b""
     view, _ = asyncio.run(changes.look())
     assert view.on_paper(member(1).code) == {True} and view.on_paper(member(2).code) == {False}
@@ -156,7 +156,7 @@ def test_marks_that_a_recovered_cluster_lacks_are_sent_again(tmp_path):
 
 def test_a_new_link_needs_the_ballot_on_paper_back(tmp_path):
     questions, changes, click = hall(tmp_path)
-    asyncio.run(changes.give_slips(click(1)))
+    asyncio.run(changes.give_paper_ballots(click(1)))
     for change in (changes.new_links, changes.remove):
         with pytest.raises(OfficeError, match="Take the ballot on paper back first"):
             asyncio.run(change(click(1)))
@@ -208,12 +208,12 @@ def test_a_desk_that_got_no_answer_learns_whether_it_was_done(tmp_path):
 
     questions.act = without_answer
     with pytest.raises(OfficeError, match="do not answer"):
-        asyncio.run(changes.give_slips(first))
+        asyncio.run(changes.give_paper_ballots(first))
     questions.act = act
-    assert [each.number for each in asyncio.run(changes.give_slips(first))] == [1]
+    assert [each.number for each in asyncio.run(changes.give_paper_ballots(first))] == [1]
     other = msgspec.structs.replace(click(1), id="cd" * 16)
     with pytest.raises(OfficeError, match="votes on paper already"):
-        asyncio.run(changes.give_slips(other))
+        asyncio.run(changes.give_paper_ballots(other))
 
 
 def test_a_late_look_changes_only_whether_a_member_votes_on_paper(tmp_path):

@@ -296,7 +296,7 @@ def test_nobody_agrees_to_another_text_than_the_site_would_send(board):
 # ------------------------------------------------------------ ballots on paper
 
 
-def give_slips(board):
+def give_paper_ballots(board):
     codes = board.store.vote(KEY).hashes(each.code for each in board.store.members(KEY))
     for key in board.writers:
         board.command("Ann", key, m.GiveSlips, credentials=codes)
@@ -310,7 +310,7 @@ NUMBERS = (
 
 
 def enter_box(board):
-    give_slips(board)
+    give_paper_ballots(board)
     answer = board.press("Ann", f"{PATH}/slips", action="count", box="3", given="3 3", **BOX)
     assert answer.headers["location"] == PATH
 
