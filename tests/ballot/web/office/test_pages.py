@@ -41,7 +41,7 @@ pytest.importorskip("litestar")
 from litestar.testing import TestClient
 
 from ballot.web.app import application
-from ballot.web.office import backup_page, home, mail_pages, members_page
+from ballot.web.office import backup_page, mail_pages, members_page
 from ballot.web.office.buttons import OfficersForm
 from ballot.web.office.context import Office
 
@@ -401,7 +401,6 @@ def test_the_list_of_votes_does_not_wait_for_writers_that_do_not_answer(site, mo
     async def ask(officer, vote):
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(home, "ASKED_SECONDS_MAX", 0)
     monkeypatch.setattr(office, "ask", ask)
     monkeypatch.setattr(office.reader, "folders", ("node",))
     assert KEY in client.get("/office").text
