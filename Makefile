@@ -23,7 +23,7 @@ SEEDS ?= 2000
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-long test-lowest test-next lint lint-to-log upgrade docs pictures \
-	bench simulate chaos clean
+	texts bench simulate chaos clean
 
 help:
 	@echo 'make demo         run an election on real processes while some of them are killed'
@@ -32,6 +32,7 @@ help:
 	@echo 'make test-lowest  run the unit tests with the lowest versions that pyproject.toml allows'
 	@echo 'make test-next    run make test with the Python of the next Debian; needs root and debootstrap'
 	@echo 'make docs         build the documentation: docs/_build/html/index.html'
+	@echo 'make texts        bring the files of all languages up to date with the marked texts'
 	@echo 'make pictures     render the pictures of README.md from the real programs'
 	@echo 'make bench        measure against floors and peers in the same run; JSON, then a table'
 	@echo 'make simulate     the replication protocol in a hostile world, SEEDS=2000 times'
@@ -110,6 +111,17 @@ docs: $(READY)
 	$(INSTALL) -e '.[docs]'
 	$(BIN)/sphinx-build --quiet --fresh-env --fail-on-warning --keep-going docs docs/_build/html
 	@echo 'open docs/_build/html/index.html'
+
+# Texts are listed in the order of these paths: first what members read, then results, then the rest.
+texts: $(READY)
+	@mkdir -p build
+	$(BIN)/pybabel --quiet extract -F babel.cfg --add-location=file --no-wrap --project=Ballot \
+		-o build/messages.pot ballot/web/voting ballot/report/stages.py \
+		ballot/office/mail/mail_texts.py ballot/report ballot
+	@for file in ballot/i18n/languages/*.po; do \
+		$(BIN)/pybabel --quiet update -i build/messages.pot -o $$file -l $$(basename $$file .po) \
+			--no-wrap --ignore-obsolete --ignore-pot-creation-date || exit 1; \
+	done
 
 # Needs tmux, redis-server, chromium and pm2.
 pictures: $(READY)

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from ballot.election.phrases import fault_of
 from ballot.election.quorum import share
 
 MISSED = ("The quorum of ", "“Yes” does not have ")
@@ -84,7 +85,7 @@ def fault(majorities: Sequence[str], quorums: Sequence[str]) -> str | None:
         for text in quorums:
             quorum(text)
     except ValueError as error:
-        return str(error)
+        return fault_of(error)
     return None
 
 

@@ -8,6 +8,7 @@ from math import isqrt
 import msgspec
 
 from ballot.election.messages import Definition, Rules
+from ballot.election.phrases import Phrase, later
 
 _NUMBER = re.compile(r"(\d{1,12})(?:\.(\d{1,20}))?(?P<words> (?:votes|ballots)\b.*)?")
 _SHARE = re.compile(r"(\d{1,6})(?:/([1-9]\d{0,5})|(?:\.(\d{1,6}))? ?%)(?P<words> .*)?")
@@ -28,7 +29,7 @@ def share(text: str) -> tuple[int, int]:
     """Returns numerator and denominator of "2/3" or "66.7%". Raises ValueError."""
     found = _SHARE.fullmatch(text)
     if found is None:
-        raise ValueError(f'{text!r} is not a share such as "2/3" or "25%"')
+        raise ValueError(Phrase('{text} is not a share such as "2/3" or "25%"', text=repr(text)))
     whole, denominator, decimals, _ = found.groups()
     if denominator:
         return int(whole), int(denominator)
@@ -87,9 +88,8 @@ def quorum_number(quorum: int | str, eligible: int | None) -> int | None:
     try:
         part, whole = share(quorum)
     except ValueError:
-        raise ValueError(
-            f'{quorum!r} is not a quorum such as 45, "1/3", "25%" or "3*sqrt(eligible)/2"'
-        ) from None
+        fault = later('{text} is not a quorum such as 45, "1/3", "25%" or "3*sqrt(eligible)/2"')
+        raise ValueError(Phrase(fault, text=repr(quorum))) from None
     return None if eligible is None else -(-part * eligible // whole)
 
 

@@ -19,6 +19,7 @@ from ballot.election.messages import (
     Definition,
     RefusalReason,
 )
+from ballot.election.phrases import fault_of
 from ballot.election.quorum import quorum_number, ratio, share
 from ballot.election.scores import scores_to_choice
 
@@ -246,7 +247,7 @@ def _numbers_fault(contest: Contest) -> str | None:
         if rules.threshold:
             share(rules.threshold)
     except ValueError as error:
-        return str(error)
+        return fault_of(error)
     return None
 
 

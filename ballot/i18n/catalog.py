@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from ballot.election.phrases import PLACEHOLDER
+
 if TYPE_CHECKING:
     from babel import Locale
     from babel.messages import Catalog, Message
 
-PLACEHOLDER = re.compile(r"\{([^{}\n]*)\}")
 NAME = "X-Language-Name"
 """The field of the head with the name that readers of a language look for, such as "Polski"."""
 _CHECKED = "X-Checked-By"
@@ -94,13 +95,13 @@ def read_language(locale: Locale, content: bytes) -> LanguageFile:
     catalog.charset = "utf-8"  # whatever its head says: it was read so
     compiled = io.BytesIO()
     write_mo(compiled, catalog)
-    name, checked_by = _field(NAME, lines), _field(_CHECKED, lines)
+    name, checked_by = _field(NAME, content), _field(_CHECKED, content)
     return LanguageFile(compiled.getvalue(), name, bool(checked_by), faults)
 
 
-def _field(name: str, lines: list[str]) -> str:
-    """Returns a value of the head, or nothing. Babel keeps only the fields that it knows."""
-    found = re.search(rf'^"{name}:([^\\"]*)', "\n".join(lines), re.MULTILINE | re.IGNORECASE)
+def _field(name: str, content: bytes) -> str:
+    """Returns a value of the head, or nothing. As a comment, it survives `pybabel update`."""
+    found = re.search(rf'^\s*(?:"|# *){name}:([^\\"\n]*)', content.decode("utf-8-sig"), re.M | re.I)
     return found[1].strip() if found else ""
 
 

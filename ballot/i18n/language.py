@@ -22,8 +22,9 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Final
 
 from ballot.election.counting.result import Votes
+from ballot.election.phrases import PLACEHOLDER, Phrase
 from ballot.election.phrases import later as later  # noqa: PLC0414 - it belongs to `say`
-from ballot.i18n.catalog import PLACEHOLDER, LanguageFile, load_language
+from ballot.i18n.catalog import LanguageFile, load_language
 from ballot.i18n.local_time import moment
 from ballot.i18n.rounding import rounded
 
@@ -213,6 +214,11 @@ def say(text: str, /, **values: object) -> str:
 def say_count(n: Votes, one: str, many: str, /, **values: object) -> str:
     """Returns the sentence that belongs to a number, which is `{n}` in it."""
     return _filled(current().form(n, one, many), {"n": n, **values})
+
+
+def translated(text: str) -> str:
+    """Returns a `Phrase` in the language of the reader, and any other text as it is."""
+    return say(text.key, **text.values) if isinstance(text, Phrase) else text
 
 
 def _filled(text: str, values: Mapping[str, object]) -> str:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+from ballot.election.phrases import Phrase, later
+
 MINUTE = "%Y-%m-%d %H:%M"
 
 
@@ -17,7 +19,8 @@ def zone_of(name: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
     except (ValueError, OSError, KeyError):  # ZoneInfoNotFoundError is a KeyError
-        raise BadTime(f"unknown time zone {name[:80]!r}; expected one like Europe/Berlin") from None
+        fault = later("unknown time zone {name}; expected one like Europe/Berlin")
+        raise BadTime(Phrase(fault, name=repr(name[:80]))) from None
 
 
 def time_ms(text: str, time_zone: str, *, only_once: bool = False) -> int:
@@ -32,7 +35,8 @@ def time_ms(text: str, time_zone: str, *, only_once: bool = False) -> int:
         at, again = local.timestamp(), local.replace(fold=1).timestamp()
         exists = datetime.fromtimestamp(at, zone) == local
     except (ValueError, OverflowError):
-        raise BadTime(f"{text[:80]!r} is not a time; expected one like 2027-01-31 18:00") from None
+        fault = later("{text} is not a time; expected one like 2027-01-31 18:00")
+        raise BadTime(Phrase(fault, text=repr(text[:80]))) from None
     if not exists:
         where = f"{local:{MINUTE}} does not exist in {time_zone}: clocks are changed then"
         raise BadTime(f"{where}. {_other_times(local, int(again), int(at), zone)}")

@@ -14,11 +14,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ballot.client import CommandTimeout, Elections
-from ballot.cluster.recovery import RESTORE
 from ballot.election.codes import CODE_BYTES, new_code
 from ballot.election.messages import (
     COMMAND_ID_BYTES,
     AddVoters,
+    Answer,
     Command,
     CreateElection,
     Definition,
@@ -30,12 +30,11 @@ from ballot.election.messages import (
     with_share,
 )
 from ballot.election.validation import SECRET_BALLOTS_MIN, definition_fault
-from ballot.i18n.language import later, say
+from ballot.i18n.language import later, say, translated
 from ballot.office.actions import NO_ANSWER, SECONDS_MAX
 from ballot.office.database import OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import BadDraft, definitions, limit_of
 from ballot.office.members.proxies import check_limit
-from ballot.report.notes import reason_text
 from ballot.requests import OfficeStatus
 
 GUESTS = later("Guests cannot seal a vote: begin a new one at the site of your community.")
@@ -100,7 +99,7 @@ def freeze(
             fields |= {"secrecy": "secret", "holders": holders}
         sealed = {each: replace(question, **fields) for each, question in questions.items()}
         if fault := next(filter(None, map(definition_fault, sealed.values())), None):
-            raise OfficeError(say("Nothing was sealed: {reason}.", reason=reason_text(fault)))
+            raise OfficeError(say("Nothing was sealed: {reason}.", reason=translated(fault)))
         store.save_members(key, members)
         return store.edit(key, revision, sealed=sealed, sealed_by=officer)
 
@@ -142,7 +141,7 @@ async def create(
                 command_id=id, key=key, actor=vote.sealed_by, definition=definition
             )
             await check_versions(cluster, creation)  # the vote stays sealed, and continues later
-            answer = await cluster.command(creation, timeout=SECONDS_MAX)
+            answer, is_lost = await _create(cluster, creation)
             if isinstance(answer, Refused):
                 text = answer.text.removeprefix(f"{key}: ")
                 if number > 0:
@@ -151,7 +150,7 @@ async def create(
                         "questions of this one."
                     )
                     raise OfficeError(say(problem, n=number + 1, reason=text))
-                if RESTORE not in answer.text:  # else it is sealed, and members have their codes
+                if not is_lost:  # else it is sealed, and members have their codes
                     store.update(vote.key, sealed={}, sealed_by="")
                 raise OfficeError(say("Nothing was sealed: {reason}.", reason=text))
             status = await officer.office(key, timeout=SECONDS_MAX)
@@ -174,3 +173,16 @@ async def create(
                     raise OfficeError(say(problem, reason=answer.text))
     except CommandTimeout:
         raise OfficeError(say(NO_ANSWER)) from None
+
+
+async def _create(cluster: Elections, creation: CreateElection) -> tuple[Answer, bool]:
+    """Returns the answer to a creation, and whether the election exists but its record was lost.
+
+    Nobody can read such an election until `ballot recover` has run.
+    """
+    answer = await cluster.command(creation, timeout=SECONDS_MAX)
+    if not (isinstance(answer, Refused) and answer.reason == "election_exists"):
+        return answer, False
+    if isinstance(await cluster.projection(creation.key, timeout=SECONDS_MAX), Refused):
+        return answer, True
+    return await cluster.command(creation, timeout=SECONDS_MAX), False  # it may be back just now

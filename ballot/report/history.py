@@ -136,7 +136,7 @@ def _values(change: Change, time_zone: str) -> dict[str, str]:
     """Returns what stands in the sentences of this change."""
     members = change.members - change.repeated
     who = say_count(members, "{n} member", "{n} members")
-    mail = say(_MAILS.get(change.mail, "a mail"))
+    mail = say(_MAILS.get(change.mail, later("a mail")))
     tied, winners = (
         listing(map(visible, names or (say("nobody"),))) for names in (change.tied, change.winners)
     )

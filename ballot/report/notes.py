@@ -36,15 +36,6 @@ NOTES = (
     GONE,
 )
 """All notes but those on the rules of `majorities`. A later version can have more."""
-REASONS = (
-    "unknown time zone {name}; expected one like Europe/Berlin",
-    "{text} is not a time; expected one like 2027-01-31 18:00",
-    '{text} is not a share such as "2/3" or "25%"',
-    '{text} is not a quorum such as 45, "1/3", "25%" or "3*sqrt(eligible)/2"',
-    "the closing time {time} is in the past",
-)
-"""The mistakes that officers make most."""
-_QUESTION = re.compile(r"question (\d+): (.*)", re.DOTALL)
 NUMBERS = {"number", "quorum", "ballots", "over", "under", "cast", "yes"}
 """Which places have a number. A name can look like one."""
 
@@ -56,14 +47,6 @@ def note_text(note: str) -> str:
     if missed := missed_rule(note):
         return f"{missed[:1].upper()}{missed[1:]}."
     return _translated(note, NOTES)
-
-
-def reason_text(reason: object) -> str:
-    """Returns why something is refused, as officers understand it."""
-    if question := _QUESTION.fullmatch(str(reason)):
-        text = _translated(question[2], REASONS)
-        return say("Question {n}: {text}", n=int(question[1]), text=text)
-    return _translated(str(reason), REASONS)
 
 
 def _translated(english: str, texts: Sequence[str]) -> str:

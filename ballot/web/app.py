@@ -20,7 +20,7 @@ from litestar.response import Redirect
 from litestar.status_codes import HTTP_400_BAD_REQUEST
 
 import otp
-from ballot.i18n.language import ENGLISH, language, languages, say, use
+from ballot.i18n.language import ENGLISH, language, languages, later, say, use
 from ballot.office.database import OfficeError
 from ballot.report.html import (
     Site,
@@ -137,7 +137,7 @@ def _new_language(request: Request[Any, Any, Any]) -> Redirect | None:
     return answer
 
 
-TITLES = {404: "Not found", 503: "Not available now"}
+TITLES = {404: later("Not found"), 503: later("Not available now")}
 """Of the pages for errors, by their status."""
 
 
@@ -152,8 +152,8 @@ def _error(request: Request[Any, Any, Any], error: HTTPException) -> Response[An
         answer = {"error": text, **more}
         return Response(answer, media_type=MediaType.JSON, status_code=status)
     if text == "Not Found":
-        text = "There is no page with this address."
-    title = TITLES.get(status, "This did not work")
+        text = later("There is no page with this address.")
+    title = TITLES.get(status, later("This did not work"))
     return html(message_page(Site(request.app.state.community), say(title), say(text)), status)
 
 

@@ -93,7 +93,8 @@ def _results():
         *sentences.DETAILS.values(),
         *reason.DECIDED_BY.values(),
         *notes.NOTES,
-        *notes.REASONS,
+        '{text} is not a share such as "2/3" or "25%"',
+        "the closing time {time} is in the past",
     )
     yield from (*bars.NOTES.values(), bars.MOST, shares.ONLY_OFFICERS, *_constants(other_sites))
     yield from history._OPENED.values()

@@ -77,6 +77,14 @@ class BadFile(ValueError):
     """An input file is wrong; the message has its name."""
 
 
+class BadQuestion(BadFile):
+    """One of several questions is wrong."""
+
+    def __init__(self, number: int, fault: str) -> None:
+        super().__init__(f"question {number}: {fault}")
+        self.number, self.fault = number, fault
+
+
 class TooLarge(BadFile):
     """Members could not send a ballot with all questions. The message has whole sentences."""
 
@@ -195,7 +203,7 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
                 time_zone=zone,
             )
             if fault := definition_fault(definition) or words_fault(question.rules):
-                raise BadFile(f"question {number}: {fault}" if several else fault)
+                raise BadQuestion(number, fault) if several else BadFile(fault)
             found[question_key(self.key, number) if several else self.key] = definition
         if not fits(found.values()):
             text = later(

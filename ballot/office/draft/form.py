@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from ballot.election import majorities
 from ballot.election.counting.result import Result, Undecided
 from ballot.election.messages import Definition, Rules
+from ballot.election.phrases import fault_of
 from ballot.election.quorum import share
 from ballot.election.validation import (
     ABOUT_CHARS_MAX,
@@ -26,13 +27,14 @@ from ballot.election.validation import (
     new_rules,
 )
 from ballot.election.vote import Vote
-from ballot.i18n.language import later, say, say_count
+from ballot.i18n.language import later, say, say_count, translated
 from ballot.i18n.local_time import BadTime, time_ms
 from ballot.i18n.machine_zone import machine_zone
 from ballot.i18n.numbers import listing, whole_number
 from ballot.office.draft.election_file import (
     QUESTIONS_MAX,
     BadFile,
+    BadQuestion,
     PaperFile,
     PaperQuestion,
     Person,
@@ -40,7 +42,6 @@ from ballot.office.draft.election_file import (
 )
 from ballot.office.draft.reminders import hours_of
 from ballot.report.names import ANSWERS, NOBODY, own_answers, visible
-from ballot.report.notes import reason_text
 from ballot.report.sentences import NAMES_MAX, answer
 
 METHODS = {
@@ -236,9 +237,12 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
         raise _impossible(error) from None
 
 
-def _impossible(reason: object) -> BadDraft:
+def _impossible(error: Exception) -> BadDraft:
     """Returns the error for what the rules of elections or of times refuse."""
-    return BadDraft(say("This is not possible: {reason}.", reason=reason_text(reason)))
+    reason = translated(fault_of(error))
+    if isinstance(error, BadQuestion):
+        reason = say("Question {n}: {text}", n=error.number, text=translated(error.fault))
+    return BadDraft(say("This is not possible: {reason}.", reason=reason))
 
 
 def _joined(of_paper: str, of_first: str) -> str:
@@ -434,7 +438,7 @@ def _majorities(form: QuestionForm, *, by_share: bool) -> dict[str, Any]:
         for each in quorums
     ]
     if fault := majorities.fault(needed, quorums):
-        raise _impossible(fault)
+        raise _impossible(BadFile(fault))
     return {"majorities": tuple(needed) or None, "quorums": tuple(quorums) or None}
 
 

@@ -18,8 +18,8 @@ import msgspec
 from ballot.election.candidates import sentences
 from ballot.election.codes import new_code
 from ballot.election.officers import SECRETS, SUBJECT_CHARS_MAX, TEXT_CHARS_MAX
+from ballot.election.phrases import PLACEHOLDER
 from ballot.files.lists.links import personal_link
-from ballot.i18n.catalog import PLACEHOLDER
 from ballot.i18n.language import (
     Language,
     address,

@@ -12,14 +12,14 @@ import msgspec
 from litestar.exceptions import ClientException
 
 from ballot.election import messages as m
-from ballot.i18n.language import say
+from ballot.election.phrases import fault_of
+from ballot.i18n.language import say, translated
 from ballot.i18n.local_time import BadTime, time_ms
 from ballot.i18n.machine_zone import machine_zone
 from ballot.office.actions import OfficerActions
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeError, StoredVote
 from ballot.report.action_words import ACTION_WORDS
-from ballot.report.notes import reason_text
 from ballot.web.base.forms import Form, as_struct
 
 COMMAND_OF_BUTTON: Final = {
@@ -60,7 +60,7 @@ class ClosingTimeForm(ActionForm, frozen=True):
             closes = time_ms(self.closes, vote.whole.time_zone or machine_zone(), only_once=True)
         except BadTime as error:
             raise OfficeError(
-                say("This time is not possible: {reason}.", reason=reason_text(error))
+                say("This time is not possible: {reason}.", reason=translated(fault_of(error)))
             ) from None
         if closes <= now_ms():
             raise OfficeError(say("This closing time is in the past."))

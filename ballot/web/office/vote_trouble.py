@@ -8,7 +8,7 @@ from contextlib import suppress
 from ballot.actors.commands import ABSENT_MS
 from ballot.election.opening import present_step, waits_for_key
 from ballot.election.state import Status
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.office.actions import VoteState
 from ballot.office.clock import now_ms
 from ballot.office.communities import other_key, public_key
@@ -78,7 +78,7 @@ async def _news(office: Office, key: str, status: Status) -> News | None:
     if known is None or (opening := await opening_of(office.reader, known)) is None:
         return News(say(NOT_CONNECTED))
     if status == "sealed":
-        text = "Voting can open as soon as the site of {community} has made its key."
+        text = later("Voting can open as soon as the site of {community} has made its key.")
         community = waits_for_key(opening)
         return News(say(text, community=community)) if community else None
     if known.figures.status not in ("opening", "closed"):  # it lacks the last ballots

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 from babel import Locale
+from babel.messages.frontend import CommandLineInterface
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -138,6 +139,21 @@ def test_only_a_person_makes_a_translation_a_checked_one():
         (b"X-Checked-By: Anna", True),
     ):
         assert read_language(Locale.parse("de"), text % line).is_checked is is_checked
+
+
+def test_pybabel_keeps_the_name_of_a_language_and_of_who_has_checked_it(tmp_path):
+    template, file = tmp_path / "messages.pot", tmp_path / "pl.po"
+    files = ["-i", str(template), "-o", str(file), "-l", "pl"]
+    template.write_text('msgid "Yes"\nmsgstr ""\n')
+    CommandLineInterface().run(["pybabel", "--quiet", "init", *files])
+    assert read(file.read_text())[1:] == ("", False, [])
+    head = "# X-Language-Name: Po polsku\n# X-Checked-By: Anna Nowak\n"
+    file.write_text(head + file.read_text().replace('"Yes"\nmsgstr ""', '"Yes"\nmsgstr "Tak"'))
+    template.write_text('msgid "No"\nmsgstr ""\n\nmsgid "Yes"\nmsgstr ""\n')
+    CommandLineInterface().run(["pybabel", "--quiet", "update", *files])
+    polish = Translated(POLISH, read(file.read_text()))
+    assert (polish.name, polish.is_checked) == ("Po polsku", True)
+    assert [polish.text("Yes"), polish.text("No")] == ["Tak", "No"]
 
 
 def test_a_language_has_the_name_of_its_file_or_else_that_of_unicode():
