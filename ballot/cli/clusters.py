@@ -213,7 +213,7 @@ def _cluster(arguments: argparse.Namespace) -> int:
         try:
             if not arguments.no_web:
                 _print_sites(cluster)
-            code = cluster.host.process.wait()
+            code = cluster.host.wait()
         except KeyboardInterrupt:
             return 0
     raise ClusterError(f"the cluster exited with code {code}")

@@ -16,7 +16,7 @@ import shutil
 import socket
 import sys
 import tempfile
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
@@ -176,9 +176,9 @@ class Cluster:
 
     def __exit__(self, *_: object) -> None:
         try:
-            self.host.close()
-            self.sites.join()
-            if self._kept is not None and self.host.process.returncode == 0:
+            with closing(self.sites):
+                self.host.close()
+            if self._kept is not None and self.host.wait() == 0:
                 self._save_copies(self._kept)
         finally:
             self._clean_up()

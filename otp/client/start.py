@@ -212,6 +212,10 @@ class StartedNode(Node):
         """The OS pid of the node."""
         return self.process.pid
 
+    def wait(self) -> int:
+        """Waits until the node has exited. Returns its exit code, or -N after signal N."""
+        return self.process.wait()
+
     def close(self) -> None:
         """Shuts down the tree in reverse order, then the node. Returns when all have exited.
 

@@ -13,6 +13,17 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 if TYPE_CHECKING:
     import uvicorn
 
+__all__ = [
+    "Application",
+    "Message",
+    "Receive",
+    "Send",
+    "foreign_request",
+    "security_headers",
+    "server_config",
+    "text_answer",
+]
+
 Message: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[Message]]
 Send: TypeAlias = Callable[[Message], Awaitable[None]]
