@@ -1,32 +1,34 @@
 """The second process of a site. It has the officers' pages and their work, so that ballots never
 wait for it: see `ballot.web.office_server`.
 
-It starts when the community has officers, or when somebody opens their pages. Its requests wait in
-a socket that survives it, so those that arrive during a restart are answered after it.
+It starts when the community has officers, or when somebody opens their pages. The node of the site
+supervises it. Requests that arrive during a restart wait, and are answered after it.
 """
 
 from __future__ import annotations
 
 import asyncio
-import socket
 import sys
 import time
 from collections import Counter
 from collections.abc import Set
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, cast
 
 import msgspec
 
+import otp
 from ballot.i18n.language import language, later, say, speaking
 from ballot.office.database import office_file
 from ballot.office.mail.link_again import LinkRequests
 from ballot.report.html import Site
 from ballot.web.base.guard import BODY_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, html, message_page
+from ballot.web.base.site_node import NODE, OFFICE_BYTES_MAX, limits
 from ballot.web.base.streams import client_address
 from ballot.web.office_socket import (
+    SOCKET,
     Asked,
     Head,
     Piece,
@@ -34,7 +36,6 @@ from ballot.web.office_socket import (
     Start,
     Stream,
     VoteKeys,
-    connect,
     open_stream,
 )
 from otp.web.hosting import Application, Message, Receive, Send
@@ -48,10 +49,16 @@ START_SECONDS_MAX = 20.0
 ANSWER_SECONDS_MAX = 300.0
 """How long a page may work. Letters for 10,000 members need 45 s of CPU time."""
 SILENT_SECONDS_MAX = 300.0
-"""After this time without a sign of life, the process is killed. It sends one each second, but not
-while it works for 100,000 members on a busy machine."""
-PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX = 0.25, 60.0
-"""The pause before a restart. It doubles until the process has lived for the longest one."""
+"""The node kills a process that misses a heartbeat for so long. Its work for 100,000 members on a
+busy machine needs less."""
+BACKOFF = otp.Backoff(initial=0.25, max=60.0)
+"""The pauses between restarts of a process that crashes again and again."""
+STOP_SECONDS_MAX = 1.0
+"""A process that is too busy to exit in this time is killed."""
+CONNECT_SECONDS = 0.05
+"""The pause between two attempts to reach a process that starts."""
+FOLLOW_SECONDS = 1.0
+"""While the process does not answer, the site checks its node so often."""
 
 TOO_MANY = later("Too many requests to the officers' pages wait. Try again in a minute.")
 NO_ANSWER = later(
@@ -65,11 +72,9 @@ class OfficeProcess:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._wanted, self._ready = asyncio.Event(), asyncio.Event()
-        self._requests, self._waiting = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        """Each message has the socket of one request. The second end stays open here, too, so that
-        requests wait while no process reads them."""
-        self._requests.setblocking(False)
+        self._wanted = asyncio.Event()
+        self._socket = ""
+        """The path of the socket, as soon as there is a node."""
         self._running = Counter[str]()
         """The requests that have a place, by visitor."""
         self._votes: Set[str] = frozenset()
@@ -79,67 +84,58 @@ class OfficeProcess:
     # ------------------------------------------------------------ the process
 
     async def run(self) -> None:
-        """Keeps the process running until this is cancelled."""
-        if not office_file(Path(self._settings.disk_dir), self._settings.community).exists():
-            await self._wanted.wait()
-        pause = PAUSE_SECONDS_FIRST
-        while True:
-            started = time.monotonic()
-            try:
-                reason = await self._run_once()
-            except OSError as error:  # such as too many processes
-                reason = f"cannot start: {error.strerror}"
-            if time.monotonic() - started > PAUSE_SECONDS_MAX:
-                pause = PAUSE_SECONDS_FIRST
-            text = f"office: the process with the officers' pages {reason}"
-            print(f"{text}; it restarts in {pause:g} s", file=sys.stderr, flush=True)
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, PAUSE_SECONDS_MAX)
-
-    async def _run_once(self) -> str:
-        """Runs one process. Returns why it has ended. Raises OSError if it cannot start."""
-        own, other = socket.socketpair()
-        line = await connect(own)
+        """Keeps the process on a node until this is cancelled. Then it stops the node."""
         try:
-            with other:
-                process = await asyncio.create_subprocess_exec(
-                    *(sys.executable, "-P", "-m", "ballot.web.office_server"),
-                    str(self._waiting.fileno()),
-                    stdin=other.fileno(),
-                    pass_fds=[self._waiting.fileno()],
-                )
-            try:
-                reason = await self._follow(line)
-            finally:
-                self._ready.clear()
-                with suppress(ProcessLookupError):
-                    process.kill()
-                code = await process.wait()
+            if not office_file(Path(self._settings.disk_dir), self._settings.community).exists():
+                await self._wanted.wait()
+            with NODE.in_use():
+                while True:
+                    try:
+                        self._socket = await asyncio.to_thread(self._start)
+                    except (otp.OtpError, OSError) as error:  # such as too many processes
+                        print(f"office: {error}", file=sys.stderr, flush=True)
+                        await asyncio.sleep(START_SECONDS_MAX)
+                    else:
+                        await self._follow()
         finally:
-            line.close()
-        return reason or f"has ended with code {code}"
+            await asyncio.to_thread(NODE.stop)
 
-    async def _follow(self, line: Stream) -> str:
-        """Listens to the process until it ends. Returns why it must be killed, if it must."""
-        with suppress(OSError):  # it has ended already
-            await line.write(self._settings)
-        try:
-            while True:
-                async with asyncio.timeout(SILENT_SECONDS_MAX):
-                    news = await line.read()
-                if not isinstance(news, VoteKeys):
-                    return ""
+    def _start(self) -> str:
+        """Adds the process to a node that lacks it, such as a new one. Returns its socket."""
+        node = NODE.running()
+        if all(child.id != "office" for child in node.which_children()):
+            pages = otp.ChildSpec(
+                "pages",
+                "ballot.web.office_server:OfficeServer",
+                args={"settings": self._settings, "run_dir": node.run_dir},
+                heartbeat=SILENT_SECONDS_MAX,
+                shutdown=STOP_SECONDS_MAX,
+                **limits(5, 500, {"data": OFFICE_BYTES_MAX}),  # ballots come first
+            )
+            office = otp.Supervisor(
+                "office", [pages], max_restarts=100, backoff=BACKOFF, give_up="wait 60s"
+            )
+            node.start_child("/", office)
+        return f"{node.run_dir}/{SOCKET}"
+
+    async def _follow(self) -> None:
+        """Learns which votes the process knows, until it ends."""
+        with suppress(OSError), closing(await self._open(FOLLOW_SECONDS)) as stream:
+            await stream.write(VoteKeys())
+            while isinstance(news := await stream.read(), VoteKeys):
                 self._votes = news.keys
-                self._ready.set()
-        except TimeoutError:
-            return f"was silent for {SILENT_SECONDS_MAX:g} s"
 
-    async def _open(self) -> Stream:
-        """Returns a new stream to the process. Raises OSError and TimeoutError."""
+    async def _open(self, seconds: float) -> Stream:
+        """Returns a new stream to a process that starts within this time. Raises OSError."""
         self._wanted.set()
-        async with asyncio.timeout(START_SECONDS_MAX):
-            await self._ready.wait()
-        return await open_stream(self._requests)
+        deadline = time.monotonic() + seconds
+        async with asyncio.timeout(ANSWER_SECONDS_MAX):
+            while time.monotonic() < deadline:
+                with suppress(OSError):
+                    if self._socket:
+                        return await open_stream(self._socket)
+                await asyncio.sleep(CONNECT_SECONDS)
+        raise TimeoutError
 
     # ------------------------------------------------------------ links
 
@@ -149,13 +145,9 @@ class OfficeProcess:
         task.add_done_callback(self._links.discard)
 
     async def _send_asked(self, asked: Asked) -> None:
-        with suppress(OSError, TimeoutError):
-            stream = await self._open()
-            try:
-                async with asyncio.timeout(ANSWER_SECONDS_MAX):
-                    await stream.write(asked)
-            finally:
-                stream.close()
+        with suppress(OSError), closing(await self._open(START_SECONDS_MAX)) as stream:
+            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+                await stream.write(asked)
 
     # ------------------------------------------------------------ requests
 
@@ -194,8 +186,8 @@ class OfficeProcess:
     async def _forward(self, scope: Message, first: Piece, receive: Receive, send: Send) -> bool:
         """Sends a request to the process, and its answer to the browser. False without one."""
         try:
-            stream = await self._open()
-        except (OSError, TimeoutError):
+            stream = await self._open(START_SECONDS_MAX)
+        except OSError:
             return False
         sending, started = asyncio.create_task(_send_request(scope, first, receive, stream)), False
         try:

@@ -1,50 +1,43 @@
-"""The process of a site with the officers' pages: `python -m ballot.web.office_server`.
+"""The process of a site with the officers' pages.
 
-`ballot.web.office_process` starts it, and sends the settings and the requests. This process also
-sends mails, sees who has voted, and deletes old votes. It can be killed at any time: all that it
-must remember is in the officers' file.
+`ballot.web.office_process` adds it to the node of the site, and sends the requests. This
+process also sends mails, sees who has voted, and deletes old votes. It can be killed at any time:
+all that it must remember is in the officers' file.
 """
 
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import os
-import resource
-import signal
-import socket
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import cast
 
+import otp
 from ballot.authorization import read_token
 from ballot.office.database import OfficeError, OfficeStore, office_file
 from ballot.office.mail.smtp import mail_server
 from ballot.web.app import OFFICE_ROUTES, pages
 from ballot.web.base.cluster_reader import ClusterReader
+from ballot.web.base.site_node import NODE
 from ballot.web.office.context import Office
 from ballot.web.office_socket import (
+    SOCKET,
     Asked,
     Head,
     Settings,
     Stream,
     VoteKeys,
     accept_streams,
-    connect,
     serve_request,
 )
 from otp.web.hosting import Application
 
-PRIORITY = 5
-"""Added to the `nice` of the site, so that ballots come first."""
-MEMORY_BYTES_MAX = 2 << 30
-"""Enough for lists of 100,000 members. A page that needs more fails."""
-FIRST_TO_KILL = "500"
-"""Linux kills this process before those with ballots if the machine has no memory left."""
 NEWS_SECONDS = 1.0
-"""How often the site learns which votes there are, and that this process works."""
-_PR_SET_PDEATHSIG = 1
+"""How often the site learns which votes there are."""
+TURN_SECONDS = 0.25
+"""How long a heartbeat or a request to exit waits for an idle event loop."""
 
 
 def office_of(settings: Settings, reader: ClusterReader) -> Office:
@@ -67,11 +60,8 @@ def office_of(settings: Settings, reader: ClusterReader) -> Office:
         return Office(reader, settings.sites, problem=problem)
 
 
-async def serve(line: Stream, requests: socket.socket) -> None:
-    """Answers requests until the site has ended, or a part of this process."""
-    settings = await line.read()
-    if not isinstance(settings, Settings):
-        return
+async def serve(settings: Settings, socket: str) -> None:
+    """Answers requests until a part of this process has failed."""
     reader = ClusterReader(settings.community, Path(settings.sockets))
     office = office_of(settings, reader)
     site = pages(
@@ -85,13 +75,15 @@ async def serve(line: Stream, requests: socket.socket) -> None:
                 await serve_request(application, head, stream)
             case Asked(links):
                 office.link_requests.send(links)
+            case VoteKeys():
+                while True:
+                    await stream.write(VoteKeys(_known(office)))
+                    await asyncio.sleep(NEWS_SECONDS)
 
     async with site.lifespan():
         tasks = (site.state.reading, site.state.office)
-        with accept_streams(requests, handle):
-            while not any(task.done() and task.exception() for task in tasks):
-                await line.write(VoteKeys(_known(office)))
-                await asyncio.sleep(NEWS_SECONDS)
+        with closing(await accept_streams(socket, handle)):
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
 
 
 def _known(office: Office) -> frozenset[str]:
@@ -100,27 +92,19 @@ def _known(office: Office) -> frozenset[str]:
     return frozenset()
 
 
-def main() -> None:
-    """Serves until the site ends, which the kernel tells with a signal."""
-    # A terminal and systemd send these to all processes of the site. This one ends with the first.
-    # The processes that count start without these handlers, but would go on to ignore a signal.
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: None)
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
-    os.nice(PRIORITY)
-    _, most = resource.getrlimit(resource.RLIMIT_DATA)
-    if most == resource.RLIM_INFINITY or most > MEMORY_BYTES_MAX:
-        resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, most))
-    with suppress(OSError):  # a container can forbid it
-        Path("/proc/self/oom_score_adj").write_text(FIRST_TO_KILL)
-    requests = socket.socket(fileno=int(sys.argv[1]))
+class OfficeServer(otp.GenServer):
+    """Runs the event loop in turns. So it answers the heartbeat only while the loop works."""
 
-    async def run() -> None:
-        with suppress(OSError):  # the site has ended
-            await serve(await connect(socket.socket(fileno=sys.stdin.fileno())), requests)
+    def __init__(self, settings: Settings, run_dir: str) -> None:
+        NODE.join(run_dir)
+        self._loop = asyncio.new_event_loop()
+        self._serving = self._loop.create_task(serve(settings, f"{run_dir}/{SOCKET}"))
+        self.send_after(0, None)
 
-    asyncio.run(run())
-
-
-if __name__ == "__main__":
-    main()
+    def handle_info(self, message: None) -> None:
+        """Runs one turn."""
+        self._loop.run_until_complete(asyncio.wait([self._serving], timeout=TURN_SECONDS))
+        if self._serving.done():
+            self._serving.result()
+            raise otp.Stop("a part of the officers' process has failed")
+        self.send_after(0, None)

@@ -8,9 +8,8 @@ HTTP, and cannot understand a request in another way.
 from __future__ import annotations
 
 import asyncio
-import socket
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import closing, suppress
 from typing import TypeAlias
 
 import msgspec
@@ -19,7 +18,10 @@ from otp.web.hosting import Application, Message
 
 PIECE_BYTES_MAX = 64 << 10
 """Larger bodies travel in several parts, so that ballots never wait for one of them."""
+SOCKET = "office.sock"
+"""In the folder of the site's node, which other users cannot enter."""
 _SIZE_BYTES = 4
+_TAKEN = b"!"
 
 Header: TypeAlias = tuple[bytes, bytes]
 
@@ -51,8 +53,8 @@ class Piece(msgspec.Struct, frozen=True, tag=True):
     more: bool
 
 
-class Settings(msgspec.Struct, frozen=True, tag=True, kw_only=True):
-    """The settings of the process with the officers' pages: the first part that it gets.
+class Settings(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings of the process with the officers' pages.
 
     - sockets: the folder with the sockets of the nodes on this machine
     - disk_dir: the folder with the officers' file
@@ -76,12 +78,15 @@ class Asked(msgspec.Struct, frozen=True, tag=True):
 
 
 class VoteKeys(msgspec.Struct, frozen=True, tag=True):
-    """The keys of the votes whose members the officers' process knows. It sends this regularly."""
+    """The keys of the votes whose members the officers' process knows.
 
-    keys: frozenset[str]
+    The site sends this once, without keys. It then gets them regularly.
+    """
+
+    keys: frozenset[str] = frozenset()
 
 
-Part: TypeAlias = Head | Start | Piece | Settings | Asked | VoteKeys
+Part: TypeAlias = Head | Start | Piece | Asked | VoteKeys
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Part).decode
@@ -112,52 +117,30 @@ class Stream:
         self._writer.close()
 
 
-async def connect(connection: socket.socket) -> Stream:
-    """Returns the stream of parts on a connected socket, which it then owns."""
-    return Stream(*await asyncio.open_unix_connection(sock=connection))
+async def open_stream(path: str) -> Stream:
+    """Returns a stream as soon as `accept_streams` at this path has taken it. Raises OSError.
 
-
-async def open_stream(requests: socket.socket) -> Stream:
-    """Returns a stream to whoever uses `accept_streams` at the other end. Raises OSError."""
-    own, other = socket.socketpair()
+    So nothing is sent to a process that ends before that, and the next one can get the request.
+    """
+    reader, writer = await asyncio.open_unix_connection(path)
     try:
-        with other:
-            socket.send_fds(requests, [b"request"], [other.fileno()])
-    except OSError:
-        own.close()
+        if not await reader.read(len(_TAKEN)):
+            raise ConnectionResetError
+    except BaseException:
+        writer.close()
         raise
-    return await connect(own)
+    return Stream(reader, writer)
 
 
-@contextmanager
-def accept_streams(
-    requests: socket.socket, handle: Callable[[Stream], Awaitable[None]]
-) -> Iterator[None]:
-    """Handles each new stream in a task of its own while the block runs."""
-    loop, running = asyncio.get_running_loop(), set[asyncio.Task[None]]()
+async def accept_streams(path: str, handle: Callable[[Stream], Awaitable[None]]) -> asyncio.Server:
+    """Handles each new stream in a task of its own. It replaces the socket of a killed process."""
 
-    async def serve(connection: socket.socket) -> None:
-        stream = await connect(connection)
-        try:
-            with suppress(OSError):  # the other side has gone
-                await handle(stream)
-        finally:
-            stream.close()
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(Stream(reader, writer)) as stream, suppress(OSError):  # the site has gone
+            writer.write(_TAKEN)
+            await handle(stream)
 
-    def accept() -> None:
-        with suppress(BlockingIOError):
-            _, sockets, _, _ = socket.recv_fds(requests, 1, 1, socket.MSG_CMSG_CLOEXEC)
-            for number in sockets:
-                task = asyncio.create_task(serve(socket.socket(fileno=number)))
-                running.add(task)
-                task.add_done_callback(running.discard)
-
-    requests.setblocking(False)
-    loop.add_reader(requests, accept)
-    try:
-        yield
-    finally:
-        loop.remove_reader(requests)
+    return await asyncio.start_unix_server(serve, path)
 
 
 async def serve_request(application: Application, head: Head, stream: Stream) -> None:

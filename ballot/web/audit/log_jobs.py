@@ -23,9 +23,8 @@ from ballot.web.audit.audited_log import (
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
-from ballot.web.base.in_job import JobEnded, JobError
+from ballot.web.base.in_job import JobEnded, JobError, JobKind
 from ballot.web.base.jobs import CountError
-from ballot.web.base.site_node import JobKind
 
 BROKEN_SECONDS = 600.0
 """How long the finding of an audit stands. After that, `ballot recover` can have mended the log."""

@@ -9,9 +9,12 @@ import asyncio
 import pickle
 import traceback
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Literal, TypeAlias
 
 from ballot.i18n.language import language, use
+
+JobKind: TypeAlias = Literal["results", "files", "office_jobs"]
+"""The name of the task supervisor that has the limits for such jobs."""
 
 ANSWER_BYTES_MAX = 100 << 20
 

@@ -21,8 +21,8 @@ from litestar.exceptions import ServiceUnavailableException
 
 import otp
 from ballot.i18n.language import current, say
-from ballot.web.base.in_job import JobEnded, JobError, perform
-from ballot.web.base.site_node import NODE, JobKind
+from ballot.web.base.in_job import JobEnded, JobError, JobKind, perform
+from ballot.web.base.site_node import NODE
 
 SECONDS_MAX = 300
 """Limit of a job. The largest elections have millions of ballots."""

@@ -1,25 +1,25 @@
-"""The `otp` node of a site. It runs the jobs, each in a fork of a process that has their modules.
+"""The `otp` node of a site. It runs the jobs, and supervises the officers' process.
 
-The node starts with the first job, and stops when nothing has used it for a while: an idle site
-stays small. It ends with the site, also after `kill -9`. All sites in one process share it.
+The node starts when one of them is needed, and stops when nothing has used it for a while: an idle
+site stays small. It ends with the site, also after `kill -9`. All sites in one process share it.
 """
 
 from __future__ import annotations
 
 import atexit
+import fcntl
 import os
 import resource
 import shutil
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from typing import Any, Literal, TypeAlias
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any
 
 import otp
-
-JobKind: TypeAlias = Literal["results", "files", "office_jobs"]
-"""The name of a task supervisor, which has the limits for such jobs."""
+from ballot.web.base.in_job import JobKind
 
 IDLE_SECONDS_MAX = 120.0
 """The node stops after this time without a job. Starting it costs as much as thirty small jobs."""
@@ -28,12 +28,8 @@ JOB_BYTES_MAX = 4 << 30
 OFFICE_BYTES_MAX = 2 << 30
 """Of the data of the officers' process, and of each of its jobs. Enough for 100,000 members."""
 NICE_MAX = 19
-PRELOAD = (
-    "ballot.web.results.export_job",
-    "ballot.web.secret.open_job",
-    "ballot.web.office.chosen_file",
-)
-"""These modules import all that jobs need."""
+FOLDER_PREFIX = "ballot-site-"
+PRELOAD = ("ballot.web.job_preload",)
 
 
 def limits(nice: int, oom_score: int, rlimits: dict[str, int]) -> dict[str, Any]:
@@ -59,14 +55,43 @@ def _tree() -> otp.Supervisor:
     return otp.Supervisor("site", [otp.task_supervisor(id, **its) for id, its in kinds.items()])
 
 
+@contextmanager
+def _run_folder() -> Iterator[str]:
+    """Makes a folder for the sockets of a node, and deletes those that killed sites have left.
+
+    It is not in the usual place, where the `otp` command would take the node for that of the user.
+    """
+    home = Path("/tmp" if os.access("/tmp", os.W_OK) else "/dev/shm")  # a container is read-only
+    for socket in home.glob(f"{FOLDER_PREFIX}*/control.sock"):
+        with suppress(OSError), _locked(socket.parent, fcntl.LOCK_EX | fcntl.LOCK_NB):
+            shutil.rmtree(socket.parent)
+    folder = tempfile.mkdtemp(prefix=FOLDER_PREFIX, dir=home)
+    try:
+        with _locked(Path(folder), fcntl.LOCK_SH):
+            yield folder
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+@contextmanager
+def _locked(folder: Path, how: int) -> Iterator[None]:
+    descriptor = os.open(folder, os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        fcntl.flock(descriptor, how)
+        yield
+    finally:
+        os.close(descriptor)
+
+
 class SiteNode:
-    """Starts and stops the node. Threads can share it; its methods block."""
+    """Starts and stops the node. Threads can share it; all methods but `in_use` block."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
         self._node: otp.Node | None = None
+        self._open = ExitStack()
         self._is_inside = False
-        self._users = 0
+        self._users, self._users_lock = 0, threading.Lock()
         self._timer: threading.Timer | None = None
 
     def join(self, run_dir: str) -> None:
@@ -80,17 +105,17 @@ class SiteNode:
     @contextmanager
     def in_use(self) -> Iterator[None]:
         """Keeps the node from stopping for lack of work while the block runs."""
-        with self._lock:
+        with self._users_lock:
             self._users += 1
         try:
             yield
         finally:
-            with self._lock:
+            with self._users_lock:
                 self._users -= 1
                 if self._timer is not None:
                     self._timer.cancel()
                 if not (self._users or self._is_inside or self._node is None):
-                    self._timer = threading.Timer(IDLE_SECONDS_MAX, self.stop_if_unused)
+                    self._timer = threading.Timer(IDLE_SECONDS_MAX, self._stop_if_unused)
                     self._timer.daemon = True
                     self._timer.start()
 
@@ -103,14 +128,14 @@ class SiteNode:
                 except otp.OtpError:
                     self.stop()
             if self._node is None:
-                # Not in the usual place, where the `otp` command would take it for the user's node.
-                home = "/tmp" if os.access("/tmp", os.W_OK) else "/dev/shm"
-                folder = tempfile.mkdtemp(prefix="ballot-site-", dir=home)
-                self._node = otp.start(_tree(), name="site", run_dir=folder, preload=PRELOAD)
+                self._open.close()  # the folder of a start that has failed
+                folder = self._open.enter_context(_run_folder())
+                self._node = self._open.enter_context(
+                    otp.start(_tree(), name="site", run_dir=folder, preload=PRELOAD, log="logging")
+                )
             return self._node
 
-    def stop_if_unused(self) -> None:
-        """Stops the node, unless a job or another site of this process uses it."""
+    def _stop_if_unused(self) -> None:
         with self._lock:
             if not self._users:
                 self.stop()
@@ -118,11 +143,9 @@ class SiteNode:
     def stop(self) -> None:
         """Stops the node with all its processes. The next job starts another one."""
         with self._lock:
-            if self._node is not None and not self._is_inside:
-                node, self._node = self._node, None
-                with suppress(otp.OtpError):  # it had to be killed
-                    node.close()
-                shutil.rmtree(node.run_dir, ignore_errors=True)
+            self._node = None
+            with suppress(otp.OtpError):  # it had to be killed
+                self._open.close()
 
 
 NODE = SiteNode()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Collection, Mapping
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 from msgspec import UnsetType
@@ -34,8 +34,10 @@ from ballot.i18n.numbers import whole_number
 from ballot.office.draft.form import texts_about
 from ballot.report.conditions import conditions
 from ballot.report.names import Name, candidate_names, visible
-from ballot.web.base.forms import Form
 from ballot.web.voting import voter_texts as texts
+
+if TYPE_CHECKING:  # jobs use this module, and load no web framework
+    from ballot.web.base.forms import Form
 
 Kind = Literal["ranked", "scores", "one", "some"]
 NAMES_SHOWN = 5

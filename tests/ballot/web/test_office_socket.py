@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
+from contextlib import asynccontextmanager, closing
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -55,18 +58,24 @@ class Browser:
             self.largest = max(self.largest, len(message["body"]))
 
 
-def ask(page, browser, *, ready=True):
+@asynccontextmanager
+async def office_with(handle):
+    """The site's side of a process that handles its streams so."""
+    with TemporaryDirectory(prefix="ballot-") as folder:  # its path is short enough for a socket
+        office = OfficeProcess(SETTINGS)
+        office._socket = f"{folder}/office.sock"
+        with closing(await accept_streams(office._socket, handle)):
+            yield office
+
+
+def ask(page, browser):
     """Sends a request through a site to an application that runs like the officers' process."""
 
     async def run():
-        office = OfficeProcess(SETTINGS)
-        if ready:
-            office._ready.set()
-
         async def handle(stream):
             await serve_request(page, await stream.read(), stream)
 
-        with accept_streams(office._waiting, handle), office._requests, office._waiting:
+        async with office_with(handle) as office:
             async with asyncio.timeout(30):
                 await office.before(None)(POST, browser.receive, browser.send)
 
@@ -121,7 +130,7 @@ def test_a_browser_that_leaves_ends_its_request():
 )
 def test_without_the_process_officers_get_a_clear_answer(monkeypatch, limit, text):
     monkeypatch.setattr(office_process, limit, 0)
-    browser = ask(refuse, Browser(), ready=False)
+    browser = ask(refuse, Browser())
     assert browser.start["status"] == 503 and text in browser.answer.decode()
 
 
@@ -141,14 +150,11 @@ def while_others_wait(others, address):
         await refuse(scope, receive, send)
 
     async def run():
-        office, officer = OfficeProcess(SETTINGS), Browser()
-        office._ready.set()
-        site = office.before(None)
-
         async def handle(stream):
             await serve_request(page, await stream.read(), stream)
 
-        with accept_streams(office._waiting, handle), office._requests, office._waiting:
+        async with office_with(handle) as office:
+            site, officer = office.before(None), Browser()
             tasks = [asyncio.create_task(site(POST, each.receive, each.send)) for each in others]
             scope = {**POST, "method": "GET", "headers": [(b"x-forwarded-for", address)]}
             async with asyncio.timeout(30):  # a task begins after all earlier ones
@@ -179,14 +185,13 @@ def test_requests_for_links_reach_the_process_and_cost_the_ballot_page_nothing(m
     got = []
 
     async def run():
-        office, arrived = OfficeProcess(SETTINGS), asyncio.Event()
-        office._ready.set()
+        arrived = asyncio.Event()
 
         async def handle(stream):
             got.append(await stream.read())
             arrived.set()
 
-        with accept_streams(office._waiting, handle), office._requests, office._waiting:
+        async with office_with(handle) as office:
             for address in ("Ann@Lake.example", "bo@lake.example"):
                 office.link_requests.add("lake/board", address)
             async with asyncio.timeout(30):
@@ -195,6 +200,28 @@ def test_requests_for_links_reach_the_process_and_cost_the_ballot_page_nothing(m
     asyncio.run(run())
     (asked,) = got
     assert asked.links == {("lake/board", f"{who}@lake.example") for who in ("ann", "bo")}
+
+
+def test_a_request_that_a_killed_process_has_not_taken_reaches_the_next_one():
+    async def handle(stream):
+        await serve_request(refuse, await stream.read(), stream)
+
+    async def run(browser):
+        async with office_with(handle) as office, asyncio.timeout(30):
+            os.unlink(office._socket)
+            killed = await asyncio.start_unix_server(
+                lambda *ends: waiting.put_nowait(ends[1]), office._socket
+            )
+            asking = asyncio.create_task(office.before(None)(POST, browser.receive, browser.send))
+            connection = await waiting.get()
+            killed.close()
+            connection.close()
+            with closing(await accept_streams(office._socket, handle)):
+                await asking
+        return browser.start["status"]
+
+    waiting = asyncio.Queue()
+    assert asyncio.run(run(Browser())) == 303
 
 
 def test_a_request_that_the_process_drops_is_answered():

@@ -10,6 +10,7 @@ import threading
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection, HTTPException
+from pathlib import Path
 from time import perf_counter
 from urllib.parse import urlsplit
 
@@ -52,8 +53,8 @@ def processes(cluster: SharedCluster) -> tuple[int, int]:
         (pid,) = (row.pid for row in host.processes() if row.path == f"ballot/sites/{SITE}")
 
     def office() -> int | None:
-        children = psutil.Process(pid).children()
-        found = [each.pid for each in children if "ballot.web.office_server" in each.cmdline()]
+        children = psutil.Process(pid).children(recursive=True)
+        found = [each.pid for each in children if each.name().endswith("office/pages")]
         return found[0] if found else None
 
     return pid, eventually(office, within=SECONDS_MAX, ignoring=(psutil.Error,))
@@ -71,6 +72,22 @@ def test_ballots_go_on_while_the_officers_process_hangs_or_is_killed(
     assert "Officers" in get(cluster, "/office")[1]  # this request has waited for the new process
     same, new = processes(cluster)
     assert (same, new != office) == (site, True)
+    process = psutil.Process(new)
+    assert process.nice() == min(19, psutil.Process(site).nice() + 5)
+    assert process.rlimit(psutil.RLIMIT_DATA)[0] == 2 << 30
+    assert Path(f"/proc/{new}/oom_score_adj").read_text() == "500\n"
+
+
+def test_the_officers_pages_return_after_the_node_of_their_site_was_killed(
+    cluster: SharedCluster,
+) -> None:
+    assert get(cluster, "/office")[0] == 200
+    site, office = processes(cluster)
+    (node,) = psutil.Process(site).children()
+    node.kill()
+    eventually(lambda: not psutil.pid_exists(office), within=SECONDS_MAX)
+    assert "Officers" in get(cluster, "/office")[1]
+    assert processes(cluster)[0] == site
 
 
 @pytest.mark.long

@@ -51,7 +51,7 @@ def test_each_job_has_a_new_process_with_its_modules_and_no_web_framework():
 
     (first, modules), (second, _) = run(look), run(look)
     assert first != second and modules == {"ballot.web.results.count_job"}
-    eventually(lambda: not psutil.pid_exists(first), timeout=SECONDS_MAX)
+    eventually(lambda: not psutil.pid_exists(first), within=SECONDS_MAX)
 
 
 def test_a_caller_learns_why_a_job_has_failed_but_not_the_text_of_a_crash():
@@ -74,12 +74,12 @@ def test_a_job_is_killed_after_its_time_and_when_nobody_waits_for_it(monkeypatch
 
     async def cancelled():
         waiting = asyncio.create_task(jobs.run(signal.pause, kind="files"))
-        await asyncio.to_thread(eventually, running, timeout=SECONDS_MAX)
+        await asyncio.to_thread(eventually, running, within=SECONDS_MAX)
         waiting.cancel()
 
-    eventually(lambda: not running(), timeout=SECONDS_MAX)
+    eventually(lambda: not running(), within=SECONDS_MAX)
     asyncio.run(cancelled())
-    eventually(lambda: not running(), timeout=SECONDS_MAX)
+    eventually(lambda: not running(), within=SECONDS_MAX)
     monkeypatch.setattr(jobs, "SECONDS_MAX", 0)
     with pytest.raises(JobEnded, match="took more than 0 s"):
         run(signal.pause, kind="files")
@@ -90,13 +90,13 @@ def test_a_dead_node_is_started_again_and_an_idle_one_stops(monkeypatch):
     dead = NODE.running()
     process = psutil.Process(dead.pid)
     process.kill()
-    eventually(lambda: has_ended(process), timeout=SECONDS_MAX)
+    eventually(lambda: has_ended(process), within=SECONDS_MAX)
     monkeypatch.setattr(site_node, "IDLE_SECONDS_MAX", 0)
     with NODE.in_use():
         assert run(abs, -1) == 1
         node = NODE.running()
-    eventually(lambda: not Path(node.run_dir).exists(), timeout=SECONDS_MAX)
-    eventually(lambda: not psutil.pid_exists(node.pid), timeout=SECONDS_MAX)
+    eventually(lambda: not Path(node.run_dir).exists(), within=SECONDS_MAX)
+    eventually(lambda: not psutil.pid_exists(node.pid), within=SECONDS_MAX)
     assert node is not dead and not Path(dead.run_dir).exists()
 
 
@@ -120,5 +120,5 @@ def test_a_job_and_its_node_end_with_their_site():
         finally:
             site.kill()
     assert len(started) > 1 and run_dir.name.startswith("ballot-site-")
-    eventually(lambda: all(map(has_ended, started)), timeout=SECONDS_MAX)
+    eventually(lambda: all(map(has_ended, started)), within=SECONDS_MAX)
     assert not run_dir.exists()
