@@ -38,6 +38,7 @@ from otp.core.reports import report_text
 from otp.spec.tree import ChildSpec, Ready, Supervisor
 from otp.supervisor.spawner import open_files_text, unkillable_text
 from otp.testing import eventually
+from tests.otp.programs import ONLY_OUR_PLUGIN
 from tests.ports import ports_in_a_row
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -127,7 +128,7 @@ def test_the_python_of_a_page_runs(page: str, tmp_path: Path) -> None:
     for number, block in enumerate(b for b in code if "def test_" in b.code):
         file = tmp_path / f"test_{number}.py"
         file.write_text(block.code, encoding="utf-8")
-        run(["-m", "pytest", "-q", "-p", "no:cacheprovider", str(file)], tmp_path)
+        run(["-m", "pytest", "-q", *ONLY_OUR_PLUGIN, str(file)], tmp_path)
 
 
 def run(arguments: list[str], folder: Path, stdin: str = "") -> None:

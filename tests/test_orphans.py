@@ -10,6 +10,7 @@ import pytest
 
 from otp.testing import eventually
 from tests.orphans import MARK, describe, mark_session, survivors
+from tests.otp.programs import ONLY_OUR_PLUGIN
 
 WAITS = "import sys; print('up', flush=True); sys.stdin.read()"
 DOUBLE_FORKS = f"""
@@ -98,7 +99,7 @@ def test_a_session_that_leaves_a_process_fails_and_kills_it(
             subprocess.Popen(["tail", "-f", "/dev/null"], start_new_session=True).returncode = 0
         """
     )
-    result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
+    result = pytester.runpytest_subprocess(*ONLY_OUR_PLUGIN)
     result.assert_outcomes(passed=1, errors=1)
     result.stdout.fnmatch_lines(["*processes left running:*", "pid *: tail -f /dev/null"])
     left = new(os.environ[MARK].rpartition("/")[2], others)

@@ -146,7 +146,8 @@ class _Version(argparse.Action):
 def _parser(command: str | None = None) -> argparse.ArgumentParser:
     """Returns the parser of all commands.
 
-    If a command is given, those of other modules have a help text, but no arguments.
+    If a command is given, those of other modules are left out. If it is unknown, all have only a
+    help text.
     """
     parser = _Parser(
         prog="ballot",
@@ -160,6 +161,7 @@ def _parser(command: str | None = None) -> argparse.ArgumentParser:
     commands = parser.add_subparsers(  # without `prog`, argparse loads modules to find it
         required=True, metavar="COMMAND", prog="ballot"
     )
+    modules = {module for name, (module, _) in COMMANDS.items() if command in (name, None)}
     parsers = {
         name: commands.add_parser(
             name,
@@ -167,8 +169,9 @@ def _parser(command: str | None = None) -> argparse.ArgumentParser:
             description=f"{about[0].upper()}{about[1:]}.",
             formatter_class=argparse.RawDescriptionHelpFormatter,
         )
-        for name, (_, about) in COMMANDS.items()
+        for name, (module, about) in COMMANDS.items()
+        if module in modules or not modules
     }
-    for module in {module for name, (module, _) in COMMANDS.items() if command in (name, None)}:
+    for module in modules:
         importlib.import_module(f"ballot.cli.{module}").add_commands(parsers)
     return parser

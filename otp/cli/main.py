@@ -56,7 +56,8 @@ Modules are loaded on demand: shell completion and short commands must start fas
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs a command and returns its exit code."""
     argv = sys.argv[1:] if argv is None else argv
-    arguments = parser(next((word for word in argv if word in COMMANDS), "")).parse_args(argv)
+    only = next((word for word in argv if word in COMMANDS), "")
+    arguments = parser(only, alone=only in argv[:1]).parse_args(argv)
     name = f"otp {arguments.command}"
     try:
         return int(arguments.run(arguments) or OK)
@@ -93,12 +94,17 @@ def load(name: str) -> Command:
     return command
 
 
-def parser(only: str | None = None) -> argparse.ArgumentParser:
-    """The parser for all commands. With `only`, the other commands are known but not loaded."""
+def parser(only: str | None = None, *, alone: bool = False) -> argparse.ArgumentParser:
+    """The parser for all commands. With `only`, the other commands are known but not loaded.
+
+    `alone` leaves them out, which is faster: no message names them if `only` is the first word.
+    """
     top = Parser(prog="otp", description=_ABOUT, epilog=_EXAMPLES)
     top.add_argument("-V", "--version", action="version", version=f"otp {__version__}")
     subparsers = top.add_subparsers(dest="command", metavar="COMMAND", required=True)
     for name, (_, about) in COMMANDS.items():
+        if alone and only and name != only:
+            continue
         one = subparsers.add_parser(name, help=about)
         if only in (name, None):
             command = load(name)

@@ -13,6 +13,8 @@ import otp
 
 ROOT = Path(__file__).resolve().parents[2]
 Command = Callable[..., subprocess.CompletedProcess[str]]
+ONLY_OUR_PLUGIN = ("--disable-plugin-autoload", "-p", "otp.testing", "-p", "no:cacheprovider")
+"""Options for a pytest inside a test. The plugins of other packages take seconds to load."""
 SECONDS_MAX = 30.0
 """How long a command may take on a busy machine; it takes a tenth of a second on a quiet one."""
 

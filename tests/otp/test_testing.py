@@ -11,7 +11,7 @@ import pytest
 import otp
 from otp import testing
 from otp.testing import BUFFER_BYTES_MAX, MakeWire, Start, Wire, eventually
-from tests.otp.programs import COUNTER, ROOT, Idle
+from tests.otp.programs import COUNTER, ONLY_OUR_PLUGIN, ROOT, Idle
 from tests.ports import ports_in_a_row
 from tests.shared_node import Grow
 
@@ -63,15 +63,17 @@ def project(pytester: pytest.Pytester, home: Path, monkeypatch: pytest.MonkeyPat
     return pytester.path
 
 
-def _run(pytester: pytest.Pytester, code: str) -> pytest.RunResult:
+def _run(
+    pytester: pytest.Pytester, code: str, options: tuple[str, ...] = ONLY_OUR_PLUGIN
+) -> pytest.RunResult:
     pytester.makepyfile(test_it=f"import otp, os, pytest\nfrom counter import *\n\n{code}")
-    return pytester.runpytest_subprocess(*_plugin())
+    return pytester.runpytest_subprocess(*options)
 
 
 def _plugin() -> tuple[str, ...]:
     """The plugin by its entry point where the package is installed, else by its name."""
     known = any(entry.value == "otp.testing" for entry in entry_points(group="pytest11"))
-    return ("-p", "no:cacheprovider", *(() if known else ("-p", "otp.testing")))
+    return ("-p", "no:cacheprovider", "-p", "no:faker") if known else ONLY_OUR_PLUGIN
 
 
 def examples(docstring: str) -> str:
@@ -82,7 +84,7 @@ def examples(docstring: str) -> str:
 @pytest.mark.long
 def test_examples_of_the_docstring(pytester: pytest.Pytester, project: Path) -> None:
     assert testing.__doc__ is not None
-    _run(pytester, examples(testing.__doc__)).assert_outcomes(passed=3)
+    _run(pytester, examples(testing.__doc__), _plugin()).assert_outcomes(passed=3)
 
 
 def test_expect_reports_of_another_node(on_shared_node: Grow, otp_expect: testing.Expect) -> None:

@@ -16,6 +16,7 @@ import otp
 from otp.testing import Start, eventually
 from otp.zygote import faults
 from tests.gate import Gate
+from tests.otp.programs import ONLY_OUR_PLUGIN
 from tests.shared_node import Grow
 from tests.system.help import PATIENCE_SECONDS, row
 from tests.system.processes import fault_workers as w
@@ -167,9 +168,9 @@ def test_expect_on_a_test_node(on_shared_node: Grow) -> None:
 def test_cleanup_after_a_killed_test(tmp_path: Path) -> None:
     """The teardown does not run then: the node itself must end what is frozen, and does."""
     (tmp_path / "test_it.py").write_text(KILLED, encoding="utf-8")
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-s", "test_it.py"]
+    command = [sys.executable, "-m", "pytest", "-q", *ONLY_OUR_PLUGIN, "-s", "test_it.py"]
     with subprocess.Popen(
-        [*command, "-p", "otp.testing"] if _by_name() else command,
+        command,
         cwd=tmp_path,
         env=os.environ | {"PYTHONPATH": str(Path(otp.__file__).parents[1])},
         stdout=subprocess.PIPE,
@@ -180,12 +181,6 @@ def test_cleanup_after_a_killed_test(tmp_path: Path) -> None:
     numbers = [int(word) for word in pids.split()[1:]]
     assert len(numbers) == 2
     eventually(lambda: not any(map(psutil.pid_exists, numbers)))
-
-
-def _by_name() -> bool:
-    from importlib.metadata import entry_points
-
-    return not any(entry.value == "otp.testing" for entry in entry_points(group="pytest11"))
 
 
 KILLED = """

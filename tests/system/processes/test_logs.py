@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import re
 import socket
@@ -17,6 +18,7 @@ import psutil
 import pytest
 
 import otp
+from otp.cli.main import main
 from otp.core.tree import LOG_SOCKETS
 from otp.telemetry import log_files
 from otp.telemetry.log_format import LogLine
@@ -37,6 +39,13 @@ def program(id: str, code: str, **options: Any) -> otp.ChildSpec:
 
 def tree(*children: otp.ChildSpec) -> otp.Supervisor:
     return otp.Supervisor("root", max_restarts=1000, children=children)
+
+
+def printed(node: otp.Node, command: str, *arguments: str) -> str:
+    """The output of an `otp` command. It runs in this process, so a test can ask often."""
+    with contextlib.redirect_stdout(io.TextIOWrapper(io.BytesIO(), write_through=True)) as out:
+        main([command, "--run-dir", node.run_dir, *arguments])
+    return out.buffer.getvalue().decode()
 
 
 class Logged:
@@ -434,7 +443,7 @@ def test_children_have_log_files_of_their_own(otp_start: Start, tmp_path: Path) 
     node = otp_start(otp.load(tmp_path / "shop.yaml"))
 
     def shown(*arguments: str) -> list[str]:
-        return run_otp("logs", "--run-dir", node.run_dir, *arguments).stdout.splitlines()
+        return printed(node, "logs", *arguments).splitlines()
 
     eventually(lambda: any("as usual" in line for line in shown("--since", "1h", "plain")))
     eventually(lambda: any("20000" in line for line in shown("each/1")))
@@ -447,7 +456,7 @@ def test_children_have_log_files_of_their_own(otp_start: Start, tmp_path: Path) 
         sizes = [file.stat().st_size for file in tmp_path.glob(f"each-{number}.log*")]
         assert len(sizes) == 3 and max(sizes) <= 64 * 1024
     fault = f"cannot write log files: No such file or directory ({tmp_path}/no/such/folder)"
-    assert run_otp("events", "--run-dir", node.run_dir).stdout.count(fault) == 1
+    assert printed(node, "events").count(fault) == 1
     assert row(node, "shop/lost").state == "running"
 
 
@@ -506,7 +515,7 @@ def test_children_run_on_while_syslog_is_away(
     reader.start()
 
     def faults() -> list[str]:
-        events = run_otp("events", "--run-dir", node.run_dir).stdout.splitlines()
+        events = printed(node, "events").splitlines()
         return [line for line in events if "syslog" in line]
 
     eventually(lambda: len(faults()) == 2, within=SECONDS_MAX)
