@@ -19,8 +19,8 @@ from ballot.cluster.topology import parse_node
 
 if TYPE_CHECKING:
     from ballot.web.base.cluster_reader import ClusterReader
+    from ballot.web.base.office_process import OfficeProcess
     from ballot.web.base.signatures import Signer
-    from ballot.web.office_process import OfficeProcess
     from ballot.web.secret.opener import Opener
 
 CONNECTIONS_WAITING_MAX = 128
@@ -97,8 +97,8 @@ def _office(file: NodeFile, community: str) -> OfficeProcess:
     """Returns the process with the officers' pages of this community."""
     from ballot.office.database import OfficeError
     from ballot.office.mail.smtp import mail_server
-    from ballot.web.office_process import OfficeProcess
-    from ballot.web.office_socket import Settings
+    from ballot.web.base.office_process import OfficeProcess
+    from ballot.web.base.office_socket import Settings
 
     try:
         mail_server(os.environ)  # the process reads it again; a mistake must end the start

@@ -45,6 +45,7 @@ from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.fresh import FreshReads, noting
 from ballot.web.base.guard import BODY_BYTES_MAX, Guard
 from ballot.web.base.lookup import SCHEMA, find
+from ballot.web.base.office_process import OfficeProcess
 from ballot.web.base.responses import html, message_page
 from ballot.web.base.signatures import Signer
 from ballot.web.map.watcher import Maps
@@ -60,7 +61,6 @@ from ballot.web.office import (
     vote_page,
 )
 from ballot.web.office.context import Office
-from ballot.web.office_process import OfficeProcess
 from ballot.web.public import api_routes, page_routes
 from ballot.web.public.api_routes import ABOUT_API
 from ballot.web.public.histories import Histories

@@ -1,6 +1,6 @@
 """The process of a site with the officers' pages.
 
-`ballot.web.office_process` adds it to the node of the site, and sends the requests. This
+`ballot.web.base.office_process` adds it to the node of the site, and sends the requests. This
 process also sends mails, sees who has voted, and deletes old votes. It can be killed at any time:
 all that it must remember is in the officers' file.
 """
@@ -20,9 +20,7 @@ from ballot.office.database import OfficeError, OfficeStore, office_file
 from ballot.office.mail.smtp import mail_server
 from ballot.web.app import OFFICE_ROUTES, pages
 from ballot.web.base.cluster_reader import ClusterReader
-from ballot.web.base.site_node import NODE
-from ballot.web.office.context import Office
-from ballot.web.office_socket import (
+from ballot.web.base.office_socket import (
     SOCKET,
     Asked,
     Head,
@@ -32,6 +30,8 @@ from ballot.web.office_socket import (
     accept_streams,
     serve_request,
 )
+from ballot.web.base.site_node import NODE
+from ballot.web.office.context import Office
 from otp.web.hosting import Application
 
 NEWS_SECONDS = 1.0

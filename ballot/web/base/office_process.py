@@ -24,10 +24,7 @@ from ballot.office.database import office_file
 from ballot.office.mail.link_again import LinkRequests
 from ballot.report.html import Site
 from ballot.web.base.guard import BODY_BYTES_MAX
-from ballot.web.base.responses import NO_CACHE, html, message_page
-from ballot.web.base.site_node import NODE, OFFICE_BYTES_MAX, limits
-from ballot.web.base.streams import client_address
-from ballot.web.office_socket import (
+from ballot.web.base.office_socket import (
     SOCKET,
     Asked,
     Head,
@@ -38,6 +35,9 @@ from ballot.web.office_socket import (
     VoteKeys,
     open_stream,
 )
+from ballot.web.base.responses import NO_CACHE, html, message_page
+from ballot.web.base.site_node import NODE, OFFICE_BYTES_MAX, limits
+from ballot.web.base.streams import client_address
 from otp.web.hosting import Application, Message, Receive, Send
 
 REQUESTS_MAX = 50

@@ -13,9 +13,9 @@ import pytest
 pytest.importorskip("litestar")
 
 from ballot.office.mail import link_again
-from ballot.web import office_process
-from ballot.web.office_process import OfficeProcess
-from ballot.web.office_socket import PIECE_BYTES_MAX, Settings, accept_streams, serve_request
+from ballot.web.base import office_process
+from ballot.web.base.office_process import OfficeProcess
+from ballot.web.base.office_socket import PIECE_BYTES_MAX, Settings, accept_streams, serve_request
 
 LARGE = bytes(range(256)) * 4096 * 2
 """More than a socket holds."""
