@@ -18,6 +18,7 @@ import psutil
 import pytest
 from hypothesis import HealthCheck, settings
 
+from ballot.web.base.site_node import NODE
 from otp.client.run_dir import RUNS_DIR
 from tests.browser import SHARED_CHROMIUM, chromium
 from tests.gate import Gate
@@ -65,6 +66,7 @@ def no_orphans() -> Iterator[None]:
     mark = mark_session()
     yield
     SHARED_CHROMIUM.close()
+    NODE.stop()  # all sites in this process share it for their jobs
     left = survivors(mark)
     report = [describe(process) for process in left]
     for process in left:

@@ -34,7 +34,7 @@ class Opened(msgspec.Struct, frozen=True):
 def open_envelopes(log: AuditedLog, step: Step, keys: Path) -> Opened:
     """Opens envelopes, if they are those that this community has opened before, or the first.
 
-    `keys` is the file with the private key, which only this process reads.
+    `keys` is the file with the private key, which therefore passes through no other process.
     """
     key, opening = log.copy.key, log.election.opening
     # Without the last envelopes, it would report other ones for ever.

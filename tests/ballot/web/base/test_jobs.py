@@ -8,6 +8,7 @@ import resource
 import signal
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import psutil
@@ -88,9 +89,8 @@ def test_a_job_is_killed_after_its_time_and_when_nobody_waits_for_it(monkeypatch
 
 def test_a_dead_node_is_started_again_and_an_idle_one_stops(monkeypatch):
     dead = NODE.running()
-    process = psutil.Process(dead.pid)
-    process.kill()
-    eventually(lambda: has_ended(process), within=SECONDS_MAX)
+    os.kill(dead.pid, signal.SIGKILL)
+    assert dead.wait() == -signal.SIGKILL
     monkeypatch.setattr(site_node, "IDLE_SECONDS_MAX", 0)
     with NODE.in_use():
         assert run(abs, -1) == 1
@@ -98,6 +98,15 @@ def test_a_dead_node_is_started_again_and_an_idle_one_stops(monkeypatch):
     eventually(lambda: not Path(node.run_dir).exists(), within=SECONDS_MAX)
     eventually(lambda: not psutil.pid_exists(node.pid), within=SECONDS_MAX)
     assert node is not dead and not Path(dead.run_dir).exists()
+
+
+def test_a_new_node_deletes_the_folders_of_killed_sites_and_no_others():
+    living = Path(NODE.running().run_dir)
+    left = Path(tempfile.mkdtemp(prefix=site_node.FOLDER_PREFIX, dir=living.parent))
+    (left / "control.sock").touch()
+    with site_node._run_folder():
+        eventually(lambda: not left.exists(), within=SECONDS_MAX)  # another site may be faster
+    assert (living / "control.sock").exists()
 
 
 SITE = """
