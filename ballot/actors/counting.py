@@ -6,7 +6,6 @@ Each node has one such process. It reads the log of the copy on its node.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from hashlib import sha256
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -27,16 +26,9 @@ from ballot.election.messages import (
 )
 from ballot.election.opening import notes
 from ballot.election.projections import SUMMARY, Summary
-from ballot.election.rules import (
-    WITH_ROLL,
-    all_votes,
-    ballots_counted,
-    evolve,
-    members_counted,
-    roll_entries,
-)
+from ballot.election.rules import ballots_counted, count_inputs, evolve
 from ballot.election.state import BEFORE_RESULT, Election
-from ballot.files.dataset import Dataset, Shares, exported
+from ballot.files.dataset import Dataset, exported
 from ballot.replication.messages import START, Entry
 from ballot.requests import GetLog, GetOutcome, Outcome, copy_address
 
@@ -79,43 +71,14 @@ class CountedLog:
         return self.election.definition
 
     @property
-    def eligible(self) -> int | None:
-        """How many voters are on the list. None: there is no list."""
-        return len(self.election.roll) if self.definition.roll in WITH_ROLL else None
-
-    @property
-    def salt(self) -> bytes:
-        """By share: what only communities know, and what the hashes of figures need.
-
-        Few totals are possible: from a plain hash, a program finds them in seconds.
-        """
-        if not self.definition.by_share:
-            return b""
-        return sha256(
-            b"".join([b"ballot shares/1\n", *sorted(roll_entries(self.election))])
-        ).digest()
-
-    @property
-    def shares(self) -> Shares | None:
-        """By share: what else a file with the ballots needs."""
-        members, votes = members_counted(self.election), all_votes(self.election)
-        return None if members is None or votes is None else Shares(members, votes, self.salt.hex())
+    def inputs(self) -> tally.CountInputs:
+        """What a count needs besides the definition and the ballots."""
+        return count_inputs(self.election, self.lot)
 
     def exported(self, path: Path, key: str) -> Dataset:
         """Returns a closed election as others get it."""
         pairs = ((n, choice) for choice, n in ballots_counted(self.election).items())
-        return exported(
-            path,
-            key,
-            self.definition,
-            pairs,
-            eligible=self.eligible,
-            lot=self.lot,
-            changes=self.election.candidates,
-            decisions=self.election.ties,
-            slips=self.election.slips.counted,
-            shares=self.shares,
-        )
+        return exported(path, key, self.definition, pairs, self.inputs)
 
     @property
     def is_ready(self) -> bool:
@@ -126,18 +89,7 @@ class CountedLog:
         """Counts the ballots, unless nothing has changed since the last time."""
         position = self.last.position
         if self._result is None or self._result[0] != position:
-            ballots = ballots_counted(self.election)
-            result = tally.count(
-                self.definition,
-                ballots,
-                lot=self.lot,
-                eligible=self.eligible,
-                changes=self.election.candidates,
-                decisions=self.election.ties,
-                slips=self.election.slips.counted,
-                members=members_counted(self.election),
-                votes=all_votes(self.election),
-            )
+            result = tally.count(self.definition, ballots_counted(self.election), self.inputs)
             if (opening := self.election.opening) is not None:
                 more = notes(opening, self.election.from_browsers)
                 result = replace(result, notes=(*result.notes, *more))

@@ -187,10 +187,8 @@ def _communities(
 
     Keys count, not names: who has one key can sign for communities that know nothing of it.
     """
-    salt = bytes.fromhex(data.shares.salt) if data.shares else b""
-    found, hash = _Communities(), hash_of(signed.result, salt)
-    contest = data.definition.contest
-    basis = basis_of(contest, data.choices(), data.eligible, data.lot, voters, salt)
+    found, hash = _Communities(), hash_of(signed.result, data.inputs.salt)
+    basis = basis_of(data.definition.contest, data.choices(), data.inputs, voters)
     owners: dict[str, list[str]] = {}
     for name, each in signed.counts.items():
         if isinstance(each, str):
@@ -286,11 +284,12 @@ def _lines(
     status: Status = "certified" if final else "closed"
     yield f"{data.definition.title} ({counts[0].key}): {STATUS_WORDS[status]}"
     result = in_votes(data.definition, signed.result)
-    yield f"{headline_with_reason(data.present, result, status, data.eligible)}."
+    yield f"{headline_with_reason(data.present, result, status, data.inputs.eligible)}."
     at = sorted(each.count.at for each in counts)[len(counts) // 2]  # one clock may be wrong
     replaced = "" if final else " A later vote may have replaced this result."
     yield f"Counted on {time_text(at * 1000, '')}.{replaced}"
-    number = sum(data.shares.members.values()) if data.shares else data.count
+    shares = data.inputs.shares
+    number = sum(shares.members.values()) if shares else data.count
     yield f"{numbered(number, 'ballot')} counted again from this file: the same result."
     everything = len(found.with_ballots) == len(found.signed)
     what = f"this result, {WITH_BALLOTS}" if everything else "this result"

@@ -40,15 +40,15 @@ def secret_faults(data: Dataset, signed: SignedCounts, voters: bytes | None) -> 
     except msgspec.DecodeError as error:
         yield f"voters.jsonl: {error}"
         return
-    if fault := voters_fault(election, lines, data.count - data.slips):
+    if fault := voters_fault(election, lines, data.count - data.inputs.slips):
         yield f"voters.jsonl: {fault}"
     elif signed.opening is not UNSET:
         try:
             check_proof(signed.opening, election, data, lines)
         except ProofError as error:
             yield f"counts.json: opening: {error}"
-    if len(lines) != data.eligible:
-        yield f"voters.jsonl: has {count(len(lines), 'voter')}, but election.json {data.eligible}"
+    if len(lines) != (eligible := data.inputs.eligible):
+        yield f"voters.jsonl: has {count(len(lines), 'voter')}, but election.json {eligible}"
 
 
 def secret_lines(
@@ -61,28 +61,28 @@ def secret_lines(
     if voters is None:
         if code is not None:
             raise ConsoleError("--code is for secret votes: this file does not say who has voted")
-        if (paper := data.definition.paper) and data.eligible not in (None, paper.codes):
+        if (paper := data.definition.paper) and data.inputs.eligible not in (None, paper.codes):
             sealed = count(paper.codes, "voter")
-            yield f"Sealed with {sealed}, and closed with {data.eligible:,}. {UNSIGNED}"
+            yield f"Sealed with {sealed}, and closed with {data.inputs.eligible:,}. {UNSIGNED}"
         return
     lines = [*decode_voters(voters)]
     again = sum(bool(line.replaces) for line in lines)
     voted_again = count(again, "member has", "members have")
-    if data.slips:
+    if slips := data.inputs.slips:
         yield (
-            f"Officers have entered {count(data.slips, 'ballot')} on paper. Each other ballot is "
+            f"Officers have entered {count(slips, 'ballot')} on paper. Each other ballot is "
             f"signed by its voter. {voted_again} voted again."
         )
     else:
         yield f"Each ballot is signed by its voter. {voted_again} voted again."
     proof = None if signed.opening is UNSET else signed.opening
-    if data.count > data.slips:
+    if data.count > slips:
         yield from (note for note in signed.result.notes if note not in counted.notes)
         yield from _who_has_opened(proof)
     yield from _changes_of_roll(data, proof)
     if code is not None:
         is_proved = proof is not None and proof.names_ballots and len(proof.reports) == HOLDERS
-        yield _ballot_of(code, lines, " from a browser" if data.slips else "", is_proved)
+        yield _ballot_of(code, lines, " from a browser" if slips else "", is_proved)
 
 
 def _who_has_opened(proof: OpeningProof | None) -> Iterator[str]:

@@ -132,7 +132,7 @@ class Demo:
             copies = await copy_statuses(elections, self._key, self._members)
         seconds = time.perf_counter() - started
         differences = [*audited.faults]
-        again = tally.count(definition, audited.choices, lot=audited.head.hex())
+        again = tally.count(definition, audited.choices, tally.CountInputs(lot=audited.head.hex()))
         if again != result:
             text = f"the writer's result differs from the count of a follower's log: {again}"
             differences.append(text)

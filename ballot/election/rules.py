@@ -23,9 +23,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
-from typing import TypeAlias, assert_never
+from typing import TYPE_CHECKING, TypeAlias, assert_never
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from ballot.election import candidates, opening, paper_ballots
 from ballot.election.action_rules import ACTION_RULES
@@ -119,6 +120,9 @@ from ballot.election.officers import (
 from ballot.election.state import Election, Status
 from ballot.election.validation import NAME_CHARS_MAX, choice_fault, definition_fault, name_fault
 from ballot.election.waiting import waiting_after
+
+if TYPE_CHECKING:
+    from ballot.election.counting.tally import CountInputs
 
 TIME_MAX = 1 << 47
 """Milliseconds since 1970 that a date can have: about the year 6400."""
@@ -508,12 +512,8 @@ def _decide_tie(state: Election, command: DecideTie, header: EventHeader) -> Eve
 
     if state.status != "closed" or state.definition is None:
         return _refuse(command, "bad_state", f"the election is {state.status}, not closed")
-    result = count(
-        state.definition,
-        ballots_counted(state),
-        eligible=len(state.roll) if state.definition.roll in WITH_ROLL else None,
-        changes=state.candidates,
-    )
+    undecided = replace(count_inputs(state), decisions=())
+    result = count(state.definition, ballots_counted(state), undecided)
     if fault := decision_fault(result, command.decision):
         return _refuse(command, "bad_command", fault)
     return TieDecided(*header, command.decision)
@@ -828,14 +828,24 @@ def ballots_counted(state: Election) -> dict[Choice, int]:
     return _numbers(state, state.counts)
 
 
-def members_counted(state: Election) -> dict[Choice, int] | None:
-    """Returns the number of members for each choice. None: each of them has one vote."""
-    return _numbers(state, state.heads) if by_share(state) else None
+def count_inputs(state: Election, lot: str = "") -> CountInputs:
+    """Returns what a count needs besides the ballots. `lot` is the hash of the closing entry."""
+    from ballot.election.counting.tally import CountInputs, Shares  # it loads all methods
 
-
-def all_votes(state: Election) -> int | None:
-    """Returns the votes of all who may vote, in parts of `VOTE`. None: each of them has one."""
-    return sum(state.shares[code] for code in state.roll) if by_share(state) else None
+    assert state.definition is not None
+    shares = None
+    if by_share(state):
+        salt = hashlib.sha256(b"".join([b"ballot shares/1\n", *sorted(roll_entries(state))]))
+        votes = sum(state.shares[code] for code in state.roll)
+        shares = Shares(_numbers(state, state.heads), votes, salt.digest())
+    return CountInputs(
+        eligible=len(state.roll) if state.definition.roll in WITH_ROLL else None,
+        lot=lot,
+        changes=state.candidates,
+        decisions=state.ties,
+        slips=state.slips.counted,
+        shares=shares,
+    )
 
 
 def _numbers(state: Election, counts: Sequence[int]) -> dict[Choice, int]:

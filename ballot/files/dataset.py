@@ -11,15 +11,8 @@ import msgspec
 from ballot.election.candidates import present
 from ballot.election.counting.choices import Choices
 from ballot.election.counting.result import Result
-from ballot.election.counting.tally import count
-from ballot.election.messages import (
-    UNCHANGED,
-    Ballot,
-    CandidateChanges,
-    Choice,
-    Definition,
-    TieDecision,
-)
+from ballot.election.counting.tally import NO_INPUTS, CountInputs, count
+from ballot.election.messages import Ballot, Choice, Definition
 from ballot.files.expected import ExpectedResult
 from ballot.files.reading import FileError
 
@@ -54,28 +47,10 @@ class WithoutPrecincts(Collection[BallotGroup]):
         return len(self.choices)
 
 
-class Shares(msgspec.Struct, frozen=True):
-    """More figures of an election by share.
-
-    - members: how many members have chosen what
-    - votes: those of all who may vote, in parts of `VOTE`, if a file says it
-    - salt: in hexadecimal, what the hashes of communities also cover
-    """
-
-    members: Mapping[Choice, int]
-    votes: int | None = None
-    salt: str = ""
-
-
 class Dataset(msgspec.Struct, frozen=True):
     """An election from files; `ballots(dataset)` yields its `count` ballots one by one.
 
-    - eligible: how many people may vote, if the files say it
-    - lot: the text from which lots are drawn; else the hash of the ballots
-    - changes, decisions: those of the candidates since the sealing, and of officers about ties,
-      which a count needs, too
-    - slips: how many of the ballots were on paper
-    - shares: what a count by share needs, too. Then `groups` are votes, in parts of `VOTE`
+    - inputs: what the files say about the count. By share, `groups` are votes, in parts of `VOTE`
     - read: how a table was read, in one line
     - notes: sentences for people about what the files leave open, or what is ignored
     """
@@ -85,20 +60,15 @@ class Dataset(msgspec.Struct, frozen=True):
     definition: Definition
     groups: Collection[BallotGroup]
     count: int
-    eligible: int | None = None
-    lot: str = ""
+    inputs: CountInputs = NO_INPUTS
     expected: ExpectedResult | None = None
     notes: tuple[str, ...] = ()
     read: str = ""
-    changes: CandidateChanges = UNCHANGED
-    decisions: tuple[TieDecision, ...] = ()
-    slips: int = 0
-    shares: Shares | None = None
 
     @property
     def present(self) -> Definition:
         """The definition with the candidates as they are now, for people."""
-        return present(self.definition, self.changes)
+        return present(self.definition, self.inputs.changes)
 
     def choices(self) -> Mapping[Choice, int]:
         """Returns the number of ballots for each choice, for `tally.count`."""
@@ -110,19 +80,9 @@ class Dataset(msgspec.Struct, frozen=True):
         return choices
 
 
-def counted(data: Dataset, *, lot: str = "", eligible: int | None = None) -> Result:
-    """Counts an election from files. `lot` and `eligible` replace what the files say."""
-    return count(
-        data.definition,
-        data.choices(),
-        lot=lot or data.lot,
-        eligible=data.eligible if eligible is None else eligible,
-        changes=data.changes,
-        decisions=data.decisions,
-        slips=data.slips,
-        members=data.shares.members if data.shares else None,
-        votes=data.shares.votes if data.shares else None,
-    )
+def counted(data: Dataset) -> Result:
+    """Counts an election from files."""
+    return count(data.definition, data.choices(), data.inputs)
 
 
 def exported(
@@ -130,29 +90,12 @@ def exported(
     key: str,
     definition: Definition,
     ballots: Iterable[tuple[int, Choice]],
-    *,
-    eligible: int | None,
-    lot: str,
-    changes: CandidateChanges = UNCHANGED,
-    decisions: tuple[TieDecision, ...] = (),
-    slips: int = 0,
-    shares: Shares | None = None,
+    inputs: CountInputs,
 ) -> Dataset:
     """Returns a closed election as others get it: how many voters chose what, not who or when."""
     groups = tuple(BallotGroup(choice, None, n) for n, choice in ballots)
-    return Dataset(
-        path=path,
-        id=key.replace("/", "-"),
-        definition=definition,
-        groups=groups,
-        count=sum(group.n for group in groups),
-        eligible=eligible,
-        lot=lot,
-        changes=changes,
-        decisions=decisions,
-        slips=slips,
-        shares=shares,
-    )
+    number = sum(group.n for group in groups)
+    return Dataset(path, key.replace("/", "-"), definition, groups, number, inputs)
 
 
 def ballots(dataset: Dataset, *, seed: int = 0) -> Iterator[Ballot]:

@@ -131,7 +131,7 @@ def read_table(
             raise FileError(name, None, f"{question.doubt.question} {text}") from None
         except ValueError as error:
             raise ValueError(str(error).replace(f"{path}", name)) from None
-    if data.shares is not None:
+    if data.definition.by_share:
         text = say("The table has fractions of votes, and a ballot on paper is one vote.")
         raise FileError(name, None, text)
     return _with_sealed_ids(name, data, definition, changes)

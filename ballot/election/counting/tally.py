@@ -11,9 +11,9 @@ To add a method, write a function, add it to `METHODS` and its kind of ballot to
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from hashlib import sha256
-from typing import TypeAlias
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
@@ -45,39 +45,58 @@ Ballots: TypeAlias = Mapping[Choice, int]
 Method: TypeAlias = Callable[[Definition, Ballots, bytes], Result]
 
 
-def count(
-    definition: Definition,
-    ballots: Ballots,
-    *,
-    lot: str = "",
-    eligible: int | None = None,
-    changes: CandidateChanges = UNCHANGED,
-    decisions: Sequence[TieDecision] = (),
-    slips: int = 0,
-    members: Ballots | None = None,
-    votes: int | None = None,
-) -> Result:
-    """Counts ballots by the method of the definition.
+class Shares(msgspec.Struct, frozen=True):
+    """More figures of an election by share, whose ballots are votes in parts of `VOTE`.
 
-    `lot` is the text from which lots are drawn. It must be unknown before the last ballot. The
-    default is the hash of the ballots, so that two counts of the same ballots draw the same lots.
-
-    `eligible` is the number of people who may vote. Some quorums need it; without it, the result
-    has a note that the quorum was not checked. Raises LookupError for an unknown method.
-
-    With `changes`, who has withdrawn has never stood: neither ballots nor rules know this
-    candidate. `decisions` are those of officers about ties. `slips` is how many of the ballots were
-    on paper.
-
-    By share, `ballots` are votes in parts of `VOTE`, `members` how many members chose what, and
-    `votes` those of all who may vote.
+    - members: how many members have chosen what
+    - votes: those of all who may vote, if they are known
+    - salt: what only communities know, and what their hashes also cover. Few totals are possible:
+      from a plain hash, a program finds them in seconds
     """
-    sealed = definition
+
+    members: Ballots
+    votes: int | None = None
+    salt: bytes = b""
+
+
+class CountInputs(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Everything that a count needs besides the definition and the ballots.
+
+    `rules.count_inputs` reads it from an election. Exports have each field under its name in
+    election.json, unless it has its default. So the default must change no result.
+    """
+
+    eligible: int | None = None
+    """How many people may vote. Without it, a quorum that needs this number is not checked."""
+    lot: str = ""
+    """The text from which lots are drawn. It must be unknown before the last ballot. The default is
+    the hash of the ballots, so that two counts of the same ballots draw the same lots."""
+    changes: CandidateChanges = UNCHANGED
+    """Changes of the candidates. Whoever has withdrawn is counted as never having stood."""
+    decisions: tuple[TieDecision, ...] = ()
+    """Decisions of officers about ties."""
+    slips: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """How many of the ballots were on paper."""
+    shares: Shares | None = None
+
+    @property
+    def salt(self) -> bytes:
+        """What the hashes of communities also cover: see `Shares`."""
+        return self.shares.salt if self.shares else b""
+
+
+NO_INPUTS: Final = CountInputs()
+
+
+def count(definition: Definition, ballots: Ballots, inputs: CountInputs = NO_INPUTS) -> Result:
+    """Counts ballots by the method of the definition. Raises LookupError for an unknown method."""
+    sealed, changes, slips = definition, inputs.changes, inputs.slips
+    members = inputs.shares.members if inputs.shares else None
     if changes != UNCHANGED:
         definition = present(sealed, changes)
         ballots = _without(ballots, changes)
         members = None if members is None else _without(members, changes)
-    result = _count(definition, ballots, lot, eligible, members, votes)
+    result = _count(definition, ballots, members, inputs)
     if changes != UNCHANGED:
         result = msgspec.structs.replace(
             result,
@@ -88,7 +107,7 @@ def count(
     if slips:
         note = f"{slips:,} {'ballot was' if slips == 1 else 'ballots were'} on paper."
         result = msgspec.structs.replace(result, notes=(*result.notes, note))
-    return with_decision(result, decisions)
+    return with_decision(result, inputs.decisions)
 
 
 def _without(ballots: Ballots, changes: CandidateChanges) -> Ballots:
@@ -96,20 +115,15 @@ def _without(ballots: Ballots, changes: CandidateChanges) -> Ballots:
 
 
 def _count(
-    definition: Definition,
-    ballots: Ballots,
-    lot: str,
-    eligible: int | None,
-    members: Ballots | None,
-    votes: int | None,
+    definition: Definition, ballots: Ballots, members: Ballots | None, inputs: CountInputs
 ) -> Result:
     """Counts ballots for the candidates who stand, without decisions of officers."""
     method = METHODS.get(definition.contest.method)
     if method is None:
         known = ", ".join(METHODS)
         raise LookupError(f"unknown method {definition.contest.method!r}; use {known}")
-    known_quorum = with_known_quorum(definition, eligible)
-    text = lot
+    known_quorum = with_known_quorum(definition, inputs.eligible)
+    text = lot = inputs.lot
     result = method(known_quorum, ballots, text.encode())
     if any(tie.by == "lot" for tie in result.ties):
         if not lot:  # the hash takes as long as a count, and few counts need it
@@ -119,7 +133,7 @@ def _count(
         result = msgspec.structs.replace(result, notes=(*result.notes, note))
     rules = definition.contest.rules
     if rules.majorities or rules.quorums or (members is not None and result.method == "motion"):
-        result = _by_majorities(definition, result, members, eligible, votes)
+        result = _by_majorities(definition, result, members, inputs)
     if members is not None:
         heads_of = _with_tally(definition, members)
         tally = heads_of.tally if definition.contest.method == "motion" else None
@@ -233,11 +247,7 @@ def motion(definition: Definition, ballots: Ballots, lot_seed: bytes) -> Result:
 
 
 def _by_majorities(
-    definition: Definition,
-    result: Result,
-    members: Ballots | None,
-    eligible: int | None,
-    votes: int | None,
+    definition: Definition, result: Result, members: Ballots | None, inputs: CountInputs
 ) -> Result:
     """Decides a motion by the rules of `majorities`, which can count votes and members."""
     rules, answers = definition.contest.rules, motion_answers(definition.contest)
@@ -247,14 +257,14 @@ def _by_majorities(
         return MotionVotes(tally[answers["yes"]], tally[answers["no"]], of.ballots, everybody)
 
     heads = result if members is None else _with_tally(definition, members)
-    all_votes = eligible if members is None else votes
+    all_votes = inputs.shares.votes if inputs.shares else inputs.eligible
     needed = rules.majorities or ("more than 1/2 of votes",)
     try:
         short, lost = missed(
             needed,
             rules.quorums or (),
             figures(result, all_votes),
-            figures(heads, eligible),
+            figures(heads, inputs.eligible),
             1 if members is None else VOTE,
         )
     except LookupError as error:

@@ -15,12 +15,13 @@ from pathlib import Path
 from typing import Annotated, Any, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from ballot.election.candidates import changes_fault
+from ballot.election.counting.tally import NO_INPUTS, CountInputs, Shares
 from ballot.election.messages import (
     UNCHANGED,
     Candidate,
-    CandidateChanges,
     Choice,
     Contest,
     Definition,
@@ -29,7 +30,6 @@ from ballot.election.messages import (
     Paper,
     Roll,
     Rules,
-    TieDecision,
 )
 from ballot.election.validation import (
     KIND_NAMES,
@@ -38,7 +38,7 @@ from ballot.election.validation import (
     name_fault,
     new_rules,
 )
-from ballot.files.dataset import Dataset, Shares
+from ballot.files.dataset import Dataset
 from ballot.files.expected import ExpectedResult
 from ballot.files.export.ballot_lines import BallotLines, ballot_lines
 from ballot.files.reading import FileError, read_text
@@ -88,26 +88,22 @@ class _WithCodes(msgspec.Struct):
 
 
 class _Shares(msgspec.Struct):
-    """By share: the votes of all who may vote, in parts, and `dataset.Shares.salt`."""
+    """By share: the votes of all who may vote, in parts, and `Shares.salt` in hexadecimal."""
 
     votes: Annotated[int, msgspec.Meta(ge=0)]
     salt: Annotated[str, msgspec.Meta(pattern="^([0-9a-f]{2})*$", max_length=128)]
 
 
-class _Election(msgspec.Struct):
+class _Election(CountInputs, frozen=True, kw_only=True):
+    """The file election.json. It has each input of the count under its own name."""
+
     format: str
     id: str
     title: str
     contest: _Contest
     ballots: _Ballots
-    eligible: int | None = None
-    """How many voters are on the list. None: there is no list."""
-    lot: str = ""
     codes: _WithCodes | msgspec.UnsetType = msgspec.UNSET
-    changes: CandidateChanges | msgspec.UnsetType = msgspec.UNSET
-    decisions: tuple[TieDecision, ...] | msgspec.UnsetType = msgspec.UNSET
-    slips: Annotated[int, msgspec.Meta(ge=0)] | msgspec.UnsetType = msgspec.UNSET
-    shares: _Shares | msgspec.UnsetType = msgspec.UNSET
+    shares: _Shares | msgspec.UnsetType = msgspec.UNSET  # type: ignore[assignment]
 
 
 def load(
@@ -163,20 +159,17 @@ def load(
         definition=definition,
         groups=groups,
         count=count,
-        eligible=election.eligible,
-        lot=election.lot,
+        inputs=_inputs(directory, election, definition.contest),
         expected=_read_json(result, ExpectedResult) if result.exists() else None,
         notes=tuple(notes),
-        changes=election.changes or UNCHANGED,
-        decisions=election.decisions or (),
-        slips=election.slips or 0,
-        shares=_shares(directory, election, definition.contest) if election.shares else None,
     )
 
 
-def _shares(directory: Path, election: _Election, contest: Contest) -> Shares:
-    """Reads how many members have chosen what. Raises FileError."""
-    assert election.shares
+def _inputs(directory: Path, election: _Election, contest: Contest) -> CountInputs:
+    """Returns the inputs of the count. By share, reads what members chose. Raises FileError."""
+    inputs = {name: getattr(election, name) for name in CountInputs.__struct_fields__}
+    if not election.shares:
+        return CountInputs(**inputs | {"shares": None})
     file = directory / MEMBERS
     if not file.is_file():
         raise FileError(file, None, "file not found, but members have different numbers of votes")
@@ -184,7 +177,8 @@ def _shares(directory: Path, election: _Election, contest: Contest) -> Shares:
     members: dict[Choice, int] = {}
     for group in groups:
         members[group.choice] = members.get(group.choice, 0) + group.n
-    return Shares(members, election.shares.votes, election.shares.salt)
+    shares = Shares(members, election.shares.votes, bytes.fromhex(election.shares.salt))
+    return CountInputs(**inputs | {"shares": shares})
 
 
 def save(data: Dataset) -> None:
@@ -203,23 +197,26 @@ def encoded(data: Dataset) -> dict[str, bytes]:
     if contest.max_choices is None:  # the file would have null, which means no limit
         del fields["max_choices"]
     file = _Ballots("ballots.jsonl", KIND_NAMES[KIND_OF_METHOD[contest.method]], data.count)
-    title = data.definition.title
-    codes = _WithCodes(*(getattr(data.definition, name) for name in _WithCodes.__struct_fields__))
-    shape = _Contest(**fields)
-    election = _Election(FORMAT, data.id, title, shape, file, data.eligible, data.lot)
-    if data.definition.has_codes:
-        election.codes = codes
-    election.format = _format(data)
-    election.changes = msgspec.UNSET if data.changes == UNCHANGED else data.changes
-    election.decisions, election.slips = (
-        data.decisions or msgspec.UNSET,
-        data.slips or msgspec.UNSET,
-    )
+    definition, inputs = data.definition, data.inputs
+    election: dict[str, Any] = {
+        "format": _format(data),
+        "id": data.id,
+        "title": definition.title,
+        "contest": _Contest(**fields),
+        "ballots": file,
+        "eligible": inputs.eligible,
+        "lot": inputs.lot,
+    }
+    if definition.has_codes:
+        election["codes"] = _WithCodes(
+            *(getattr(definition, name) for name in _WithCodes.__struct_fields__)
+        )
+    election |= msgspec.to_builtins(replace(inputs, shares=None))
     encode_lines = msgspec.json.Encoder().encode_lines
     files = {file.file: encode_lines(ballot_lines(contest, data.choices()))}
-    if data.shares is not None:
-        election.shares = _Shares(data.shares.votes or 0, data.shares.salt)
-        files[MEMBERS] = encode_lines(ballot_lines(contest, data.shares.members))
+    if (shares := inputs.shares) is not None:
+        election["shares"] = _Shares(shares.votes or 0, shares.salt.hex())
+        files[MEMBERS] = encode_lines(ballot_lines(contest, shares.members))
     text = msgspec.json.format(msgspec.json.encode(election), indent=1)
     return {**files, "election.json": text + b"\n"}
 
@@ -227,9 +224,9 @@ def encoded(data: Dataset) -> dict[str, bytes]:
 def _format(data: Dataset) -> str:
     """Returns the second format for what earlier versions would count or check in a wrong way."""
     by_officers = data.definition.contest.rules.tie == "officers"
-    secret_slips = data.slips and data.definition.secrecy == "secret"
-    is_new = data.changes != UNCHANGED or by_officers or secret_slips or data.shares
-    return FORMAT_2 if is_new else FORMAT
+    secret_slips = data.inputs.slips and data.definition.secrecy == "secret"
+    has_more = replace(data.inputs, eligible=None, lot="", slips=0) != NO_INPUTS
+    return FORMAT_2 if by_officers or secret_slips or has_more else FORMAT
 
 
 # --- election.json and result.json -------------------------------------------------------------
@@ -280,10 +277,10 @@ def _definition(file: Path, election: _Election) -> tuple[Definition, tuple[str,
         more = msgspec.structs.asdict(election.codes)
         more["secrecy"] = "secret" if election.codes.holders else "named"
         more["roll"] = "shares" if election.shares else "codes"
-        definition = msgspec.structs.replace(definition, **more)
+        definition = replace(definition, **more)
     if fault := name_fault("id", election.id) or definition_fault(definition):
         raise FileError(file, None, f"contest: {fault}")
-    if election.changes and (fault := changes_fault(definition, election.changes)):
+    if election.changes != UNCHANGED and (fault := changes_fault(definition, election.changes)):
         raise FileError(file, None, f"changes: {fault}")
     return definition, notes
 

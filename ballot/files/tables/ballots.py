@@ -15,6 +15,7 @@ import msgspec
 
 from ballot.election.candidates import without
 from ballot.election.counting.choices import Choices
+from ballot.election.counting.tally import CountInputs, Shares
 from ballot.election.messages import (
     UNKNOWN_CANDIDATE,
     VOTE,
@@ -32,7 +33,7 @@ from ballot.election.validation import (
     RANKS_MAX,
     definition_fault,
 )
-from ballot.files.dataset import OVERVOTED, Dataset, Shares
+from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.formats.plain import plain_contest, plain_dataset, with_best_score
 from ballot.files.reading import PROBLEMS_MAX, FileError, Problems
 from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number
@@ -175,7 +176,7 @@ class TableBallots:
         return msgspec.structs.replace(
             data,
             definition=definition,
-            shares=Shares(heads),
+            inputs=CountInputs(shares=Shares(heads)),
             read=self._description(read, read),
         )
 

@@ -30,6 +30,7 @@ import otp
 from ballot.cluster.saved_copies import sync
 from ballot.cluster.versions import LEVEL
 from ballot.election.counting.result import Result
+from ballot.election.counting.tally import CountInputs
 from ballot.election.messages import EVENT_KINDS, Choice, Contest
 from ballot.election.state import Status
 from ballot.files.export.ballot_lines import ballot_lines
@@ -195,7 +196,7 @@ def _make_key(file: Path) -> None:
 def hash_of(result: Result, salt: bytes = b"") -> str:
     """Returns the hash of a result as canonical JSON. Equal results have equal hashes.
 
-    `salt` is `actors.counting.Count.salt`.
+    `salt` is `CountInputs.salt`.
     """
     return sha256(msgspec.json.encode(result, order="sorted") + salt).hexdigest()
 
@@ -203,15 +204,15 @@ def hash_of(result: Result, salt: bytes = b"") -> str:
 def basis_of(
     contest: Contest,
     ballots: Mapping[Choice, int],
-    eligible: int | None,
-    lot: str,
+    inputs: CountInputs,
     voters: bytes | None = None,
-    salt: bytes = b"",
 ) -> api_types.Basis:
     """Returns what communities sign beside the result. The order of `ballots` does not matter.
 
-    `voters` is the file `voters.jsonl` of a secret vote, and `salt` is for votes by share.
+    `voters` is the file `voters.jsonl` of a secret vote.
     """
     lines = msgspec.json.Encoder().encode_lines(ballot_lines(contest, ballots))
     who = UNSET if voters is None else sha256(voters).hexdigest()
-    return api_types.Basis(sha256(lines + salt).hexdigest(), eligible, lot, voters=who)
+    return api_types.Basis(
+        sha256(lines + inputs.salt).hexdigest(), inputs.eligible, inputs.lot, voters=who
+    )

@@ -129,7 +129,9 @@ def _result(data: Dataset, name: str) -> str:
         definition = msgspec.structs.replace(definition, title=name)
     result = counted(msgspec.structs.replace(data, definition=definition))
     return render_part(
-        ResultPage(definition=definition, result=result, status="counted", eligible=data.eligible)
+        ResultPage(
+            definition=definition, result=result, status="counted", eligible=data.inputs.eligible
+        )
     )
 
 

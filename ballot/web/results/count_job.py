@@ -87,13 +87,13 @@ def result_of_log(log: AuditedLog) -> tuple[Result, str]:
         raise CopyError(f"the copy on {log.copy.node} does not have all ballots yet")
     result = log.outcome().result
     assert result is not None, "`outcome` always counts"
-    return result, hash_of(result, log.salt)
+    return result, hash_of(result, log.inputs.salt)
 
 
 def count_log(log: AuditedLog) -> Counted:
     """Counts a closed election."""
     result, hash = result_of_log(log)
-    state, copy = log.election, log.copy
+    state, copy, inputs = log.election, log.copy, log.inputs
     how = api_types.Count(
         community=copy.community,
         node=copy.node,
@@ -103,12 +103,12 @@ def count_log(log: AuditedLog) -> Counted:
         at=int(time.time()),
     )
     definition = present(log.definition, state.candidates)
-    made = counted(copy.key, state.status, how, definition, result, log.closed_at, log.eligible)
+    made = counted(copy.key, state.status, how, definition, result, log.closed_at, inputs.eligible)
     made, ballots = replace(made, opening=state.opening), ballots_counted(state)
     if len(ballots) > DIFFERENT_MAX:  # no site exports them
         return made
     voters = None if state.opening is None else encode_voters(voter_lines(log.box))
-    basis = basis_of(log.definition.contest, ballots, log.eligible, log.lot, voters, log.salt)
+    basis = basis_of(log.definition.contest, ballots, inputs, voters)
     return replace(made, basis=basis)
 
 

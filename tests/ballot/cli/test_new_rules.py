@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from ballot.election.counting.result import Result
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Choice, Definition, Rules
 from ballot.election.validation import KIND_NAMES, KIND_OF_METHOD
 from ballot.files.dataset import BallotGroup, Dataset
@@ -66,7 +66,7 @@ def directory(folder: Path, method: str, ballots: Ballots, rules: Any, seats: in
 
 def counted(where: Path, **options: Any) -> Result:
     data = load_election(where, **options)
-    return count(data.definition, data.choices(), lot="seed")
+    return count(data.definition, data.choices(), CountInputs(lot="seed"))
 
 
 # --- new elections -----------------------------------------------------------------------------
@@ -161,11 +161,11 @@ def test_an_exported_election_keeps_its_rules(
 ) -> None:
     read = load(directory(tmp_path / "old", method, ballots, SAVED, seats))
     assert read.definition.contest.rules == Rules()
-    result = count(read.definition, read.choices(), lot="seed")
+    result = count(read.definition, read.choices(), CountInputs(lot="seed"))
     save(Dataset(tmp_path / "again", "x", read.definition, read.groups, read.count))
     again = load(tmp_path / "again")
     assert again.definition == read.definition
-    assert count(again.definition, again.choices(), lot="seed") == result
+    assert count(again.definition, again.choices(), CountInputs(lot="seed")) == result
     assert counted(tmp_path / "again", method=method) == result
 
 

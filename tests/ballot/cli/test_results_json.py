@@ -13,7 +13,7 @@ import pytest
 
 from ballot.cli.command_line import main
 from ballot.election.counting.result import result_fields
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
 from ballot.files.dataset import BallotGroup, Dataset
 from ballot.files.export.folder import save
@@ -41,10 +41,10 @@ def test_a_recount_prints_the_same(
     rules = Rules(overvote="skip" if method == "irv" else "not-counted")
     definition = Definition("A question", Contest("q", method, candidates, rules))
     groups = tuple(BallotGroup(choice, None, n) for choice, n in choices.items())
-    save(Dataset(tmp_path / "x", "x", definition, groups, count=5, lot="lot"))
+    save(Dataset(tmp_path / "x", "x", definition, groups, count=5, inputs=CountInputs(lot="lot")))
     assert main(["count", "--json", str(tmp_path / "x")]) == 0
     counted = json.loads(capsys.readouterr().out)
-    shown = result_fields(definition, count(definition, choices, lot="lot"))
+    shown = result_fields(definition, count(definition, choices, CountInputs(lot="lot")))
     if method != "irv":
         (one,) = counted["rounds"]
         assert (one["tally"], one["elected"]) == (counted["tally"], counted["winners"])

@@ -16,7 +16,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ballot.cli import command_line
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import (
     UNCHANGED,
     CandidateChanges,
@@ -73,14 +73,15 @@ def export(
     """
     what = what or definition()
     ballots = ((n, choice) for choice, n in BALLOTS.items())
-    result = count(what, BALLOTS, lot="seed", eligible=eligible, changes=changes)
-    basis = basis_of(what.contest, BALLOTS, eligible, "seed")
+    inputs = CountInputs(lot="seed", eligible=eligible, changes=changes)
+    result = count(what, BALLOTS, inputs)
+    basis = basis_of(what.contest, BALLOTS, inputs)
     counts: dict[str, SignedCount | str] = {}
     for name, signer in signers(folder).items():
         own = Count(name, f"{name}-A-1", 9, "aa", hash_of(result), 1_700_000_000)
         own_basis = UNSET if name in older else basis
         counts[name] = signer.sign(SignedCount(KEY, status, own, own_basis))
-    data = exported(Path(), KEY, what, ballots, eligible=eligible, lot="seed", changes=changes)
+    data = exported(Path(), KEY, what, ballots, inputs)
     files = {**encoded(data), "counts.json": msgspec.json.encode(SignedCounts(result, counts))}
     return {name: text if name.endswith("l") else json.loads(text) for name, text in files.items()}
 

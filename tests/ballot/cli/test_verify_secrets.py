@@ -11,7 +11,7 @@ import pytest
 
 from ballot.cli import command_line
 from ballot.election.codes import code_hashes, new_code
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import CountSlips, GiveSlips
 from ballot.election.opening import BallotBox
 from ballot.election.rules import ballots_counted
@@ -46,16 +46,17 @@ def files_of(codes, slips=0):
         box.add(event)
     what, ballots, eligible = vote.state.definition, ballots_counted(vote.state), len(codes)
     voters = encode_voters(voter_lines(box))
-    result = count(what, ballots, lot="seed", eligible=eligible, slips=slips)
+    inputs = CountInputs(lot="seed", eligible=eligible, slips=slips)
+    result = count(what, ballots, inputs)
     basis = msgspec.structs.replace(
-        basis_of(what.contest, ballots, eligible, "seed"), voters=sha256(voters).hexdigest()
+        basis_of(what.contest, ballots, inputs), voters=sha256(voters).hexdigest()
     )
     counts = {}
     for name in NAMES:
         own = Count(name, f"{name}-A-1", 9, "aa", hash_of(result), 1_700_000_000)
         counts[name] = Signer(name, signer(name)).sign(SignedCount(KEY, "certified", own, basis))
     pairs = ((n, choice) for choice, n in ballots.items())
-    data = exported(Path(), KEY, what, pairs, eligible=eligible, lot="seed", slips=slips)
+    data = exported(Path(), KEY, what, pairs, inputs)
     signed = msgspec.json.encode(SignedCounts(result, counts, opening=opening_proof(box)))
     return {**encoded(data), "counts.json": signed, "voters.jsonl": voters}
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ballot.election.candidates import changes_fault, present, sentences
 from ballot.election.codes import code_hash, new_code
-from ballot.election.counting.tally import METHODS, count
+from ballot.election.counting.tally import METHODS, CountInputs, count
 from ballot.election.history import History
 from ballot.election.messages import (
     AddVoters,
@@ -130,8 +130,10 @@ def test_a_count_is_as_if_the_candidate_had_never_stood(
             found[choice] = found.get(choice, 0) + 1
         return found
 
-    changed = count(all_four, ballots(preferences), lot="x", changes=WITHOUT_C)
-    wanted = count(three, ballots([each.replace("c", "") for each in preferences]), lot="x")
+    changed = count(all_four, ballots(preferences), CountInputs(lot="x", changes=WITHOUT_C))
+    wanted = count(
+        three, ballots([each.replace("c", "") for each in preferences]), CountInputs(lot="x")
+    )
     assert changed.definition == definition_hash(all_four).hex()
     assert changed.notes[-1] == "c has withdrawn, and gets no votes."
     same = {"definition": "", "notes": (), "changes": UNSET}
@@ -140,7 +142,7 @@ def test_a_count_is_as_if_the_candidate_had_never_stood(
 
 def test_a_mark_that_no_scanner_could_read_is_none_without_its_neighbour() -> None:
     ballots = {Choice("r", (("c", "*"), ("a",))): 1, ranked("b"): 1, ranked("a"): 1}
-    assert count(definition(), ballots, changes=WITHOUT_C).winners == ("a",)
+    assert count(definition(), ballots, CountInputs(changes=WITHOUT_C)).winners == ("a",)
 
 
 def test_who_chooses_a_withdrawn_candidate_hears_of_it_also_with_an_earlier_ballot() -> None:
@@ -153,7 +155,7 @@ def test_who_chooses_a_withdrawn_candidate_hears_of_it_also_with_an_earlier_ball
     accept(meeting.state, meeting.votes(CODES[1], "b"), meeting.votes(CODES[2], "a"))
     sealed, changes = meeting.state.definition, meeting.state.candidates
     assert sealed is not None
-    counted = count(sealed, ballots_counted(meeting.state), changes=changes)
+    counted = count(sealed, ballots_counted(meeting.state), CountInputs(changes=changes))
     assert counted.winners == ("a",) and counted.ballots == 3
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ballot.election.counting.tally import METHODS, count
+from ballot.election.counting.tally import METHODS, CountInputs, Shares, count
 from ballot.election.majorities import fault, majority
 from ballot.election.messages import VOTE, Rules
 from ballot.election.validation import definition_fault
@@ -26,9 +26,7 @@ def decided(yes, no, *, majorities, quorums=(), eligible=OWNERS, everybody=ALL_V
     result = count(
         what,
         {YES: yes[0] * VOTE, NO: no[0] * VOTE},
-        members={YES: yes[1], NO: no[1]},
-        eligible=eligible,
-        votes=everybody,
+        CountInputs(eligible=eligible, shares=Shares({YES: yes[1], NO: no[1]}, everybody)),
     )
     return result.winners
 
@@ -62,7 +60,7 @@ def test_a_quorum_leaves_the_question_open():
     assert decided((300, 3), (199, 2), **rules) == ()
     assert decided((300, 3), (200, 1), **rules) == ()
     what = definition("motion", rules=Rules(**rules))
-    result = count(what, {YES: 3, NO: 1}, eligible=6)  # without shares, members are votes
+    result = count(what, {YES: 3, NO: 1}, CountInputs(eligible=6))  # here, members are votes
     assert headline_with_reason(what, result, "closed") == (
         "The motion is not decided: the quorum of 5 members was not reached"
     )
@@ -112,7 +110,7 @@ def test_two_halves_of_a_share_count_like_one(method, people):
     if method.startswith("stv"):
         assert "whole votes" in definition_fault(what)
         return
-    one, two = count(what, whole, lot="x"), count(what, halves, lot="x")
+    one, two = count(what, whole, CountInputs(lot="x")), count(what, halves, CountInputs(lot="x"))
     assert one == two
 
 

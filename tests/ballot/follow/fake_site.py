@@ -7,7 +7,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import msgspec
 
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.web.base.api_types import (
     Count,
     ElectionDetails,
@@ -102,7 +102,7 @@ class FakeSite:
         if path.endswith("/results.csv"):
             return b"id,candidate\n"
         if path.endswith("/results"):
-            result = count(what, {ranked("a"): 3, ranked("b a"): 2}, lot="x")
+            result = count(what, {ranked("a"): 3, ranked("b a"): 2}, CountInputs(lot="x"))
             return msgspec.json.encode(ElectionResult(KEY, self.status, COUNT, result))
         return msgspec.json.encode(ElectionDetails(info, what, None))
 

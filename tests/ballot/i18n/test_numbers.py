@@ -7,7 +7,7 @@ from decimal import Decimal
 import pytest
 
 from ballot.election.counting.result import Votes
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.i18n.numbers import count as counted
 from ballot.report.sentences import round_sentences
 from tests.ballot.samples import definition, ranked
@@ -31,6 +31,6 @@ def test_less_than_a_vote_is_no_vote(votes: Votes, text: str) -> None:
 def test_each_round_says_what_happens() -> None:
     """Scotland fills the last seats in a round of its own."""
     what = definition("stv-scottish-wigm", "a b c", seats=2)
-    result = count(what, {ranked("b"): 5, ranked("c"): 4, ranked("a"): 3}, lot="x")
+    result = count(what, {ranked("b"): 5, ranked("c"): 4, ranked("a"): 3}, CountInputs(lot="x"))
     assert "As many candidates are left as there are seats" in round_sentences(what, result)[1]
-    assert round_sentences(what, count(what, {}, lot="x")) == ("Nobody has a vote.",)
+    assert round_sentences(what, count(what, {}, CountInputs(lot="x"))) == ("Nobody has a vote.",)

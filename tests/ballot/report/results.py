@@ -7,7 +7,7 @@ from collections import Counter
 from typing import Any
 
 from ballot.election.counting.result import Result
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
 from tests.ballot.samples import chosen, ranked
 
@@ -29,7 +29,7 @@ def counted(names: str, ballots: dict[str, int], method: str = "irv", **given: A
     given.setdefault("rules", Rules(overvote="skip"))
     definition = Definition("Mayor of Alderbay", Contest("mayor", method, people, **given))
     choices = {ranked(marks): n for marks, n in ballots.items()}
-    return definition, count(definition, choices, lot="seed")
+    return definition, count(definition, choices, CountInputs(lot="seed"))
 
 
 def runoff() -> Counted:
@@ -49,7 +49,7 @@ def many() -> Counted:
         ids = dict.fromkeys(f"c{i}" for i in rng.choices(range(36), weights, k=9))
         ballots[Choice("r", tuple((id,) for id in ids))] += rng.randrange(40)
     definition = Definition("Mayor of a Large Town", contest)
-    return definition, count(definition, ballots, lot="seed")
+    return definition, count(definition, ballots, CountInputs(lot="seed"))
 
 
 def council() -> Counted:
@@ -73,7 +73,7 @@ def hostile() -> Counted:
     ballots = {
         Choice("r", ((f"c{i}",), (f"c{(i + 1) % 5}",))): 100 + 10 * i for i in range(len(HOSTILE))
     }
-    return definition, count(definition, ballots, lot="seed")
+    return definition, count(definition, ballots, CountInputs(lot="seed"))
 
 
 def motion(yes: int = 214, no: int = 96) -> Counted:
@@ -83,7 +83,7 @@ def motion(yes: int = 214, no: int = 96) -> Counted:
     definition = Definition("Shall we buy the boathouse?", contest)
     answers = {"yes": yes, "no": no, "abstain": 31}
     ballots = {Choice("v", ((word,),)): n for word, n in answers.items()}
-    return definition, count(definition, ballots, lot="seed")
+    return definition, count(definition, ballots, CountInputs(lot="seed"))
 
 
 def approval() -> Counted:
@@ -91,7 +91,7 @@ def approval() -> Counted:
     people = tuple(Candidate(id, id.upper()) for id in "abc")
     definition = Definition("Committee", Contest("c", "approval", people, Rules()))
     ballots = {chosen("a", "ab"): 50, chosen("a", "bc"): 30, chosen("a", "a"): 9}
-    return definition, count(definition, ballots, lot="seed")
+    return definition, count(definition, ballots, CountInputs(lot="seed"))
 
 
 def scores() -> Counted:
@@ -103,7 +103,7 @@ def scores() -> Counted:
         Choice("s", (("b",), ("c",))): 40,
         Choice("s", (("c", "a"),)): 5,
     }
-    return definition, count(definition, ballots, lot="seed")
+    return definition, count(definition, ballots, CountInputs(lot="seed"))
 
 
 ELECTIONS = {

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec import structs
 
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import (
     UNCHANGED,
     Candidate,
@@ -30,7 +30,7 @@ YES, NO = chosen("v", ["yes"]), chosen("v", ["no"])
 
 def notes(method, ballots, rules=None, changes=UNCHANGED, **given):
     what = definition(method, rules=rules or Rules())
-    result = count(what, ballots, changes=changes, **given)
+    result = count(what, ballots, CountInputs(changes=changes, **given))
     return result.notes
 
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Choice, Definition, Rules
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.report.reason import headline_with_reason
@@ -20,7 +20,7 @@ from tests.ballot.samples import chosen, definition, ranked
 def first_sentence(
     given: Definition, ballots: Mapping[Choice, int], eligible: int | None = None
 ) -> str:
-    result = count(given, ballots, lot="x", eligible=eligible)
+    result = count(given, ballots, CountInputs(lot="x", eligible=eligible))
     return headline_with_reason(given, result, "certified", eligible)
 
 
@@ -64,7 +64,7 @@ def test_a_quorum_was_missed_and_the_number_of_members_is_not_known(
 ) -> None:
     """So it is for who reads a result from another site."""
     given = definition("motion", roll="codes", rules=Rules(quorum=quorum))
-    result = count(given, {chosen("v", ["yes"]): 4}, eligible=20)
+    result = count(given, {chosen("v", ["yes"]): 4}, CountInputs(eligible=20))
     text = headline_with_reason(given, result, "certified")
     assert text == f"Not decided: 4 have voted, the quorum is {needed}"
 
@@ -120,7 +120,7 @@ def test_who_has_missed_the_quorum_or_the_majority_of_schulze(
     given = definition("schulze", rules=Rules(default_option="c", **rules))
     ballots = {ranked("a c b"): 5, ranked("c a b"): 2}
     assert first_sentence(given, ballots, 10) == says
-    text = " ".join(result_text(given, count(given, ballots, eligible=10), width=200))
+    text = " ".join(result_text(given, count(given, ballots, CountInputs(eligible=10)), width=200))
     assert "nobody won against each other" not in text
 
 
@@ -135,7 +135,7 @@ def test_a_result_that_names_no_lot_is_the_same_with_each_lot(method: str) -> No
             chosen_ids = (tuple(ids[: given.contest.seats]),)
             marks = tuple((id,) for id in ids) if kind == "r" else chosen_ids
             ballots[Choice(kind, marks)] += 1
-        results = [count(given, ballots, lot=lot) for lot in "123456"]
+        results = [count(given, ballots, CountInputs(lot=lot)) for lot in "123456"]
         if any("the lot" in headline_with_reason(given, each, "certified") for each in results):
             decided += 1
         else:

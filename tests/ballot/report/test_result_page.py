@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Paper
 from ballot.report.html import PackageMissing, Site, environment, style_sheet
 from ballot.report.names import candidate_names
@@ -171,7 +171,9 @@ def test_all_votes_stand_on_the_page_though_only_twelve_candidates_have_a_bar() 
     given = definition("approval", " ".join("abcdefghijklmnop"))
     ballots = {chosen("a", id): n for n, id in enumerate("abcdefghijklmnop", start=70)}
     page = render(
-        ResultPage(definition=given, result=count(given, ballots, lot="x"), status="closed")
+        ResultPage(
+            definition=given, result=count(given, ballots, CountInputs(lot="x")), status="closed"
+        )
     )
     assert "4 others together" in page and "All candidates</h2>" in page
     assert all(f"<td>{n}</td>" in page for n in range(70, 85))

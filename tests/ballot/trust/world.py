@@ -21,7 +21,7 @@ from msgspec import UNSET
 from ballot.actors.plugins import Projections
 from ballot.election import messages as m
 from ballot.election.codes import code_hash, new_code
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.envelopes import choice_of
 from ballot.election.history import HISTORY, Change, History
 from ballot.election.opening import ABSENT_MS, STEPS, keys_of
@@ -325,7 +325,9 @@ class World:
     async def decide_tie(self):
         dice, state = random.Random(self.dice.random()), self.state
         if state.status == "closed" and self.contest.rules.tie == "officers":
-            result = count(state.definition, ballots_counted(state), changes=state.candidates)
+            result = count(
+                state.definition, ballots_counted(state), CountInputs(changes=state.candidates)
+            )
             if result.undecided:
                 tied = result.undecided.candidates
                 decision = m.TieDecision(tied, (dice.choice(tied),), "by lot")

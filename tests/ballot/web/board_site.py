@@ -17,7 +17,7 @@ from ballot.actors.commands import Commands
 from ballot.actors.ledger import Ledger
 from ballot.authorization import Officers
 from ballot.client import CommandTimeout, new_id
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.history import HISTORY, Change
 from ballot.election.messages import Officer, Recorded, credential_hash
 from ballot.office import sessions
@@ -176,7 +176,9 @@ def board_site(folder, officers=("Ann", "Bob", "Cat"), questions=QUESTIONS, *, c
 
     async def result(counts, known):
         eligible = len(writers[known.key].ledger.election.roll)
-        return SimpleNamespace(result=count(known.present, {}, lot="seed"), eligible=eligible)
+        return SimpleNamespace(
+            result=count(known.present, {}, CountInputs(lot="seed")), eligible=eligible
+        )
 
     async def copy(reader, key, node):
         return not writers[key].silent

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.history import Change
 from ballot.election.messages import Officer, Paper, Recorded, SendMails, credential_hash
 from ballot.election.projections import Figures
@@ -101,7 +101,7 @@ def odd_site(folder):
                 return job(*arguments)
             copy, job, *arguments = arguments
             what = sealed(copy.key)
-            result = count(what, BALLOTS, lot="seed")
+            result = count(what, BALLOTS, CountInputs(lot="seed"))
             if job is export_job.ballot_file:
                 election = Election(choices=dict.fromkeys(BALLOTS, 0), counts=[4])
                 patch.setattr(export_job, "result_of_log", lambda _: (result, ""))

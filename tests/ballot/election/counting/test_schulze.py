@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ballot.election.counting.result import Result
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.counting.ties import draw_lots
 from ballot.election.messages import Choice, Definition, Rules
 from ballot.election.quorum import quorum_number
@@ -33,7 +33,7 @@ def schulze(
     given = Rules(**{"ties_allowed": True, **rules})
     what = definition("schulze", candidates, rules=given, seats=seats)
     choices = {ranked(b): n for b, n in ballots.items()}
-    return count(what, choices, lot=SEED, eligible=eligible)
+    return count(what, choices, CountInputs(lot=SEED, eligible=eligible))
 
 
 def test_the_example_of_the_inventor() -> None:
@@ -138,7 +138,7 @@ def test_the_winner_is_that_of_the_constitution(
     if default:
         rules = Rules(ties_allowed=True, default_option=default, quorum=quorum)
     what: Definition = definition("schulze", "a b c d e", rules=rules)
-    found = count(what, choices, lot=SEED)
+    found = count(what, choices, CountInputs(lot=SEED))
     lines = [{"r": [list(c) for c in choice.marks]} for choice in choices.elements()]
     contest = msgspec.to_builtins(what.contest)
     if not found.votes:

@@ -25,7 +25,7 @@ from ballot.election.messages import (
     roll_hash,
     with_share,
 )
-from ballot.election.rules import all_votes, ballots_counted, members_counted
+from ballot.election.rules import ballots_counted, count_inputs
 from ballot.election.state import Election
 from ballot.election.validation import definition_fault
 from ballot.report.history import sentence
@@ -71,12 +71,12 @@ def test_votes_and_members_are_counted() -> None:
     house.votes_for(2, "a")  # votes again
     a, b = chosen("v", "a"), chosen("v", "b")
     assert ballots_counted(house.state) == {a: 95_251, b: 40_500}
-    assert members_counted(house.state) == {a: 3, b: 1}
-    assert all_votes(house.state) == sum(SHARES)
+    assert count_inputs(house.state).shares.members == {a: 3, b: 1}
+    assert count_inputs(house.state).shares.votes == sum(SHARES)
     house.does(CloseElection)
     house.does(InvalidateBallot, credential=HASHES[0].hex())
     assert ballots_counted(house.state) == {a: 10_001, b: 40_500}
-    assert members_counted(house.state) == {a: 2, b: 1}
+    assert count_inputs(house.state).shares.members == {a: 2, b: 1}
 
 
 def test_a_flat_is_sold_after_its_ballot() -> None:
@@ -85,7 +85,9 @@ def test_a_flat_is_sold_after_its_ballot() -> None:
     old = house.state.present[HASHES[0].hex()]
     change = {"credentials": HASHES[:1], "replacements": (NEW,), "ballots": (old,)}
     house.does(RemoveVoters, **change)
-    assert all_votes(house.state) == sum(SHARES) and ballots_counted(house.state) == {}
+    assert (
+        count_inputs(house.state).shares.votes == sum(SHARES) and ballots_counted(house.state) == {}
+    )
     assert "85" not in sentence(house.project(History())[-1], "")
 
 
@@ -93,7 +95,7 @@ def test_a_wrong_share_is_corrected_with_a_new_link() -> None:
     house = opened()
     change = {"credentials": HASHES[:1], "replacements": (NEW,), "ballots": (b"",)}
     house.does(RemoveVoters, **change, shares=(80 * VOTE,))
-    assert all_votes(house.state) == sum(SHARES) - 5_250
+    assert count_inputs(house.state).shares.votes == sum(SHARES) - 5_250
 
 
 def test_the_sealed_hash_covers_the_shares() -> None:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ballot.election.counting.result import Result, Tie
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.counting.ties import draw_lots
 from ballot.election.messages import Choice, Rules
 from ballot.election.scores import scores_to_choice
@@ -25,7 +25,9 @@ def star(*ballots: tuple[int, dict[str, int]], candidates: str = "a b c", **rule
     choices: Counter[Choice] = Counter()
     for n, scores in ballots:
         choices[scores_to_choice(scores, where)] += n
-    return count(definition("star", candidates, rules=Rules(**rules)), choices, lot=SEED)
+    return count(
+        definition("star", candidates, rules=Rules(**rules)), choices, CountInputs(lot=SEED)
+    )
 
 
 def test_the_runoff_can_elect_the_second_of_the_scores() -> None:
@@ -159,7 +161,7 @@ def motion(yes: int, no: int, abstain: int = 0, blank: int = 0, **given: Any) ->
     choices = {Choice("v", ((answer,),)): n for answer, n in answers.items() if n}
     choices |= {spoilt("blank"): blank} if blank else {}
     what = definition("motion", rules=Rules(**given))
-    return count(what, choices, lot=SEED, eligible=eligible)
+    return count(what, choices, CountInputs(lot=SEED, eligible=eligible))
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ballot.election.counting.result import Result, Tie
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.counting.ties import draw_lots
 from ballot.election.messages import Choice, Definition, Rules
 from tests.ballot import naive_methods
@@ -29,7 +29,7 @@ def stv(
     """Count rankings such as "a b"; `given` are seats and rules."""
     seats = given.pop("seats", 2)
     what = definition(method, candidates, seats=seats, rules=Rules(overvote="skip", **given))
-    return count(what, {ranked(b): n for b, n in ballots.items()}, lot=SEED)
+    return count(what, {ranked(b): n for b, n in ballots.items()}, CountInputs(lot=SEED))
 
 
 def steps(found: Result) -> list[str]:
@@ -109,7 +109,7 @@ def test_equal_surpluses_are_a_tie() -> None:
 
 
 def test_nobody_has_votes() -> None:
-    found = count(definition(SCOTTISH, seats=2), {spoilt("blank"): 3}, lot=SEED)
+    found = count(definition(SCOTTISH, seats=2), {spoilt("blank"): 3}, CountInputs(lot=SEED))
     assert (found.winners, len(found.rounds), found.rounds[0].exhausted) == ((), 1, 3)
 
 
@@ -136,7 +136,7 @@ def test_every_round_equals_the_naive_one(
     choices: Counter[Choice] = Counter()
     for choice, n in ballots:
         choices[choice] += n
-    found = count(what, choices, lot=SEED)
+    found = count(what, choices, CountInputs(lot=SEED))
     lines = [{"r": [list(c) for c in choice.marks]} for choice in choices.elements()]
     naive = naive_methods.stv(
         msgspec.to_builtins(what.contest),

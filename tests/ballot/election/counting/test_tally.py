@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from ballot.election.counting.ranking import preferences
 from ballot.election.counting.result import Result, Tie, Votes
-from ballot.election.counting.tally import METHODS, count
+from ballot.election.counting.tally import METHODS, CountInputs, count
 from ballot.election.counting.ties import draw_lots
 from ballot.election.messages import Choice, Definition, Rules, definition_hash
 from ballot.files.expected import compare
@@ -28,7 +28,7 @@ ELECTIONS = Path(__file__).parents[5] / "shared" / "data" / "elections"
 def tallied(what: Definition, ballots: dict[str, int] | dict[Choice, int]) -> Result:
     """Count ballots given as rankings ("a b") or as choices."""
     choices = {ranked(b) if isinstance(b, str) else b: n for b, n in ballots.items()}
-    return count(what, choices, lot=SEED)
+    return count(what, choices, CountInputs(lot=SEED))
 
 
 def irv(candidates: str = "a b c", **rules: Any) -> Definition:
@@ -205,7 +205,9 @@ def test_a_lot_among_the_last() -> None:
 
 def test_another_seed_may_draw_another() -> None:
     ballots = {ranked("a"): 5, ranked("b"): 3, ranked("c"): 3}
-    gone = {count(irv(), ballots, lot=str(i + 1)).rounds[0].eliminated for i in range(20)}
+    gone = {
+        count(irv(), ballots, CountInputs(lot=str(i + 1))).rounds[0].eliminated for i in range(20)
+    }
     assert gone == {("b",), ("c",)}
 
 
@@ -273,9 +275,9 @@ def test_i13_a_tally_depends_on_no_order_and_equals_the_naive_one(
     election: tuple[Definition, list[Choice]], random: Any
 ) -> None:
     what, ballots = election
-    found = count(what, Counter(ballots), lot=SEED)
+    found = count(what, Counter(ballots), CountInputs(lot=SEED))
     shuffled = random.sample(ballots, len(ballots))
-    assert count(what, Counter(shuffled), lot=SEED) == found
+    assert count(what, Counter(shuffled), CountInputs(lot=SEED)) == found
 
     def lot(where: str, candidates: list[str]) -> list[str]:
         return draw_lots(SEED.encode(), where, candidates)
@@ -296,7 +298,7 @@ def test_i13_a_tally_depends_on_no_order_and_equals_the_naive_one(
 @given(elections())
 def test_i4_every_ballot_is_accounted_for(election: tuple[Definition, list[Choice]]) -> None:
     what, ballots = election
-    found = count(what, Counter(ballots), lot=SEED)
+    found = count(what, Counter(ballots), CountInputs(lot=SEED))
     assert found.ballots == len(ballots)
     assert found.votes + found.blank + found.overvoted + found.informal == len(ballots)
     for each in found.rounds:
@@ -333,7 +335,7 @@ def counted(directory: Path, **other_rules: Any) -> Result:
     rules = msgspec.structs.replace(of.rules, **other_rules)
     changed = msgspec.structs.replace(of, rules=rules)
     definition = msgspec.structs.replace(dataset.definition, contest=changed)
-    return count(definition, dataset.choices(), lot=SEED)
+    return count(definition, dataset.choices(), CountInputs(lot=SEED))
 
 
 def test_the_same_ballots_count_otherwise_under_other_rules() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from ballot.election.codes import code_hash
 from ballot.election.counting.result import Result
-from ballot.election.counting.tally import METHODS, count
+from ballot.election.counting.tally import METHODS, CountInputs, count
 from ballot.election.history import History
 from ballot.election.messages import (
     Choice,
@@ -58,7 +58,7 @@ def replaced(ballot: Any, choice: Choice) -> Any:
 def result(held: Meeting) -> Result:
     what = held.state.definition
     assert what is not None
-    return count(what, ballots_counted(held.state), decisions=held.state.ties)
+    return count(what, ballots_counted(held.state), CountInputs(decisions=held.state.ties))
 
 
 def decides(held: Meeting, tied: str, winners: str, how: str = HOW, **fields: Any) -> Any:

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from ballot.election.counting.result import Result
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import CastBallot, Choice, Officer, Paper, Rules
 from ballot.election.rules import ballots_counted, evolve
 from ballot.election.state import Election
@@ -288,12 +288,19 @@ def test_whoever_counts_the_saved_ballots_gets_the_same_result(
 ) -> None:
     what = definition(method, seats=1, roll="listed")
     groups = tuple(BallotGroup(choice, None, n) for choice, n in ballots.items())
-    data = Dataset(tmp_path / "new", "lake-1", what, groups, sum(ballots.values()), 9, "4-1-6")
+    data = Dataset(
+        tmp_path / "new",
+        "lake-1",
+        what,
+        groups,
+        sum(ballots.values()),
+        CountInputs(eligible=9, lot="4-1-6"),
+    )
     save(data)
     read = load(data.path)
-    assert (read.definition, read.eligible, read.lot) == (what, 9, "4-1-6")
-    result = count(what, ballots, lot="4-1-6")
-    assert count(read.definition, read.choices(), lot=read.lot) == result
+    assert (read.definition, read.inputs.eligible, read.inputs.lot) == (what, 9, "4-1-6")
+    result = count(what, ballots, CountInputs(lot="4-1-6"))
+    assert count(read.definition, read.choices(), read.inputs) == result
     assert result.ties
     with pytest.raises(FileExistsError):
         save(data)
@@ -310,7 +317,7 @@ def test_a_saved_election_of_officers_has_the_same_definition(tmp_path: Path) ->
         paper=paper,
         officers=(Officer("Ann", b"1" * 16), Officer("Ben", b"2" * 16)),
     )
-    data = exported(tmp_path / "new", "lake/board-1", what, (), eligible=2, lot="")
+    data = exported(tmp_path / "new", "lake/board-1", what, (), CountInputs(eligible=2, lot=""))
     save(data)
     assert load(data.path).definition == what
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Candidate, Choice, Rules
 from ballot.election.scores import scores_to_choice
 from ballot.election.validation import KIND_OF_METHOD, new_rules
@@ -60,7 +60,7 @@ def test_the_files_have_the_votes_and_the_winners(method: str, tmp_path: Path, d
     what, names = contest_of(method)
     some = st.dictionaries(choices(what), st.integers(1, 40), min_size=3, max_size=9)
     box = {**data.draw(some), BLANK: 2}
-    expected = count(what, box, lot="x")
+    expected = count(what, box, CountInputs(lot="x"))
     files = {"ballots.csv": ballots_csv}
     if KIND_OF_METHOD[method] == "r":
         files["ballots.blt"] = ballots_blt
@@ -69,7 +69,7 @@ def test_the_files_have_the_votes_and_the_winners(method: str, tmp_path: Path, d
         file.write_text(write(what, [(n, choice) for choice, n in box.items()], names))
         read = told(["scores"]) if method == "star" and name.endswith("csv") else None
         found = load_election(file, method=method, seats=1, told=read)
-        result = count(found.definition, found.choices(), lot="x")
+        result = count(found.definition, found.choices(), CountInputs(lot="x"))
         assert result.ballots == expected.ballots, file.read_text()
         if not any(tie.by == "lot" for tie in expected.ties):
             by_name = {

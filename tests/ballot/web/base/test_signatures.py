@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from ballot.election.counting.tally import CountInputs
 from ballot.election.messages import Choice, Contest
 from ballot.election.validation import KIND_OF_METHOD, NOT_TALLIED, choice_fault
 from ballot.files.dataset import exported
@@ -89,9 +90,9 @@ def test_the_signed_ballots_are_the_lines_of_an_export_in_one_order(
     method: str, ballots: dict[Choice, int], lines: bytes
 ) -> None:
     """These bytes must never change: communities have signed their hash."""
-    what = contest(method)
-    assert basis_of(what, ballots, 60, "dd") == Basis(sha256(lines).hexdigest(), 60, "dd")
-    assert basis_of(what, dict(reversed(ballots.items())), 60, "dd").ballots == (
+    what, inputs = contest(method), CountInputs(eligible=60, lot="dd")
+    assert basis_of(what, ballots, inputs) == Basis(sha256(lines).hexdigest(), 60, "dd")
+    assert basis_of(what, dict(reversed(ballots.items())), inputs).ballots == (
         sha256(lines).hexdigest()
     )
 
@@ -118,10 +119,10 @@ def test_who_reads_an_export_finds_the_signed_ballots(method: str, data: st.Data
     pairs = ((n, choice) for choice, n in ballots.items())
     with TemporaryDirectory() as folder:
         path = Path(folder, "export")
-        save(exported(path, "lake/site", what, pairs, eligible=None, lot="dd"))
+        save(exported(path, "lake/site", what, pairs, CountInputs(eligible=None, lot="dd")))
         read = load(path)
-    signed = basis_of(what.contest, ballots, None, "dd")
-    assert basis_of(read.definition.contest, read.choices(), read.eligible, read.lot) == signed
+    signed = basis_of(what.contest, ballots, CountInputs(lot="dd"))
+    assert basis_of(read.definition.contest, read.choices(), read.inputs) == signed
 
 
 def test_a_community_keeps_its_key(tmp_path: Path) -> None:

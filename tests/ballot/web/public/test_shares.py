@@ -12,7 +12,7 @@ import msgspec
 
 from ballot.actors.counting import CountedLog
 from ballot.election.codes import code_hash, new_code
-from ballot.election.counting.tally import count
+from ballot.election.counting.tally import CountInputs, Shares, count
 from ballot.election.messages import (
     VOTE,
     AddVoters,
@@ -68,14 +68,16 @@ def house():
 
 def result_if(what, said_yes):
     votes, members = figures(said_yes)
-    return count(what, votes, members=members, votes=sum(SHARES), eligible=len(SHARES), lot="x")
+    return count(
+        what, votes, CountInputs(shares=Shares(members, sum(SHARES)), eligible=len(SHARES), lot="x")
+    )
 
 
 def test_a_neighbour_who_knows_all_shares_finds_nobodys_choice():
     what, counting = house()
-    result, salt = result_if(what, SAID_YES), counting.salt
+    result, salt = result_if(what, SAID_YES), counting.inputs.salt
     ballots = figures(SAID_YES)[0]
-    basis = basis_of(what.contest, ballots, len(SHARES), "x", salt=salt)
+    basis = basis_of(what.contest, ballots, counting.inputs)
     how = api_types.Count("CA", "CA-A-1", 9, "aa", hash_of(result, salt), 0)
     made = counted(KEY, "closed", how, what, result, eligible=len(SHARES))
     public = (made.result, made.table, *map(str.encode, made.pages.parts), how.hash.encode())
@@ -89,7 +91,8 @@ def test_a_neighbour_who_knows_all_shares_finds_nobodys_choice():
         for number in range(len(SHARES) + 1):
             for some in itertools.combinations(range(len(SHARES)), number):
                 votes = figures(some)[0]
-                guessed = basis_of(what.contest, votes, len(SHARES), "x", salt=with_salt)
+                inputs = CountInputs(shares=Shares({}, salt=with_salt))
+                guessed = basis_of(what.contest, votes, inputs)
                 if guessed.ballots == basis.ballots:
                     matches.append(some)
         return matches
@@ -112,7 +115,9 @@ def test_officers_have_exact_figures_in_their_minutes():
 def test_who_wins_has_no_order_in_public():
     what = definition("plurality", "a b c", roll="shares", seats=2)
     ballots = {chosen("v", "c"): 9 * VOTE, chosen("v", "b"): 2 * VOTE, chosen("v", "a"): VOTE}
-    result = count(what, ballots, members=dict.fromkeys(ballots, 1), votes=12 * VOTE, eligible=3)
+    result = count(
+        what, ballots, CountInputs(shares=Shares(dict.fromkeys(ballots, 1), 12 * VOTE), eligible=3)
+    )
     assert result.winners == ("c", "b")
     how = api_types.Count("CA", "CA-A-1", 9, "aa", "", 0)
     assert counted(KEY, "closed", how, what, result).winners == ("b", "c")
