@@ -12,28 +12,8 @@ from collections import Counter
 import msgspec
 from msgspec.structs import replace
 
+from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES, handles_actions, rule_of
-from ballot.election.messages import (
-    Action,
-    ActionDeclined,
-    ActionRequested,
-    BackupMade,
-    ElectionClosed,
-    ElectionCreated,
-    ElectionEvent,
-    EpochStarted,
-    Event,
-    LinksDownloaded,
-    NameCorrected,
-    OfficersChanged,
-    OpeningReported,
-    RequestAdded,
-    SendMails,
-    SlipsCounted,
-    SlipsGiven,
-    VotersAdded,
-    VotersRemoved,
-)
 from ballot.election.officers import SCHEDULE
 from ballot.election.paper_ballots import box_number
 from ballot.election.projections import Projection
@@ -114,7 +94,7 @@ class History(Projection):
 
     def __init__(self) -> None:
         self._changes: list[Change] = []
-        self._requests: dict[bytes, Action] = {}
+        self._requests: dict[bytes, m.Action] = {}
         self._has_officers = False
         self._added, self._removed = set[bytes](), set[bytes]()
         self._names = dict[str, str]()
@@ -124,13 +104,13 @@ class History(Projection):
     def value(self) -> list[Change]:
         return self._changes
 
-    def _add(self, event: Event | EpochStarted, **fields: object) -> None:
+    def _add(self, event: m.Event | m.EpochStarted, **fields: object) -> None:
         """Adds a change, with what the rule of its action makes public.
 
         If it was requested before, it has two officers and the reason.
         """
         request, by = None, tuple[str, ...]()
-        if isinstance(event, ElectionEvent):
+        if isinstance(event, m.ElectionEvent):
             request = self._requests.get(event.command_id)
             by = (event.actor,) if request is None else (request.actor, event.actor)
             if (rule := rule_of(event)) is not None:
@@ -149,25 +129,25 @@ class History(Projection):
         if change.mail == "reminder":  # an exact number would show how many have voted until then
             change = replace(change, members=change.members + -change.members % TURNOUT_STEP)
         self._changes.append(change)
-        if not isinstance(event, EpochStarted):
+        if not isinstance(event, m.EpochStarted):
             self._requests = waiting_after(self._requests, event)
 
-    def election_created(self, event: ElectionCreated) -> None:
+    def election_created(self, event: m.ElectionCreated) -> None:
         officers = event.definition.officers or ()
         self._has_officers = bool(officers)
         self._names = {each.id: each.name for each in event.definition.contest.candidates}
         self._add(event, officers=tuple(officer.name for officer in officers))
 
-    def officers_changed(self, event: OfficersChanged) -> None:
+    def officers_changed(self, event: m.OfficersChanged) -> None:
         self._add(event, officers=tuple(officer.name for officer in event.officers))
 
-    def voters_added(self, event: VotersAdded) -> None:
+    def voters_added(self, event: m.VotersAdded) -> None:
         self._add_members(event, self._added)
 
-    def voters_removed(self, event: VotersRemoved) -> None:
+    def voters_removed(self, event: m.VotersRemoved) -> None:
         self._add_members(event, self._removed)
 
-    def _add_members(self, event: VotersAdded | VotersRemoved, before: set[bytes]) -> None:
+    def _add_members(self, event: m.VotersAdded | m.VotersRemoved, before: set[bytes]) -> None:
         """Adds a change of the roll, unless the command only repeated earlier ones.
 
         Logs of earlier versions have what was repeated, too. `before` gets the codes.
@@ -179,47 +159,47 @@ class History(Projection):
         else:
             self._requests = waiting_after(self._requests, event)
 
-    def election_closed(self, event: ElectionClosed) -> None:
+    def election_closed(self, event: m.ElectionClosed) -> None:
         self._add(event, after_box=self._has_box and event.actor == SCHEDULE)
 
-    def links_downloaded(self, event: LinksDownloaded | BackupMade) -> None:
+    def links_downloaded(self, event: m.LinksDownloaded | m.BackupMade) -> None:
         self._add(event, members=event.members)
 
     backup_made = links_downloaded
 
-    def opening_reported(self, event: OpeningReported) -> None:
+    def opening_reported(self, event: m.OpeningReported) -> None:
         fields = {"step": event.step, "refused": event.report.refused}
         self._add(event, by=(), community=event.actor, **fields)
 
-    def name_corrected(self, event: NameCorrected) -> None:
+    def name_corrected(self, event: m.NameCorrected) -> None:
         self._add(event)
         self._names[event.candidate] = event.name
 
-    def slips_given(self, event: SlipsGiven) -> None:
+    def slips_given(self, event: m.SlipsGiven) -> None:
         self._marked[event.actor] += len(event.credentials)
 
-    def slips_counted(self, event: SlipsCounted) -> None:
+    def slips_counted(self, event: m.SlipsCounted) -> None:
         """Until now, ballots on paper were not public: that would show who votes when."""
         in_box = sum(number for number, _ in event.ballots)
         marked = tuple(sorted(self._marked.items())) if self._has_officers else ()
         box, self._has_box = box_number(event.ballots), True
         self._add(event, slips=in_box, slips_given=event.members, box=box, marked=marked)
 
-    def epoch_started(self, event: EpochStarted) -> None:
+    def epoch_started(self, event: m.EpochStarted) -> None:
         """Three copies were lost, and people went on with the best log that was left.
 
         Requests still wait after that.
         """
         self._add(event, kind=RECOVERED, by=())
 
-    def action_requested(self, event: ActionRequested | RequestAdded) -> None:
+    def action_requested(self, event: m.ActionRequested | m.RequestAdded) -> None:
         action, rule = event.action, ACTION_RULES[type(event.action)]
         if rule.has_private_request:
             self._requests = waiting_after(self._requests, event)
             return
         self._add(
             event,
-            kind=ActionRequested.kind,  # programs know this one
+            kind=m.ActionRequested.kind,  # programs know this one
             asks_for=rule.event.kind,
             reason=action.reason or "",
             **rule.public(action, self._names),
@@ -227,11 +207,11 @@ class History(Projection):
 
     request_added = action_requested
 
-    def action_declined(self, event: ActionDeclined) -> None:
+    def action_declined(self, event: m.ActionDeclined) -> None:
         action = self._requests[event.request]
         rule = ACTION_RULES[type(action)]
         if rule.has_private_request:
             self._requests = waiting_after(self._requests, event)
             return
-        mail = action.mail if isinstance(action, SendMails) else ""
+        mail = action.mail if isinstance(action, m.SendMails) else ""
         self._add(event, asks_for=rule.event.kind, mail=mail)

@@ -121,7 +121,10 @@ def officer_refusal(state: Election, command: Command) -> tuple[RefusalReason, s
     if actor == CLUSTER:
         if isinstance(command, ChangeOfficers):
             return None
-        return "not_authorized", f"its officers run this election: see /office/{_paper(state)}"
+        return (
+            "not_authorized",
+            f"its officers run this election: see /office/{_key_of_vote(state)}",
+        )
     if actor not in state.officers:
         return "not_authorized", "only officers of this election may do this"
     if command.reason and len(command.reason) > REASON_CHARS_MAX:
@@ -134,7 +137,7 @@ def officer_refusal(state: Election, command: Command) -> tuple[RefusalReason, s
     return None
 
 
-def _paper(state: Election) -> str:
+def _key_of_vote(state: Election) -> str:
     paper = state.definition.paper if state.definition is not None else None
     return paper.key if paper else state.key
 

@@ -9,54 +9,31 @@ Requests of older versions, `ActionRequested`, end as soon as anything but a mai
 
 from __future__ import annotations
 
+from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES, rule_of
-from ballot.election.messages import (
-    Action,
-    ActionDeclined,
-    ActionRequested,
-    BackupMade,
-    BallotCasted,
-    BallotReplaced,
-    ChangeOfficers,
-    EnvelopeCasted,
-    EnvelopesOpened,
-    Event,
-    ExtendElection,
-    KeyAsked,
-    KeyConfirmed,
-    KeyMade,
-    LinksDownloaded,
-    MailsSent,
-    OfficersChanged,
-    OpeningReported,
-    RequestAdded,
-    SendMails,
-    SkipCommunity,
-    SlipsGiven,
-)
 
 
-def waiting_after(requests: dict[bytes, Action], event: Event) -> dict[bytes, Action]:
+def waiting_after(requests: dict[bytes, m.Action], event: m.Event) -> dict[bytes, m.Action]:
     """Returns the requests that wait after an event, by command id. Does not change the given ones.
 
     Ballots end none: else the list would show when somebody votes.
     """
     match event:
-        case ActionRequested() | RequestAdded():
+        case m.ActionRequested() | m.RequestAdded():
             return {**requests, event.command_id: event.action}
-        case ActionDeclined():
+        case m.ActionDeclined():
             return {id: each for id, each in requests.items() if id != event.request}
-        case BallotCasted() | BallotReplaced() | EnvelopeCasted() | SlipsGiven():
+        case m.BallotCasted() | m.BallotReplaced() | m.EnvelopeCasted() | m.SlipsGiven():
             return requests
-        case LinksDownloaded() | BackupMade():
+        case m.LinksDownloaded() | m.BackupMade():
             return requests
-        case KeyAsked() | KeyMade() | KeyConfirmed() | EnvelopesOpened():  # sites send them
+        case m.KeyAsked() | m.KeyMade() | m.KeyConfirmed() | m.EnvelopesOpened():  # sites send them
             return requests
-        case OpeningReported():
+        case m.OpeningReported():
             return {
                 id: each
                 for id, each in requests.items()
-                if not isinstance(each, SkipCommunity) or each.community != event.actor
+                if not isinstance(each, m.SkipCommunity) or each.community != event.actor
             }
     return {
         id: each
@@ -65,12 +42,12 @@ def waiting_after(requests: dict[bytes, Action], event: Event) -> dict[bytes, Ac
     }
 
 
-def ends_with(request: Action, done: Action | Event, at: int = 0) -> bool:
+def ends_with(request: m.Action, done: m.Action | m.Event, at: int = 0) -> bool:
     """Returns whether a request ends when something else is carried out, at a time in ms.
 
     `done` is its event, or an action that somebody could still carry out.
     """
-    if isinstance(done, (SendMails, MailsSent)):
+    if isinstance(done, (m.SendMails, m.MailsSent)):
         return False
     if not request.lasting:
         return True
@@ -80,7 +57,7 @@ def ends_with(request: Action, done: Action | Event, at: int = 0) -> bool:
             return True
         if rule.leads_to is not None and rule.leads_to not in asked.possible_in:
             return True
-    if isinstance(done, (ChangeOfficers, OfficersChanged)):
+    if isinstance(done, (m.ChangeOfficers, m.OfficersChanged)):
         names = {officer.name for officer in done.officers}
         return len(names) < 2 or request.actor not in names
-    return isinstance(request, ExtendElection) and request.closes <= at
+    return isinstance(request, m.ExtendElection) and request.closes <= at

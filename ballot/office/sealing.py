@@ -115,7 +115,7 @@ async def check_versions(cluster: Elections, what: Command | Definition | str) -
         raise OfficeError(say(text, reason=refused.text))
 
 
-async def check_paper(cluster: Elections, vote: StoredVote) -> None:
+async def check_draft(cluster: Elections, vote: StoredVote) -> None:
     """Raises OfficeError if a node or site is too old to read a question of a vote."""
     with suppress(BadDraft):  # `freeze` says what is wrong
         for definition in definitions(vote.paper, vote.key).values():

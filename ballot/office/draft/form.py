@@ -58,7 +58,7 @@ SEATS_FAULT = later("The number of seats is “{text}”, and not a number from 
 CHOICES_FAULT = later("The number of choices is “{text}”, and not a number from 1.")
 WITH_QUORUM = ("motion", "schulze")
 
-PAPER_CHARS_MAX = 200_000
+DRAFT_CHARS_MAX = 200_000
 """Of all texts of a draft. Pages read all drafts, and each question must fit into one command."""
 TOO_MANY_QUESTIONS = later("A vote has at most {n} questions. Move the others to another vote.")
 
@@ -140,12 +140,12 @@ def check_size(form: DraftForm) -> None:
     """Raises BadDraft if a form is too large even for a draft."""
     parts = (_texts(form), *map(_texts, form.questions))
     size = sum(len(text) for texts in parts for text in texts.values())
-    if size > PAPER_CHARS_MAX:
+    if size > DRAFT_CHARS_MAX:
         text = later(
             "This ballot paper has {n} characters, and the limit is {most}. Shorten it, or move "
             "some questions to another vote."
         )
-        raise BadDraft(say(text, n=size, most=PAPER_CHARS_MAX))
+        raise BadDraft(say(text, n=size, most=DRAFT_CHARS_MAX))
 
 
 def length_fault(text: str, most: int = NAME_CHARS_MAX) -> str | None:
@@ -163,7 +163,7 @@ def _texts(part: DraftForm | QuestionForm) -> dict[str, str]:
 
 def _check_lengths(part: DraftForm | QuestionForm) -> None:
     """Raises BadDraft for a field that is too long. Each field has a limit, also a new one."""
-    limits = {"about": ABOUT_CHARS_MAX, "candidates": PAPER_CHARS_MAX}
+    limits = {"about": ABOUT_CHARS_MAX, "candidates": DRAFT_CHARS_MAX}
     for name, text in _texts(part).items():
         if fault := length_fault(text, limits.get(name, NAME_CHARS_MAX)):
             raise BadDraft(fault)

@@ -2,19 +2,20 @@
 
 `check_access` runs before every route of the site. Below `/office`, it lets only officers through,
 and to the path of a vote only the officers of this vote. So a new route needs no check of its own.
-It can name the dependencies `officer` and `vote`. A route that everybody may open says so with
-`opt=FOR_EVERYBODY`.
+It gets `officer: CheckedOfficer` and `vote: CheckedVote`. A route that everybody may open says so
+with the option `needs_officer=False`.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 from urllib.parse import urlsplit
 
 import msgspec
 from litestar import Request
+from litestar.di import NamedDependency
 from litestar.exceptions import HTTPException, NotFoundException
 from litestar.response import Redirect
 
@@ -37,7 +38,6 @@ from ballot.web.base.responses import go
 
 VOTE_PATH: Final = "/office/{facility:str}/{id:str}"
 """The path of each page about one vote begins with this."""
-FOR_EVERYBODY: Final = {"needs_officer": False}
 
 
 class SignedInOfficer(msgspec.Struct, frozen=True):
@@ -60,6 +60,10 @@ class SignedInOfficer(msgspec.Struct, frozen=True):
             self.name in {each.name for each in question.officers or ()}
             for question in vote.sealed.values()
         )
+
+
+CheckedOfficer: TypeAlias = NamedDependency[SignedInOfficer]
+CheckedVote: TypeAlias = NamedDependency[StoredVote]
 
 
 class NotSignedIn(HTTPException):

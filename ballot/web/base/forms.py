@@ -1,8 +1,8 @@
 """Reads the forms that browsers send.
 
-A route describes its form as a struct with defaults, and names it in its `dependencies`:
+A route describes its form as a struct with defaults, and gets it as the dependency `form`:
 
-    @post("/office/outbox", dependencies=form_is(OutboxForm))
+    @post_form("/office/outbox", OutboxForm)
     async def outbox(form: NamedDependency[OutboxForm]) -> ...
 
 No value is an error here, since only the page can say what is wrong. The type of a field says how
@@ -17,13 +17,14 @@ from typing import Any, NewType, TypeAlias, TypeVar
 from urllib.parse import parse_qs
 
 import msgspec
-from litestar import Request
+from litestar import Request, post
 from litestar.datastructures import UploadFile
 from litestar.di import Provide
 from litestar.exceptions import ClientException
 
 from ballot.i18n.numbers import whole_number
 from ballot.office.ballot_size import BALLOT_FIELDS_MAX
+from ballot.web.base.guard import BODY_BYTES_MAX
 
 F = TypeVar("F", bound=msgspec.Struct)
 Form: TypeAlias = Mapping[str, Sequence[str]]
@@ -46,6 +47,15 @@ _READERS: Mapping[object, Callable[[Sequence[str]], object]] = {
     int: lambda sent: NO_NUMBER if (n := whole_number(sent[0].strip())) is None else n,
 }
 """The value of a field by its type, from all texts with its name. Without any: its default."""
+
+
+class ButtonForm(msgspec.Struct, frozen=True):
+    """What each button of an officer sends. `id` and `seen` are for `OfficerActions.act`."""
+
+    action: str = ""
+    id: str = ""
+    seen: str = ""
+    reason: str = ""
 
 
 async def form_data(request: Request[Any, Any, Any], what: str = "form") -> dict[str, list[str]]:
@@ -89,10 +99,19 @@ async def read_form(request: Request[Any, Any, Any], kind: type[F]) -> F:
     return as_struct(kind, texts, files)
 
 
-def form_is(kind: type[msgspec.Struct]) -> dict[str, Provide]:
-    """Returns the dependencies of a route that gets this struct as `form`."""
+def post_form(
+    path: str, kind: type[msgspec.Struct] | None, bytes_max: int = BODY_BYTES_MAX, **opt: Any
+) -> post:
+    """Decorates the route of a form. Without a `kind`, the route reads the form by itself."""
 
     async def form(request: Request[Any, Any, Any]) -> Any:
-        return await read_form(request, kind)
+        return kind and await read_form(request, kind)
 
-    return {"form": Provide(form)}
+    return post(
+        path,
+        dependencies={"form": Provide(form)},
+        include_in_schema=False,
+        opt=opt,
+        request_max_body_size=bytes_max,
+        status_code=200,
+    )

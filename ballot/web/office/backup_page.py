@@ -13,7 +13,7 @@ from typing import Any, cast
 from urllib.parse import unquote
 
 import msgspec
-from litestar import Request, Response, get, post
+from litestar import Request, Response, get
 from litestar.datastructures import UploadFile
 from litestar.di import NamedDependency
 
@@ -26,13 +26,8 @@ from ballot.office.database import OfficeError, StoredVote
 from ballot.office.draft.form import form_of
 from ballot.office.member_changes import settle
 from ballot.requests import OfficeStatus
-from ballot.web.base.access import (
-    FOR_EVERYBODY,
-    VOTE_PATH,
-    SignedInOfficer,
-    sign_in,
-)
-from ballot.web.base.forms import form_is, read_form
+from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer, sign_in
+from ballot.web.base.forms import post_form, read_form
 from ballot.web.base.guard import RESTORE_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download
 from ballot.web.office.context import Office
@@ -62,9 +57,7 @@ class RestoreForm(msgspec.Struct, frozen=True):
 
 @get(PATH, include_in_schema=False)
 async def backup_page(
-    office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    office: NamedDependency[Office], officer: CheckedOfficer, vote: CheckedVote
 ) -> Response[Any]:
     """Asks for a passphrase, and says what to keep."""
     return _page(office, officer, vote)
@@ -83,11 +76,11 @@ def _page(
     )
 
 
-@post(PATH, include_in_schema=False, status_code=200, dependencies=form_is(BackupForm))
+@post_form(PATH, BackupForm)
 async def backup_file(
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
     form: NamedDependency[BackupForm],
 ) -> Response[Any]:
     """Returns the locked file."""
@@ -114,19 +107,13 @@ async def backup_file(
 # ------------------------------------------------------------ at another site
 
 
-@get("/office/restore", include_in_schema=False, opt=FOR_EVERYBODY)
+@get("/office/restore", include_in_schema=False, needs_officer=False)
 async def restore_page(office: NamedDependency[Office]) -> Response[Any]:
     """Asks for a backup of another community, and for the officer's link."""
     return office.page("office_restore.html", problem="")
 
 
-@post(
-    "/office/restore",
-    include_in_schema=False,
-    opt=FOR_EVERYBODY,
-    status_code=200,
-    request_max_body_size=RESTORE_BYTES_MAX,
-)
+@post_form("/office/restore", None, RESTORE_BYTES_MAX, needs_officer=False)
 async def restore_form(
     request: Request[Any, Any, Any], office: NamedDependency[Office]
 ) -> Response[Any]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-import msgspec
 from litestar.exceptions import ClientException
 
 from ballot.election import messages as m
@@ -20,20 +19,15 @@ from ballot.office.actions import OfficerActions
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeError, StoredVote
 from ballot.report.action_words import ACTION_WORDS
-from ballot.web.base.forms import Form, as_struct
+from ballot.web.base.forms import ButtonForm, Form, as_struct
 
 COMMAND_OF_BUTTON: Final = {
     words.button.value: kind for kind, words in ACTION_WORDS.items() if words.button
 }
 
 
-class ActionForm(msgspec.Struct, frozen=True):
-    """The fields of each of these forms. `id` and `seen` are for `OfficerActions.act`."""
-
-    action: str = ""
-    id: str = ""
-    seen: str = ""
-    reason: str = ""
+class ActionForm(ButtonForm, frozen=True):
+    """The form of an action without input. The others replace `send`."""
 
     async def send(
         self, actions: OfficerActions, vote: StoredVote, known: Sequence[m.Officer]

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any, cast
 
 import msgspec
-from litestar import Litestar, Request, Response, get, post
+from litestar import Litestar, Request, Response, get
 from litestar.datastructures import State, UploadFile
 from litestar.di import NamedDependency, Provide
 
@@ -28,10 +28,8 @@ from ballot.report.html import (
     vote_style,
 )
 from ballot.web.base import jobs
-from ballot.web.base.access import (
-    SignedInOfficer,
-)
-from ballot.web.base.forms import form_is
+from ballot.web.base.access import SignedInOfficer
+from ballot.web.base.forms import post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX, Guard
 from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import NO_CACHE, html
@@ -90,13 +88,7 @@ async def count_page(
     return _page(request.app.state.community, officer)
 
 
-@post(
-    PATH,
-    include_in_schema=False,
-    status_code=200,
-    request_max_body_size=UPLOAD_BYTES_MAX,
-    dependencies=form_is(CountForm),
-)
+@post_form(PATH, CountForm, UPLOAD_BYTES_MAX)
 async def count_file(
     request: Request[Any, Any, Any],
     officer: NamedDependency[SignedInOfficer | None],

@@ -8,22 +8,16 @@ from typing import Any
 from litestar import Response, get
 from litestar.di import NamedDependency
 from litestar.enums import MediaType
-from litestar.exceptions import (
-    NotFoundException,
-    ServiceUnavailableException,
-)
+from litestar.exceptions import NotFoundException, ServiceUnavailableException
 from litestar.params import FromPath
 
 from ballot.i18n.language import say, say_count
-from ballot.office.database import StoredVote
 from ballot.office.members.proxies import sentences
 from ballot.report.minutes import MinutesQuestion, minutes, question
 from ballot.report.names import question_titles
 from ballot.report.sentences import answer, result_status
 from ballot.report.stages import AFTER_CLOSE
-from ballot.web.base.access import (
-    VOTE_PATH,
-)
+from ballot.web.base.access import VOTE_PATH, CheckedVote
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download
 from ballot.web.office.context import Office
 from ballot.web.public.election_pages import NO_HISTORY
@@ -35,9 +29,7 @@ from ballot.web.results.other_sites import OtherSites
 
 @get(f"{VOTE_PATH}/minutes", include_in_schema=False)
 async def minutes_file(
-    office: NamedDependency[Office],
-    counts: NamedDependency[Counts],
-    vote: NamedDependency[StoredVote],
+    office: NamedDependency[Office], counts: NamedDependency[Counts], vote: CheckedVote
 ) -> Response[Any]:
     """Returns the result, rules and history of all questions as one HTML file."""
     answers = await asyncio.gather(*(_question(office, counts, key) for key in vote.sealed))
@@ -61,7 +53,7 @@ async def export_file(
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
     exports: NamedDependency[Exports],
-    vote: NamedDependency[StoredVote],
+    vote: CheckedVote,
     number: FromPath[int],
 ) -> Response[Any]:
     """Returns a question for `ballot verify`, also of a vote by share, where others get none."""

@@ -7,7 +7,7 @@ from typing import Any
 from zoneinfo import available_timezones
 
 import msgspec
-from litestar import Request, Response, get, post, route
+from litestar import Request, Response, get, route
 from litestar.di import NamedDependency
 
 from ballot.election.messages import UNCHANGED, Paper
@@ -31,18 +31,9 @@ from ballot.office.draft.form import (
 from ballot.replication.messages import Record
 from ballot.report.names import ANSWERS, NOBODY
 from ballot.requests import VoterStatus
-from ballot.web.base.access import (
-    VOTE_PATH,
-    SignedInOfficer,
-)
+from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
 from ballot.web.base.cluster_reader import KnownElection
-from ballot.web.base.forms import (
-    NO_NUMBER,
-    Texts,
-    as_struct,
-    form_data,
-    form_is,
-)
+from ballot.web.base.forms import NO_NUMBER, Texts, as_struct, form_data, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
 from ballot.web.office.context import Office
@@ -95,25 +86,17 @@ def _page(
 
 @get(f"{VOTE_PATH}/paper", include_in_schema=False)
 async def draft_page(
-    office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    office: NamedDependency[Office], officer: CheckedOfficer, vote: CheckedVote
 ) -> Response[Any]:
     """The form of the ballot paper."""
     return go(f"/office/{vote.key}") if vote.sealed else _page(office, officer, vote, vote.paper)
 
 
-@post(
-    f"{VOTE_PATH}/paper",
-    include_in_schema=False,
-    status_code=200,
-    request_max_body_size=UPLOAD_BYTES_MAX,
-    dependencies=form_is(SentDraft),
-)
+@post_form(f"{VOTE_PATH}/paper", SentDraft, UPLOAD_BYTES_MAX)
 async def draft_form(
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
     form: NamedDependency[SentDraft],
 ) -> Response[Any]:
     """Saves the ballot paper, also an incomplete one, and adds, changes or removes questions."""
@@ -176,9 +159,9 @@ class _Preview(BallotPage):
 async def preview_page(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
+    officer: CheckedOfficer,
     writer_client: NamedDependency[WriterClient],
-    vote: NamedDependency[StoredVote],
+    vote: CheckedVote,
 ) -> Response[Any]:
     """The ballot as members will see it, and its second step, "Is this your ballot?"."""
     form = await form_data(request) if request.method == "POST" else {}

@@ -16,15 +16,13 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
-from litestar import Request, Response, get, post
+from litestar import Request, Response, get
 from litestar.di import NamedDependency
 from litestar.exceptions import NotFoundException
 
 from ballot.election.messages import Officer
 from ballot.i18n.language import current, later, say, say_count
-from ballot.office.actions import (
-    ORDER,
-)
+from ballot.office.actions import ORDER
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.draft.form import (
     BadDraft,
@@ -36,16 +34,9 @@ from ballot.office.draft.form import (
 )
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import may_seal
-from ballot.web.base.access import (
-    FOR_EVERYBODY,
-    NotSignedIn,
-    SignedInOfficer,
-    officer_of,
-    sign_in,
-    signed_in,
-)
+from ballot.web.base.access import NotSignedIn, SignedInOfficer, officer_of, sign_in, signed_in
 from ballot.web.base.cluster_reader import ClusterReader
-from ballot.web.base.forms import form_is
+from ballot.web.base.forms import post_form
 from ballot.web.base.fresh import page_timeout
 from ballot.web.base.responses import go
 from ballot.web.office.context import Office
@@ -71,7 +62,7 @@ def steps(done: int) -> list[tuple[str, str]]:
     ]
 
 
-@get("/office", include_in_schema=False, opt=FOR_EVERYBODY)
+@get("/office", include_in_schema=False, needs_officer=False)
 async def office_home(
     request: Request[Any, Any, Any], office: NamedDependency[Office]
 ) -> Response[Any]:
@@ -165,13 +156,7 @@ class HomeForm(msgspec.Struct, frozen=True, rename="kebab"):
     run_off: str = ""
 
 
-@post(
-    "/office",
-    include_in_schema=False,
-    opt=FOR_EVERYBODY,
-    status_code=200,
-    dependencies=form_is(HomeForm),
-)
+@post_form("/office", HomeForm, needs_officer=False)
 async def office_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],

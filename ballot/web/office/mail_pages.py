@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-from litestar import Response, get, post
+from litestar import Response, get
 from litestar.di import NamedDependency
 from litestar.exceptions import NotFoundException
 from litestar.params import FromQuery
@@ -38,11 +38,8 @@ from ballot.office.mail.smtp import members_of
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import check_versions
 from ballot.report.stages import stage_of
-from ballot.web.base.access import (
-    VOTE_PATH,
-    SignedInOfficer,
-)
-from ballot.web.base.forms import form_is
+from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
+from ballot.web.base.forms import ButtonForm, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
 from ballot.web.office.context import Office
@@ -64,12 +61,9 @@ STATES: dict[MailState, str] = {
 }
 
 
-class MailForm(msgspec.Struct, frozen=True):
+class MailForm(ButtonForm, frozen=True):
     """A mail for the members who read the language `to`, or a sample for `address`."""
 
-    action: str = ""
-    id: str = ""
-    seen: str = ""
     kind: str = ""
     to: str = ""
     subject: str = ""
@@ -160,8 +154,8 @@ def _needed(office: Office, more: int = 0) -> str:
 @get(PATH, include_in_schema=False)
 async def mail_page(
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
     kind: FromQuery[str] = "",
     to: FromQuery[str] = "",
 ) -> Response[Any]:
@@ -175,17 +169,11 @@ async def mail_page(
     return _page(office, officer, vote, view, chosen, text, to)
 
 
-@post(
-    PATH,
-    include_in_schema=False,
-    status_code=200,
-    request_max_body_size=UPLOAD_BYTES_MAX,
-    dependencies=form_is(MailForm),
-)
+@post_form(PATH, MailForm, UPLOAD_BYTES_MAX)
 async def mail_form(
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
     form: NamedDependency[MailForm],
 ) -> Response[Any]:
     """Sends a sample to the officer, or the mail to everybody who should get it."""
@@ -364,19 +352,15 @@ def _shown(
 
 @get("/office/outbox", include_in_schema=False)
 async def outbox(
-    office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    key: FromQuery[str] = "",
+    office: NamedDependency[Office], officer: CheckedOfficer, key: FromQuery[str] = ""
 ) -> Response[Any]:
     """All mails of this site, the newest first. Codes are hidden: who has one can vote with it."""
     return await _outbox(office, officer, key)
 
 
-@post("/office/outbox", include_in_schema=False, status_code=200, dependencies=form_is(OutboxForm))
+@post_form("/office/outbox", OutboxForm)
 async def outbox_with_links(
-    office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    form: NamedDependency[OutboxForm],
+    office: NamedDependency[Office], officer: CheckedOfficer, form: NamedDependency[OutboxForm]
 ) -> Response[Any]:
     """The mails of one vote with their links. Its history says who has got them."""
     vote = await office.admitted(officer, form.key)

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-from litestar import Request, Response, get, post
+from litestar import Request, Response, get
 from litestar.di import NamedDependency
 from litestar.exceptions import ClientException
 from litestar.params import FromQuery
@@ -35,11 +35,8 @@ from ballot.report.html import fill, safe
 from ballot.report.names import printable
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES
-from ballot.web.base.access import (
-    VOTE_PATH,
-    SignedInOfficer,
-)
-from ballot.web.base.forms import Texts, form_is, read_form
+from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
+from ballot.web.base.forms import ButtonForm, Texts, post_form, read_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download, go
 from ballot.web.office.context import Office
@@ -53,20 +50,16 @@ WIDTHS = (28, 32, 24, 60, 60)
 _NUMBER = re.compile(r"member(\d{1,9})")
 
 
-class MembersForm(msgspec.Struct, frozen=True):
+class MembersForm(ButtonForm, frozen=True):
     """A change of the list after sealing. `texts` has the mark of each chosen member."""
 
-    action: str = ""
-    id: str = ""
-    seen: str = ""
-    reason: str = ""
     find: str = ""
     text: str = ""
     name: str = ""
     address: str = ""
     share: str = ""
     returned: bool = False
-    texts: Texts = {}
+    texts: Texts = msgspec.field(default_factory=dict)
 
 
 class LinksForm(msgspec.Struct, frozen=True):
@@ -231,8 +224,8 @@ def search_text(member: Member) -> str:
 @get(f"{VOTE_PATH}/members", include_in_schema=False)
 async def members_page(
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
     page: FromQuery[int] = 1,
     read: FromQuery[str] = "",
 ) -> Response[Any]:
@@ -244,17 +237,12 @@ async def members_page(
     return _list_page(office, officer, vote, page=page)
 
 
-@post(
-    f"{VOTE_PATH}/members",
-    include_in_schema=False,
-    status_code=200,
-    request_max_body_size=UPLOAD_BYTES_MAX,
-)
+@post_form(f"{VOTE_PATH}/members", None, UPLOAD_BYTES_MAX)
 async def members_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
 ) -> Response[Any]:
     """Takes a new list before sealing; after it, changes single members."""
     if vote.sealed:
@@ -361,13 +349,11 @@ async def _change(
 # ------------------------------------------------------------ links on paper
 
 
-@post(
-    f"{VOTE_PATH}/links", include_in_schema=False, status_code=200, dependencies=form_is(LinksForm)
-)
+@post_form(f"{VOTE_PATH}/links", LinksForm)
 async def links(
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
     form: NamedDependency[LinksForm],
 ) -> Response[Any]:
     """The links as a table or as letters. The history says who has got them."""

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-from litestar import Response, get, post
+from litestar import Response, get
 from litestar.di import NamedDependency
 
 from ballot.client import Elections, new_id
@@ -30,11 +30,8 @@ from ballot.office.paper_ballots import (
 )
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.web.base import jobs
-from ballot.web.base.access import (
-    VOTE_PATH,
-    SignedInOfficer,
-)
-from ballot.web.base.forms import Files, Texts, form_is
+from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
+from ballot.web.base.forms import ButtonForm, Files, Texts, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import go
@@ -53,19 +50,15 @@ NEEDS: dict[Kind, str] = {
 }
 
 
-class PaperBallotsForm(msgspec.Struct, frozen=True):
+class PaperBallotsForm(ButtonForm, frozen=True):
     """Marks a `member`, or enters the `box`: `texts` has its totals, and `files` its tables."""
 
-    action: str = ""
-    id: str = ""
-    seen: str = ""
-    reason: str = ""
     find: str = ""
     member: str | None = None
     box: str = ""
     given: str = ""
-    texts: Texts = {}
-    files: Files = {}
+    texts: Texts = msgspec.field(default_factory=dict)
+    files: Files = msgspec.field(default_factory=dict)
 
 
 class PaperVoterRow(msgspec.Struct, frozen=True):
@@ -199,9 +192,7 @@ async def _page(
 
 @get(PATH, include_in_schema=False)
 async def paper_ballots_page(
-    office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    office: NamedDependency[Office], officer: CheckedOfficer, vote: CheckedVote
 ) -> Response[Any]:
     """Shows who votes on paper, and the place to enter the box."""
     if not vote.sealed:
@@ -209,17 +200,11 @@ async def paper_ballots_page(
     return await _page(office, officer, vote)
 
 
-@post(
-    PATH,
-    include_in_schema=False,
-    status_code=200,
-    request_max_body_size=UPLOAD_BYTES_MAX,
-    dependencies=form_is(PaperBallotsForm),
-)
+@post_form(PATH, PaperBallotsForm, UPLOAD_BYTES_MAX)
 async def paper_ballots_form(
     office: NamedDependency[Office],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
     form: NamedDependency[PaperBallotsForm],
 ) -> Response[Any]:
     """Marks a member who votes on paper, or enters what was in the box."""

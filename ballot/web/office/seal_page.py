@@ -6,10 +6,7 @@ from typing import Any
 
 from litestar import Response
 
-from ballot.election.messages import (
-    Definition,
-    ElectionClosed,
-)
+from ballot.election.messages import Definition, ElectionClosed
 from ballot.election.vote import Vote
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import when
@@ -19,13 +16,11 @@ from ballot.office.database import StoredVote
 from ballot.office.draft.form import BadDraft, definitions, motion_buttons
 from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
 from ballot.office.members.share_column import total
-from ballot.office.sealing import check_paper, create, freeze, may_seal
+from ballot.office.sealing import check_draft, create, freeze, may_seal
 from ballot.report.conditions import conditions
 from ballot.report.names import with_usual_answers
 from ballot.report.sentences import method_sentences
-from ballot.web.base.access import (
-    SignedInOfficer,
-)
+from ballot.web.base.access import SignedInOfficer
 from ballot.web.office.context import Office
 from ballot.web.office.home import steps
 from ballot.web.voting import voter_texts as texts
@@ -101,7 +96,7 @@ async def seal(office: Office, officer: SignedInOfficer, vote: StoredVote, revis
     """Seals a vote, or continues after an interruption. Raises OfficeError."""
     async with office.elections(office.token) as cluster, office.elections(officer.token) as own:
         if not vote.sealed:
-            await check_paper(cluster, vote)
+            await check_draft(cluster, vote)
             opening = await holders(office.sites) if vote.secrecy == "secret" else ()
             vote = freeze(office.store, vote.key, revision, officer.name, opening)
         await create(office.store, vote, cluster, own)

@@ -8,17 +8,14 @@ from contextlib import suppress
 from typing import Any
 
 import msgspec
-from litestar import Request, Response, get, post
+from litestar import Request, Response, get
 from litestar.di import NamedDependency
 from litestar.params import FromQuery
 
 from ballot.client import Elections, new_id
 from ballot.cluster.topology import parse_node
 from ballot.election.candidates import present, with_names
-from ballot.election.messages import (
-    CountSlips,
-    SkipCommunity,
-)
+from ballot.election.messages import CountSlips, SkipCommunity
 from ballot.election.quorum import quorum_number
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import listing, when, whole_number
@@ -37,12 +34,9 @@ from ballot.report.action_words import ACTION_WORDS
 from ballot.report.names import candidate_names, visible
 from ballot.report.sentences import answer
 from ballot.report.shares import members_sentence
-from ballot.web.base.access import (
-    VOTE_PATH,
-    SignedInOfficer,
-)
+from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
 from ballot.web.base.cluster_reader import KnownElection
-from ballot.web.base.forms import NO_NUMBER, as_struct, form_data
+from ballot.web.base.forms import NO_NUMBER, ButtonForm, as_struct, form_data, post_form
 from ballot.web.base.jobs import CountError
 from ballot.web.base.responses import go
 from ballot.web.office.buttons import COMMAND_OF_BUTTON, action_form
@@ -69,13 +63,10 @@ ASKED_WITH = {**COMMAND_OF_BUTTON, "skip": SkipCommunity, "count_slips": CountSl
 """The buttons that the page replaces while their request waits."""
 
 
-class VoteForm(msgspec.Struct, frozen=True):
+class VoteForm(ButtonForm, frozen=True):
     """Seals or deletes a draft, or answers a request. `buttons` has the other forms of the page."""
 
-    action: str = ""
     revision: int = NO_NUMBER
-    id: str = ""
-    seen: str = ""
     shown: str = ""
 
 
@@ -302,8 +293,8 @@ async def _show(
 async def vote_page(
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
     read: FromQuery[str] = "",
 ) -> Response[Any]:
     """The state of the vote, and the next step. `read`: the revision of the list just checked."""
@@ -312,13 +303,13 @@ async def vote_page(
     return await _show(office, counts, officer, vote, say(LOOK_AGAIN) if read else "")
 
 
-@post(VOTE_PATH, include_in_schema=False, status_code=200)
+@post_form(VOTE_PATH, None)
 async def vote_form(
     request: Request[Any, Any, Any],
     office: NamedDependency[Office],
     counts: NamedDependency[Counts],
-    officer: NamedDependency[SignedInOfficer],
-    vote: NamedDependency[StoredVote],
+    officer: CheckedOfficer,
+    vote: CheckedVote,
 ) -> Response[Any]:
     """Carries out what a button says."""
     sent = await form_data(request)

@@ -134,7 +134,7 @@ def test_each_route_passes_the_check_and_only_signing_in_needs_no_officer(closed
     app = site.pages(closed.office.reader, site.OFFICE_ROUTES, sites={}, office=closed.office)
     handlers = [(route.path, each) for route in app.routes for each in route.route_handlers]
     assert {each.resolve_before_request() for _, each in handlers} == {app.before_request}
-    for_all = {path for path, each in handlers if each.opt == access.FOR_EVERYBODY}
+    for_all = {path for path, each in handlers if "needs_officer" in each.opt}
     assert for_all == {"/office", "/office/restore"}
 
 

@@ -7,7 +7,7 @@ import pytest
 
 pytest.importorskip("litestar")
 
-from litestar import Litestar, post
+from litestar import Litestar
 from litestar.datastructures import UploadFile
 from litestar.di import NamedDependency
 from litestar.testing import TestClient
@@ -19,7 +19,7 @@ from ballot.web.base.forms import (
     Texts,
     Verbatim,
     as_struct,
-    form_is,
+    post_form,
 )
 
 
@@ -38,12 +38,12 @@ class WithFiles(msgspec.Struct):
     files: Files = {}
 
 
-@post("/plain", dependencies=form_is(Plain))
+@post_form("/plain", Plain)
 async def plain(form: NamedDependency[Plain]) -> str:
     return form.name
 
 
-@post("/files", dependencies=form_is(WithFiles))
+@post_form("/files", WithFiles)
 async def with_files(form: NamedDependency[WithFiles]) -> list[object]:
     return [form.file and (await form.file.read()).decode(), form.texts, sorted(form.files)]
 

@@ -15,7 +15,7 @@ from ballot.files.lists import people
 from ballot.office import backup
 from ballot.office.ballot_size import CANDIDATES_THAT_FIT
 from ballot.office.draft.election_file import QUESTIONS_MAX, BadFile, read_election_file
-from ballot.office.draft.form import PAPER_CHARS_MAX, BadDraft, DraftForm, QuestionForm, definitions
+from ballot.office.draft.form import DRAFT_CHARS_MAX, BadDraft, DraftForm, QuestionForm, definitions
 from tests.ballot.office.mails import KEY, member, sample_vote
 
 pytest.importorskip("litestar")
@@ -114,7 +114,7 @@ def test_no_question_is_added_to_fifty_and_a_stored_one_can_be_removed(ann):
 
 def test_a_paper_that_is_too_large_for_a_draft_stays_in_the_form(ann):
     client, store = ann
-    before, paper = store.vote(KEY), paper_with(about="z" * PAPER_CHARS_MAX)
+    before, paper = store.vote(KEY), paper_with(about="z" * DRAFT_CHARS_MAX)
     page = send(ann, paper).text
     assert "the limit is 200,000" in page and paper.about in page and store.vote(KEY) == before
     store.save(replace(before, paper=paper))
@@ -124,7 +124,7 @@ def test_a_paper_that_is_too_large_for_a_draft_stays_in_the_form(ann):
 
 
 def test_the_largest_question_fits_into_a_command():
-    name = "🗳" * (PAPER_CHARS_MAX // CANDIDATES_MAX - 3) + "{}"
+    name = "🗳" * (DRAFT_CHARS_MAX // CANDIDATES_MAX - 3) + "{}"
     (question,) = definitions(paper_with(ranking(CANDIDATES_MAX, name)), KEY).values()
     assert question.contest.candidates[-1].id == "no-name-1000"
     assert len(msgspec.json.encode(question)) < 0.9 * COMMAND_BYTES_MAX
