@@ -31,6 +31,7 @@ from msgspec.structs import replace
 from ballot.election import candidates, opening, paper_ballots
 from ballot.election.action_rules import ACTION_RULES
 from ballot.election.codes import code_hash
+from ballot.election.combinations import rule_against
 from ballot.election.counting.ties import decision_fault
 from ballot.election.envelopes import INFORMAL, choice_of, voter_hash
 from ballot.election.messages import (
@@ -313,10 +314,8 @@ def _create(state: Election, command: CreateElection, header: EventHeader) -> Ev
         fault = officers_fault(definition.officers)
         if not definition.paper:
             fault = "officers need the number and the hash of all codes: `paper`"
-    elif fault is None and definition.contest.rules.tie == "officers":
-        fault = "only an election with officers can leave ties to them"
-    elif fault is None and definition.by_share:
-        fault = "votes by share need officers: make the vote in a browser"
+    elif fault is None:
+        fault = rule_against(definition, "no officers")
     if fault is not None:
         return _refuse(command, "bad_definition", fault)
     if definition.officers and command.actor not in {each.name for each in definition.officers}:
@@ -432,10 +431,6 @@ def _change_status(state: Election, command: StatusCommand, header: EventHeader)
 
 
 INCOMPLETE = "the list of voters is not complete; add all of them again"
-NO_PAPER_BY_SHARE = (
-    "by share, a ballot on paper would need its share, which names the owner: who has no phone can"
-    " vote at a tablet in the hall, with the printed letter"
-)
 SLIPS_MISSING = "some members vote on paper: enter their ballots, which also closes the vote"
 
 
@@ -491,10 +486,10 @@ CANNOT_WITHDRAW = (
 def _on_paper(
     state: Election, command: GiveSlips | CountSlips, header: EventHeader
 ) -> Event | Refused:
-    if not has_codes(state):
+    if state.definition is None or not has_codes(state):
         return _refuse(command, "bad_state", "only members with codes can vote on paper")
-    if by_share(state):
-        return _refuse(command, "bad_state", NO_PAPER_BY_SHARE)
+    if rule := rule_against(state.definition, "paper ballots"):
+        return _refuse(command, "bad_state", rule)
     if _is_incomplete(state):
         return _refuse(command, "bad_state", INCOMPLETE)
     if isinstance(command, GiveSlips):

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from ballot.election import majorities
+from ballot.election.combinations import rule_against
 from ballot.election.messages import (
     SCORE_MAX,
     UNKNOWN_CANDIDATE,
@@ -124,7 +125,7 @@ def definition_fault(definition: Definition) -> str | None:
         or _rules_fault(contest)
         or _codes_fault(definition)
         or _secrecy_fault(definition)
-        or (_share_fault(definition) if definition.by_share else None)
+        or rule_against(definition)
     )
 
 
@@ -161,19 +162,6 @@ def _secrecy_fault(definition: Definition) -> str | None:
             return fault
     if len({each.key for each in holders if len(each.key) == PUBLIC_KEY_BYTES}) != HOLDERS:
         return "each community that opens envelopes needs a key of its own"
-    return None
-
-
-def _share_fault(definition: Definition) -> str | None:
-    """Checks what is not possible if members have different numbers of votes."""
-    if definition.secrecy == "secret":
-        return "a secret vote by share is not possible: a rare share names its owner"
-    if definition.contest.method.startswith("stv"):
-        return "STV takes whole votes only, and not shares; choose another method"
-    if definition.contest.rules.tie == "officers":
-        return "by share, a lot decides ties: the history would say that two sums are equal"
-    if definition.contest.rules.threshold or definition.contest.rules.quorum:
-        return "by share, a motion has majorities and quorums, such as 2/3 of votes"
     return None
 
 
