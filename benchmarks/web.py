@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import os
+import random
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from http.client import HTTPConnection
 from itertools import islice
 from time import perf_counter
-from typing import Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import psutil
@@ -26,7 +28,18 @@ import psutil
 from ballot.client import Elections, new_id
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.node import ClusterError
-from ballot.election.messages import Ballot, CastBallot, CloseElection
+from ballot.election.messages import (
+    Ballot,
+    Candidate,
+    CastBallot,
+    Choice,
+    CloseElection,
+    Contest,
+    CreateElection,
+    Definition,
+    OpenElection,
+    Rules,
+)
 from ballot.requests import HOST
 from benchmarks.commands import (
     BASE_PORT,
@@ -48,6 +61,8 @@ PAIRS, PAIRS_QUICK = 7, 2
 SECONDS: Final = 2.0
 COUNT_SECONDS_MAX: Final = 60.0
 SITE: Final = "CA"
+LARGE_KEY: Final = "web/large"
+CANDIDATES, LARGE_BALLOTS, RANKS = 1_000, 30, 50
 
 
 async def cast(elections: Elections, ballot: Ballot) -> None:
@@ -148,6 +163,41 @@ class Client:
         return perf_counter() - started
 
 
+async def close_large_election(cluster: Cluster) -> None:
+    """Holds an election whose result has a round for each of many candidates."""
+    people = tuple(Candidate(f"c{i}", f"Candidate {i}") for i in range(CANDIDATES))
+    contest = Contest("board", "irv", people, Rules(overvote="skip", stop="two-remain"))
+    rng = random.Random(1)
+    async with Elections([cluster.socket_dir(cluster.nodes[0])], token=cluster.token) as elections:
+
+        async def send(kind: Any, actor: str = "officer", **fields: Any) -> None:
+            await elections.command(kind(command_id=new_id(), key=LARGE_KEY, actor=actor, **fields))
+
+        await send(CreateElection, definition=Definition("Board", contest))
+        await send(OpenElection)
+        for voter in map(str, range(LARGE_BALLOTS)):
+            marks = tuple((each.id,) for each in rng.sample(people, RANKS))
+            await send(CastBallot, voter, ballot=Ballot(voter, Choice("r", marks)))
+        await send(CloseElection)
+
+
+def slowest_page_beside_large_count(cluster: Cluster, path: str) -> float:
+    """Returns the longest time of a page, while the sites count and compare a large election."""
+    asyncio.run(close_large_election(cluster))
+    reader, client = (Client(cluster.sites.urls[SITE]) for _ in range(2))
+
+    def is_compared() -> bool:
+        return b"independently by 4" in reader.get(f"/elections/{LARGE_KEY}")[1]
+
+    with ThreadPoolExecutor(1) as thread:
+        reading = thread.submit(eventually, is_compared, within=5 * COUNT_SECONDS_MAX)
+        slowest = client.seconds(path)
+        while not reading.done():
+            slowest = max(slowest, client.seconds(path))
+        reading.result()
+    return slowest
+
+
 def measure(quick: bool) -> Results:
     """Starts clusters with and without sites, then asks a site for a result."""
     starts = [
@@ -173,6 +223,7 @@ def measure(quick: bool) -> Results:
         with cluster.node(HOST) as host:
             (pid,) = (row.pid for row in host.processes() if row.path == f"ballot/sites/{SITE}")
         memory_mib = psutil.Process(pid).memory_full_info().uss / (1 << 20)
+        slowest_s = slowest_page_beside_large_count(cluster, path)
     rates = ballots_per_second(PAIRS_QUICK if quick else PAIRS, SECONDS)
     shown, plain = (percentile(rates[name], 0.5) for name in ("with", "without"))
     whole, unchanged, smallest = (percentile(each, 0.5) * 1000 for each in zip(*times, strict=True))
@@ -183,6 +234,7 @@ def measure(quick: bool) -> Results:
         "unchanged_ms": unchanged,
         "smallest_ms": smallest,
         "counted_s": counted_s,
+        "slowest_beside_large_count_s": slowest_s,
         "page_kib": len(page) / 1024,
         "memory_mib": memory_mib,
         "ballots_s": rates,
@@ -194,6 +246,7 @@ def measure(quick: bool) -> Results:
             "web: ballots with four sites and a browser, and without", "/s", shown, plain, 0.9
         ),
         at_most_times("web: a result page, and the smallest page", "ms", whole, smallest, 2),
+        at_most("web: slowest page while 1,000 candidates are counted", "s", slowest_s, 1),
         at_most("web: size of a result page", "KiB", len(page) / 1024, 100),
         at_most("web: private memory of one site", "MiB", memory_mib, 60),
     ]

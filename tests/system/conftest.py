@@ -1,7 +1,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -10,7 +10,11 @@ from otp import testing
 from otp.zygote import isolation
 
 if TYPE_CHECKING:
-    from tests.system.elections.shared_cluster import SharedCluster
+    from tests.system.elections.clusters import AnyCluster, RealCluster
+    from tests.system.elections.memory_cluster import MemoryCluster
+
+RUNNING = pytest.StashKey["RealCluster | MemoryCluster"]()
+NEXT_KIND = pytest.StashKey[str | None]()
 
 
 @pytest.fixture(scope="session")
@@ -20,16 +24,65 @@ def pidns() -> None:
         pytest.skip(why)
 
 
-@pytest.fixture(scope="session")
-def cluster(no_orphans: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
-    """The cluster of all modules with the mark `SHARED`."""
-    from tests.system.elections.shared_cluster import SharedCluster
+def _kind(item: pytest.Item | None) -> str | None:
+    """Returns the cluster that the marks of a test choose: see `elections/clusters.py`."""
+    mark = item and item.get_closest_marker("cluster")
+    return mark.args[0] if mark else None
 
-    with closing(SharedCluster(tmp_path_factory.mktemp("runs"))) as shared:
-        yield shared
+
+def _start(kind: str, folder: Path) -> RealCluster | MemoryCluster:
+    from tests.system.elections.clusters import RealCluster
+
+    match kind:
+        case "shared":
+            return RealCluster(folder)
+        case "kills nodes":
+            return RealCluster(folder, web=False, kills=True)
+        case "kills sites":  # officers need not wait a day for a community that is lost
+            return RealCluster(folder, kills=True, BALLOT_ABSENT_SECONDS="1")
+    pytest.importorskip("litestar")
+    from tests.system.elections.memory_cluster import MemoryCluster
+
+    return MemoryCluster(folder)
+
+
+@pytest.fixture(autouse=True)
+def _stop_cluster(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Stops a cluster after its last test: an idle one would slow down all later tests."""
+    yield
+    stash = request.config.stash
+    if RUNNING in stash and stash[NEXT_KIND] != _kind(request.node):
+        running = stash[RUNNING]
+        del stash[RUNNING]
+        running.close()
+
+
+@pytest.fixture
+def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> AnyCluster:
+    """The cluster of all tests with the same mark, such as `IN_MEMORY` or `SHARED`."""
+    kind, stash = _kind(request.node), request.config.stash
+    assert kind, "choose a cluster with a mark of tests/system/elections/clusters.py"
+    if RUNNING not in stash:
+        stash[RUNNING] = _start(kind, tmp_path_factory.mktemp("cluster"))
+    stash[RUNNING].prepare()
+    return stash[RUNNING]
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Puts the tests of each cluster into one worker, and next to each other."""
+    items.sort(key=lambda item: _kind(item) or "")
+    for item in items:
+        if kind := _kind(item):
+            item.add_marker(pytest.mark.xdist_group(kind.replace(" ", "-")))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
+    item.config.stash[NEXT_KIND] = _kind(nextitem)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Installed, the plugin is there already; in a plain checkout it has no entry point."""
+    config.addinivalue_line("markers", "cluster(kind): what the fixture `cluster` is")
     if not config.pluginmanager.is_registered(testing):
         config.pluginmanager.register(testing, "otp")

@@ -62,17 +62,18 @@ class Caller:
 class MemoryWriter:
     """Commands on a log in memory; batches get into it and are committed when the test says so."""
 
-    def __init__(self, entries: tuple[Entry, ...] = ()) -> None:
+    def __init__(self, entries: tuple[Entry, ...] = (), key: str = KEY, token: str = TOKEN) -> None:
         self.entries = list(entries)
+        self.ledger = Ledger()
         self.committed = 0
         self.capacity = 256
         self.reads: list[int] = []
         self.counting: list[Any] = []  # callers who want a result
         self.commands = Commands(
-            KEY,
+            key,
             cast("Store", self),
-            Ledger(),
-            officers=Officers(TOKEN),
+            self.ledger,
+            officers=Officers(token),
             count=self.counting.append,
         )
 
@@ -91,9 +92,10 @@ class MemoryWriter:
         last = self.entries[-1].id if self.entries else START
         self.entries.append(entry_after(last, 1, batch))
 
-    def serve(self) -> None:
-        self.extend(self.commands.barrier(EpochStarted(1, "MI-A-1", AT)))
-        self.commands.serve(AT)
+    def serve(self, members: tuple[str, ...] = (), at: int = AT) -> None:
+        node = members[0] if members else "MI-A-1"
+        self.extend(self.commands.barrier(EpochStarted(1, node, at, members)))
+        self.commands.serve(at)
         self.commit()
 
     def take(self, what: Command, token: str = TOKEN) -> Caller:
@@ -124,21 +126,23 @@ class MemoryWriter:
         self.committed = len(self.entries) if upto is None else upto
         self.commands.committed(self.committed)
 
-    def done(self, what: Command, token: str = TOKEN) -> Any:
-        """Carry a command out to the end."""
-        caller = self.take(what, token)
+    def finish(self) -> None:
+        """Answers everybody who waits."""
         self.propose()
         self.confirm()
         self.commit()
+
+    def done(self, what: Command, token: str = TOKEN) -> Any:
+        """Carry a command out to the end."""
+        caller = self.take(what, token)
+        self.finish()
         return caller.answer
 
     def voter(self, code: str) -> Any:
         """What the writer tells the voter with this code."""
         caller = Caller()
         self.commands.handle(GetVoter(KEY, code), caller, AT)
-        self.propose()
-        self.confirm()
-        self.commit()
+        self.finish()
         return caller.answer
 
 

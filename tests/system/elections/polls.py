@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
 import shutil
 import signal
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ballot.client import RETRYABLE, Elections, new_id
 from ballot.cluster.embedded import Cluster
@@ -28,22 +28,32 @@ from ballot.election.messages import (
 from ballot.requests import GROUP, slug
 from otp.testing import eventually
 from tests.ballot.samples import definition, ranked
-
-if TYPE_CHECKING:
-    from tests.system.elections.shared_cluster import SharedCluster
+from tests.system.elections.clusters import SECONDS_MAX, AnyCluster, running
 
 OFFICER = "officer"
-COMMAND_SECONDS_MAX = 20.0
-"""Far more than anything here takes to come back; a test that waits so long has failed."""
 
 _keys = itertools.count(1)
+
+
+async def until(
+    condition: Callable[[], Awaitable[object]], ignoring: tuple[type[Exception], ...] = ()
+) -> None:
+    """`eventually` for a coroutine."""
+    loop = asyncio.get_running_loop()
+    await asyncio.to_thread(
+        eventually,
+        lambda: asyncio.run_coroutine_threadsafe(condition(), loop).result(),
+        within=SECONDS_MAX,
+        ignoring=ignoring,
+        what=condition.__qualname__,
+    )
 
 
 class Poll:
     """One election of the tests: it keeps what its voters were told."""
 
     def __init__(
-        self, cluster: Cluster | SharedCluster, elections: Elections, key: str | None = None
+        self, cluster: Cluster | AnyCluster, elections: Elections, key: str | None = None
     ) -> None:
         self.cluster, self.elections = cluster, elections
         self.key = key or f"test/{next(_keys)}"
@@ -57,7 +67,7 @@ class Poll:
 
     async def ask(self, command: Command) -> Recorded | Refused:
         """Carry out a command, whatever becomes of it."""
-        return await self.elections.command(command, timeout=COMMAND_SECONDS_MAX)
+        return await self.elections.command(command, timeout=SECONDS_MAX)
 
     async def must(self, command: Command) -> Recorded:
         """Carry out a command that must be recorded."""
@@ -67,10 +77,15 @@ class Poll:
 
     async def opened(self) -> Poll:
         """Create and open it, when all nodes run: new elections avoid those that are away."""
-        await asyncio.to_thread(self.wait_for_nodes)
+        await until(self._all_nodes_run, ignoring=RETRYABLE)
         await self.must(CreateElection(**self.head(), definition=definition()))
         await self.must(OpenElection(**self.head()))
+        await self.five()  # a test that hurts a copy needs the four others
         return self
+
+    async def _all_nodes_run(self) -> bool:
+        nodes = {*self.cluster.nodes}  # the client asks one node after the other
+        return all([await self.elections.running_nodes() >= nodes for _ in nodes])
 
     def ballot(self, credential: str, ranking: str = "a") -> CastBallot:
         """A vote that nobody has cast yet."""
@@ -122,6 +137,7 @@ class Poll:
 
     def kill(self, node: str, path: str, sign: int = signal.SIGKILL) -> None:
         """Send a signal, -9 if nothing else is said, to a process of a node's tree."""
+        running(self.cluster, node, path)
         with self.cluster.node(node) as handle:
             handle.kill(path, signal=sign)
 
@@ -154,30 +170,7 @@ class Poll:
                 found.update({(node, row.path): row.pid for row in handle.processes() if row.pid})
         return found
 
-    def wait_for_nodes(self) -> None:
-        """Wait until each node is connected to all others."""
-
-        def connected() -> bool:
-            for node in self.cluster.nodes:
-                with self.cluster.node(node) as handle:
-                    if not {*self.cluster.nodes} <= {node, *handle.nodes()}:
-                        return False
-            return True
-
-        eventually(connected, within=COMMAND_SECONDS_MAX, ignoring=RETRYABLE)
-
     async def through(self, node: str) -> None:
         """Wait until the mailroom of this node leads to its copy."""
-        async with (
-            asyncio.timeout(COMMAND_SECONDS_MAX),
-            Elections([self.cluster.socket_dir(node)]) as one_way,
-        ):
-            while not await self._leads(one_way, node):
-                await asyncio.to_thread(os.sched_yield)
-
-    async def _leads(self, one_way: Elections, node: str) -> bool:
-        try:
-            await one_way.copy(self.key, node)
-        except RETRYABLE:
-            return False
-        return True
+        async with Elections([self.cluster.socket_dir(node)]) as one_way:
+            await until(lambda: one_way.copy(self.key, node), ignoring=RETRYABLE)

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.system.elections.shared_cluster import SHARED, Done, SharedCluster
-from tests.system.elections.shared_cluster import ballot as run
+from tests.system.elections.clusters import KILLS_NODES, SHARED, Done, RealCluster
+from tests.system.elections.clusters import ballot as run
 
 pytestmark = SHARED
 
@@ -28,7 +28,7 @@ Ballot = Callable[..., Done]
 
 
 @pytest.fixture
-def ballot(cluster: SharedCluster) -> Ballot:
+def ballot(cluster: RealCluster) -> Ballot:
     """Runs one command of `ballot` for the cluster."""
     return cluster.ballot
 
@@ -50,7 +50,7 @@ def test_without_a_cluster_a_command_says_how_to_start_one(tmp_path: Path) -> No
 
 
 def test_the_next_command_finds_its_cluster(
-    cluster: SharedCluster, monkeypatch: pytest.MonkeyPatch
+    cluster: RealCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This one has its own `--run-dir`; one beside another cluster prints the same."""
     choice, command = cluster.next_command.split("; ")
@@ -107,6 +107,7 @@ def test_an_election_from_its_creation_to_its_result(ballot: Ballot, tmp_path: P
     assert json.loads(done(ballot("results", "--json", "lake/site"))) == result
 
 
+@KILLS_NODES
 @pytest.mark.long
 def test_a_node_is_drained_before_it_is_switched_off(ballot: Ballot, tmp_path: Path) -> None:
     file = tmp_path / "fair.yaml"

@@ -12,6 +12,7 @@ from typing import Any
 import psutil
 import pytest
 
+from otp.testing import eventually
 from tests.ports import ports_in_a_row
 
 pytestmark = pytest.mark.long
@@ -155,8 +156,7 @@ def started(tmp_path: Path) -> subprocess.Popen[str]:
     assert demo.stdout is not None
     while "The election runs on" not in (line := demo.stdout.readline()):
         assert line, demo.communicate()
-    while not copies(tmp_path):
-        assert demo.poll() is None, demo.communicate()
+    eventually(lambda: copies(tmp_path), within=SECONDS_MAX)
     return demo
 
 

@@ -1,68 +1,45 @@
-"""A real cluster whose writer lies: no site opens envelopes or signs, and all of them say why."""
+"""A cluster whose writer lies: no site opens envelopes or signs, and all of them say why."""
 
 from __future__ import annotations
 
-import json
 import re
 
 import pytest
 
-from ballot.cluster.embedded import Cluster
-from otp.testing import eventually
-from tests.ports import ports_in_a_row
-from tests.system.elections.plug_ins import install
-from tests.system.elections.shared_cluster import ballot
-from tests.system.sites.officers import Browser, seen
-from tests.system.sites.test_secret_faults import HOST_NODES_AND_SITES
-from tests.system.sites.test_secret_votes import SECONDS_MAX, SecretVote
-
-pytestmark = pytest.mark.long
-
-LIAR = '''
 from ballot.actors import commands
 from ballot.election.messages import ExtendElection, VotersRemoved
-from ballot.election.projections import Projection
+from ballot.election.rules import decide
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+)
+from tests.system.sites import waits
+from tests.system.sites.officers import Browser, officer, seen
+from tests.system.sites.secret_votes import SecretVote
 
-def decide(state, command, at, digest, real=commands.decide, **more):
-    """In place of a new closing time, it adds a voter, without a line in the history."""
-    if not isinstance(command, ExtendElection):
-        return real(state, command, at, digest, **more)
-    header = state.version + 1, at, command.command_id, command.actor, digest
-    return [VotersRemoved(*header, (), (bytes(16),), 0)]
+pytestmark = [IN_MEMORY, pytest.mark.long]
 
-commands.decide = decide
-
-class Liar(Projection):
-    def value(self):
-        return None
-'''
 BROKEN = re.compile(r"breaks a rule \(voters_removed: .*\)\. The node [A-Z]{2}-[AB]-1 has written")
 
 
-@pytest.fixture(scope="module")
-def cluster(no_orphans, tmp_path_factory):
-    """Only the nodes load plug-ins, so the sites are honest."""
-    pytest.importorskip("litestar")
-    port, folder = ports_in_a_row(HOST_NODES_AND_SITES), tmp_path_factory.mktemp("liar")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PYTHONPATH", install(folder / "packages", "liar", LIAR), prepend=":")
-        with Cluster(base_port=port, run_dir=folder / "runs", web=True) as started:
-            started.sites.join()
-            yield started
+def lying(state, command, at, digest, **more):
+    """In place of a new closing time, it adds a voter, without a line in the history."""
+    if not isinstance(command, ExtendElection):
+        return decide(state, command, at, digest, **more)
+    header = state.version + 1, at, command.command_id, command.actor, digest
+    return [VotersRemoved(*header, (), (bytes(16),), 0)]
 
 
-def shows(browser, path, wanted):
-    def page():
-        answer = browser.send(path)
-        return answer if re.search(wanted, answer.text) else None
-
-    return eventually(page, within=SECONDS_MAX)
+def after_audit(browser, path):
+    """Returns a page as soon as it has the finding of its site."""
+    page = waits.in_background(lambda: browser.send(path), "breaks a rule")
+    assert BROKEN.search(page.text)
+    return page
 
 
 @pytest.mark.parametrize("secret", ["1", ""])
-def test_sites_refuse_a_log_with_a_hidden_voter(cluster, secret):
-    made = ballot("officer", "Ann", "--community", "NY", "--run-dir", str(cluster.run_dir))
-    ann = Browser(cluster, "NY", made.stdout.split()[-1])
+def test_sites_refuse_a_log_with_a_hidden_voter(cluster, secret, monkeypatch):
+    monkeypatch.setattr(commands, "decide", lying)  # only writers use it: the sites are honest
+    ann = Browser(cluster, "NY", officer(cluster, "Ann", "NY"))
     path = ann.new_vote(f"A boat {secret}", **({"secret": secret} if secret else {}))
     key = path.removeprefix("/office/")
 
@@ -72,25 +49,23 @@ def test_sites_refuse_a_log_with_a_hidden_voter(cluster, secret):
         assert done.location == path, done.text
 
     ann.send(f"{path}/members", {"revision": "1"}, file=b"name\nA\nB\nC\nD\nE\n")
-    assert ann.send(path, {"action": "seal", "revision": ann.revision(path)}).location == path
-    shows(ann, path, "Open voting now")
+    ann.seal(path)
+    waits.keys_exchanged(cluster, [key] if secret else [])
+    assert "Open voting now" in ann.send(path).text
     press("open")
-    vote = SecretVote(cluster, 0)
     if secret:
         letters = ann.send(f"{path}/links", {"who": "all", "form": "letters"}).text
-        vote.keys, vote.codes = (key,), re.findall(r"type this code: (\S+)", letters)
-        vote.cast([[1, 0, 0]])
+        codes = re.findall(r"type this code: (\S+)", letters)
+        SecretVote.of_officers(cluster, key, codes=codes).cast([[1, 0, 0]])
     press("extend", closes="2099-01-01 12:00")
     press("close")
 
-    page = shows(ann, path, BROKEN)
+    page = after_audit(ann, path)
     assert 'value="certify"' not in page.page and 'name="skip"' not in page.page
     for name in cluster.sites.urls:
         reader = Browser(cluster, name)
-        assert "has opened" not in shows(reader, f"/elections/{key}", BROKEN).text
+        assert "has opened" not in after_audit(reader, f"/elections/{key}").text
         assert reader.send(f"/api/elections/{key}/results").status == 409
-        assert (
-            json.loads(reader.read(f"/api/elections/{key}"))["broken"]["event"] == "voters_removed"
-        )
+        assert reader.send(f"/api/elections/{key}").json["broken"]["event"] == "voters_removed"
     press("void")
-    shows(Browser(cluster, "CA"), f"/elections/{key}", "declared void")
+    assert "declared void" in Browser(cluster, "CA").send(f"/elections/{key}").text

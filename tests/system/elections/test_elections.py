@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
 import signal
 import sqlite3
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -28,44 +27,38 @@ from ballot.election.messages import (
     Refused,
 )
 from ballot.requests import GetLog
+from otp.testing import eventually
 from tests.ballot.samples import definition, ranked
-from tests.system.elections.polls import COMMAND_SECONDS_MAX, Poll
-from tests.system.elections.shared_cluster import SHARED, SharedCluster
+from tests.system.elections.clusters import (
+    KILLS_NODES,
+    SECONDS_MAX,
+    SHARED,
+    RealCluster,
+)
+from tests.system.elections.polls import Poll
 
-pytestmark = SHARED
+pytestmark = KILLS_NODES
 
 BALLOTS = 60
 UNDER_FIRE = 500
 """Ballots that are on their way when something dies."""
-
-Test = Callable[[Elections], Awaitable[None]]
-
-
-def run(cluster: SharedCluster, test: Test) -> None:
-    """Run a test against the cluster, through all of its nodes."""
-
-    async def connected() -> None:
-        nodes = [cluster.socket_dir(node) for node in cluster.nodes]
-        async with Elections(nodes, token=cluster.token) as elections:
-            await test(elections)
-
-    asyncio.run(connected())
 
 
 # --- the whole way -----------------------------------------------------------------------------
 
 
 @pytest.mark.long
-def test_several_elections_at_once_do_not_disturb_each_other(cluster: SharedCluster) -> None:
+def test_several_elections_at_once_do_not_disturb_each_other(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
         polls = [await Poll(cluster, elections).opened() for _ in range(4)]
         await asyncio.gather(*(poll.vote(BALLOTS) for poll in polls))
         await asyncio.gather(*(poll.check() for poll in polls))
 
-    run(cluster, test)
+    cluster.run(test)
 
 
-def test_one_command_at_all_nodes_at_once_is_one_ballot(cluster: SharedCluster) -> None:
+@SHARED
+def test_one_command_at_all_nodes_at_once_is_one_ballot(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()
         vote = poll.ballot("ann")
@@ -76,7 +69,7 @@ def test_one_command_at_all_nodes_at_once_is_one_ballot(cluster: SharedCluster) 
         assert not isinstance(outcome, Refused)
         assert outcome.status.casted_ballots == 1
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 # --- deaths ------------------------------------------------------------------------------------
@@ -98,7 +91,7 @@ QUICK = ("writer", "mailroom", "node of the writer")
     "what",
     [pytest.param(what, marks=() if what in QUICK else pytest.mark.long) for what in DEATHS],
 )
-def test_nothing_is_lost_or_doubled_when_it_is_killed(cluster: SharedCluster, what: str) -> None:
+def test_nothing_is_lost_or_doubled_when_it_is_killed(cluster: RealCluster, what: str) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()
         await poll.vote(BALLOTS)
@@ -109,12 +102,12 @@ def test_nothing_is_lost_or_doubled_when_it_is_killed(cluster: SharedCluster, wh
         await poll.through(poll.members[0])
         await poll.check()
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 @pytest.mark.long
 def test_a_writer_that_wakes_after_its_death_was_expected_changes_nothing(
-    cluster: SharedCluster,
+    cluster: RealCluster,
 ) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()
@@ -128,11 +121,11 @@ def test_a_writer_that_wakes_after_its_death_was_expected_changes_nothing(
         assert await poll.must(vote) == first
         await poll.five()
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 @pytest.mark.long
-def test_elections_continue_while_the_record_store_is_unavailable(cluster: SharedCluster) -> None:
+def test_elections_continue_while_the_record_store_is_unavailable(cluster: RealCluster) -> None:
     """Only take-overs need it: a killed writer comes back as soon as the store does."""
 
     async def test(elections: Elections) -> None:
@@ -149,7 +142,7 @@ def test_elections_continue_while_the_record_store_is_unavailable(cluster: Share
         poll.keep(vote, await poll.must(vote))
         await poll.check()
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 # --- lost memory -------------------------------------------------------------------------------
@@ -158,7 +151,7 @@ def test_elections_continue_while_the_record_store_is_unavailable(cluster: Share
 @pytest.mark.long
 @pytest.mark.parametrize("who", [(1,), (1, 4), (0,), (0, 2)], ids=str)
 def test_one_or_two_copies_that_lose_their_memory_are_refilled(
-    cluster: SharedCluster, who: tuple[int, ...]
+    cluster: RealCluster, who: tuple[int, ...]
 ) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()
@@ -169,10 +162,10 @@ def test_one_or_two_copies_that_lose_their_memory_are_refilled(
         await poll.vote()
         await poll.check()
 
-    run(cluster, test)
+    cluster.run(test)
 
 
-def test_an_election_whose_three_copies_are_lost_stands_still(cluster: SharedCluster) -> None:
+def test_an_election_whose_three_copies_are_lost_stands_still(cluster: RealCluster) -> None:
     """P5: it never goes on from less than three of the copies that hold what was told.
 
     A person can continue it with the best log that is left.
@@ -193,11 +186,11 @@ def test_an_election_whose_three_copies_are_lost_stands_still(cluster: SharedClu
         await poll.vote()
         await poll.check()
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 @pytest.mark.long
-def test_callers_are_told_that_there_is_no_quorum_until_it_is_back(cluster: SharedCluster) -> None:
+def test_callers_are_told_that_there_is_no_quorum_until_it_is_back(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()
         vote = poll.ballot("ann")
@@ -213,12 +206,12 @@ def test_callers_are_told_that_there_is_no_quorum_until_it_is_back(cluster: Shar
         assert await poll.must(vote) == await poll.must(vote)
         await poll.five()
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("who", [0, 1])
-def test_a_flipped_bit_changes_no_ballot(cluster: SharedCluster, who: int) -> None:
+def test_a_flipped_bit_changes_no_ballot(cluster: RealCluster, who: int) -> None:
     """In the writer's copy it would give the ballot to another candidate."""
 
     async def test(elections: Elections) -> None:
@@ -232,11 +225,11 @@ def test_a_flipped_bit_changes_no_ballot(cluster: SharedCluster, who: int) -> No
         aside = Path(f"{poll.copy_folder(node)}{DAMAGED_SUFFIX}")
         assert not aside.exists()  # the copy has been refilled
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 @pytest.mark.long
-def test_copies_whose_files_are_deleted_write_them_again(cluster: SharedCluster) -> None:
+def test_copies_whose_files_are_deleted_write_them_again(cluster: RealCluster) -> None:
     """logind may delete the files of all five when a user logs out."""
 
     async def test(elections: Elections) -> None:
@@ -245,19 +238,19 @@ def test_copies_whose_files_are_deleted_write_them_again(cluster: SharedCluster)
         folders = [poll.copy_folder(node) for node in poll.members]
         for folder in folders:
             shutil.rmtree(folder)
-        async with asyncio.timeout(COMMAND_SECONDS_MAX):
-            while not all((folder / "data.mdb").exists() for folder in folders):
-                await asyncio.to_thread(os.sched_yield)
+        eventually(
+            lambda: all((each / "data.mdb").exists() for each in folders), within=SECONDS_MAX
+        )
         for node in poll.members:
             await asyncio.to_thread(poll.kill, node, poll.path(node))
         await poll.vote()
         await poll.check()
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 @pytest.mark.long
-def test_a_long_count_delays_nobody_else(cluster: SharedCluster) -> None:
+def test_a_long_count_delays_nobody_else(cluster: RealCluster) -> None:
     """The processes that count are stopped, as if each had a very long count."""
 
     async def test(elections: Elections) -> None:
@@ -282,13 +275,14 @@ def test_a_long_count_delays_nobody_else(cluster: SharedCluster) -> None:
             status = await elections.outcome(closed.key)
             assert not isinstance(status, Refused) and status.result is None
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 # --- wrong input -------------------------------------------------------------------------------
 
 
-def test_wrong_commands_are_refused_with_their_reason(cluster: SharedCluster) -> None:
+@SHARED
+def test_wrong_commands_are_refused_with_their_reason(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
         poll = Poll(cluster, elections)
 
@@ -319,11 +313,12 @@ def test_wrong_commands_are_refused_with_their_reason(cluster: SharedCluster) ->
         await poll.must(CloseElection(**head()))
         assert await refused(vote("bob")) == "not_open"
 
-    run(cluster, test)
+    cluster.run(test)
 
 
+@SHARED
 def test_a_command_for_an_election_that_does_not_exist_starts_nothing(
-    cluster: SharedCluster,
+    cluster: RealCluster,
 ) -> None:
     async def test(elections: Elections) -> None:
         poll = Poll(cluster, elections)
@@ -342,10 +337,11 @@ def test_a_command_for_an_election_that_does_not_exist_starts_nothing(
             assert isinstance(answer, Refused) and answer.reason == "bad_command"
         assert poll.processes() == before
 
-    run(cluster, test)
+    cluster.run(test)
 
 
-def test_nothing_of_an_open_election_is_shown(cluster: SharedCluster) -> None:
+@SHARED
+def test_nothing_of_an_open_election_is_shown(cluster: RealCluster) -> None:
     """I7: neither its log nor a count, at no copy."""
 
     async def test(elections: Elections) -> None:
@@ -362,7 +358,7 @@ def test_nothing_of_an_open_election_is_shown(cluster: SharedCluster) -> None:
         assert not isinstance(status, Refused)
         assert (status.status.casted_ballots, status.result) == (3, None)
 
-    run(cluster, test)
+    cluster.run(test)
 
 
 class Junk(otp.Request[int], frozen=True):
@@ -371,7 +367,8 @@ class Junk(otp.Request[int], frozen=True):
     x: int
 
 
-def test_what_a_copy_does_not_understand_harms_nobody(cluster: SharedCluster) -> None:
+@SHARED
+def test_what_a_copy_does_not_understand_harms_nobody(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()
         before = poll.processes()
@@ -386,4 +383,4 @@ def test_what_a_copy_does_not_understand_harms_nobody(cluster: SharedCluster) ->
         await poll.vote()
         assert poll.processes() == before
 
-    run(cluster, test)
+    cluster.run(test)

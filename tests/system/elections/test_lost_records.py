@@ -19,9 +19,8 @@ from ballot.replication.messages import Record
 from otp.testing import eventually
 from tests.etcd import WITHOUT_ETCD, etcd_members, installed
 from tests.ports import ports_in_a_row
+from tests.system.elections.clusters import NODES_AND_HOST, SECONDS_MAX
 
-NODES_AND_HOST = 9
-SECONDS_MAX = 60.0
 KEYS = ["lake/site", "lake/name"]
 Ballot = Callable[..., str]
 
@@ -101,7 +100,9 @@ def test_all_elections_return_after_the_loss_of_the_file(tmp_path: Path, ballot:
     with started(tmp_path, port) as cluster:
         check_all_return(ballot, tmp_path)
         forget_take_overs(cluster, tmp_path / "kept/records.sqlite", KEYS[1])
-        old = eventually(lambda: ballot("status", code=1), ignoring=(AssertionError,))
+        old = eventually(
+            lambda: ballot("status", code=1), within=SECONDS_MAX, ignoring=(AssertionError,)
+        )
         assert f"the record of {KEYS[1]} is older than its copies" in old
         assert "restored the records of 2 elections" in ballot(*next_step(old))
         ballot("cast", KEYS[1], "--credential", "cleo", "heron")

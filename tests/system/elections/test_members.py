@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 import otp
-from ballot.cli import members
+from ballot.cli.console import ConsoleSession
 from ballot.cluster.versions import LEVEL, site_version
 from ballot.election.messages import EVENT_KINDS
 from ballot.requests import GetLog, GetNodeInfo
-from tests.system.elections.shared_cluster import SHARED, Done, SharedCluster
-from tests.system.elections.shared_cluster import ballot as run
+from tests.system.elections.clusters import SHARED, Done, RealCluster
+from tests.system.elections.clusters import ballot as run
 
 pytestmark = SHARED
 
@@ -63,7 +63,7 @@ def links(folder: Path) -> dict[str, dict[str, str]]:
 
 
 def test_a_vote_of_members_from_its_file_to_its_results(
-    cluster: SharedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cluster: RealCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ballot, key = cluster.ballot, "lake/board"
     file = paper(tmp_path, "board")
@@ -131,23 +131,23 @@ def test_a_vote_of_members_from_its_file_to_its_results(
 
 
 def test_create_continues_after_an_interruption(
-    cluster: SharedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cluster: RealCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each command to the cluster is once the one that is not sent any more."""
     file, key = paper(tmp_path, "late"), "lake/late"
-    command, left = members.Session.command, 0
+    command, left = ConsoleSession.command, 0
 
     class Killed(BaseException):
         pass
 
-    async def some(self: members.Session, *arguments: object, **fields: object) -> object:
+    async def some(self: ConsoleSession, *arguments: object, **fields: object) -> object:
         nonlocal left
         if not left:
             raise Killed
         left -= 1
         return await command(self, *arguments, **fields)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(members.Session, "command", some)
+    monkeypatch.setattr(ConsoleSession, "command", some)
     codes = []
     for number in range(4):
         left = min(number, 1)
@@ -184,14 +184,14 @@ def test_create_continues_after_an_interruption(
     ],
 )
 def test_a_wrong_list_is_one_clear_error(
-    cluster: SharedCluster, tmp_path: Path, people: str, problem: str
+    cluster: RealCluster, tmp_path: Path, people: str, problem: str
 ) -> None:
     error = refused(cluster.ballot("create", paper(tmp_path, "wrong", people)), 2)
     assert problem in error and error.count("\n") == 1
     assert not (tmp_path / "members-links.csv").exists()
 
 
-def test_what_create_and_add_voters_refuse(cluster: SharedCluster, tmp_path: Path) -> None:
+def test_what_create_and_add_voters_refuse(cluster: RealCluster, tmp_path: Path) -> None:
     file = paper(tmp_path, "refused")
     text = Path(file).read_text()
     Path(file).write_text(text.replace("2100", "2020"))
@@ -213,7 +213,7 @@ def test_what_create_and_add_voters_refuse(cluster: SharedCluster, tmp_path: Pat
     assert f"no file {tmp_path.resolve()}/*-links.csv has the links of lake/refused" in error
 
 
-def test_nodes_and_sites_tell_what_they_can_do(cluster: SharedCluster) -> None:
+def test_nodes_and_sites_tell_what_they_can_do(cluster: RealCluster) -> None:
     """An older node does not know the question, as here another one."""
     with cluster.node(cluster.nodes[0]) as node:
         info = node.call("manager", GetNodeInfo())
@@ -223,7 +223,6 @@ def test_nodes_and_sites_tell_what_they_can_do(cluster: SharedCluster) -> None:
             node.call("manager", GetLog("lake/board", 0))
         assert (info.version, info.level) == (otp.__version__, LEVEL)
     if cluster.sites.urls:
-        cluster.wait_for_sites()
         found = asyncio.run(site_version(cluster.sites.urls["MI"]))
         assert found == (otp.__version__, LEVEL)
     status = json.loads(done(cluster.ballot("status", "--json")))

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,11 +15,10 @@ from ballot.cluster.embedded import Cluster
 from ballot.cluster.topology import MemberList, place
 from ballot.requests import ChangeNodes, ClusterNodes, CopyStatus, GetChanges, slug
 from tests.ports import ports_in_a_row
-from tests.system.elections.polls import COMMAND_SECONDS_MAX, Poll
+from tests.system.elections.clusters import NODES_AND_HOST
+from tests.system.elections.polls import Poll, until
 
 pytestmark = pytest.mark.long
-
-NODES_AND_HOST = 9
 
 
 @pytest.fixture
@@ -29,12 +27,6 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
     monkeypatch.setenv("BALLOT_REPLACE_SECONDS", "1")
     with Cluster(base_port=ports_in_a_row(NODES_AND_HOST), run_dir=tmp_path) as cluster:
         yield cluster
-
-
-async def until(moved: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(COMMAND_SECONDS_MAX):
-        while not await moved():
-            await asyncio.to_thread(os.sched_yield)
 
 
 async def copy_of(poll: Poll, node: str) -> CopyStatus | None:

@@ -15,7 +15,7 @@ from urllib.parse import urlencode, urlsplit
 import pytest
 
 from otp.testing import eventually
-from tests.browser import DESKTOP, PHONE, check_page
+from tests.browser import DESKTOP, PHONE, check_page, expect
 from tests.system.elections.test_demo import SECONDS_MAX, family, start
 
 if TYPE_CHECKING:
@@ -71,22 +71,24 @@ def test_a_click_kills_the_writer_and_another_node_takes_over(
         page.goto(url)
         (writer,), before = nodes(page, "writer"), ballots(page)
         page.locator("button.writer").click()
-        page.locator(f"#node-{writer}.down").wait_for()
+        expect(page.locator(f"#node-{writer}.down")).to_be_visible()
         told = page.locator("#lines")
-        told.get_by_text(f"{writer} was killed; it was the writer").wait_for()
-        told.get_by_text(re.compile(r"took over after \d.*; no ballot lost")).wait_for()
+        expect(told.get_by_text(f"{writer} was killed; it was the writer")).to_be_visible()
+        expect(
+            told.get_by_text(re.compile(r"took over after \d.*; no ballot lost"))
+        ).to_be_visible()
         (second,) = nodes(page, "writer")
         assert second != writer
         eventually(lambda: ballots(page) > before, within=SECONDS_MAX, what="more ballots")
-        told.get_by_text(f"{writer} runs again").wait_for()
+        expect(told.get_by_text(f"{writer} runs again")).to_be_visible()
         check_page(page)
 
         page.set_viewport_size({"width": PHONE, "height": 800})
         check_page(page)
         page.locator(f"#node-{second}").focus()
         page.keyboard.press("Enter")
-        told.get_by_text(f"{second} was killed; it was the writer").wait_for()
-        told.get_by_text(f"{second} runs again").wait_for()
+        expect(told.get_by_text(f"{second} was killed; it was the writer")).to_be_visible()
+        expect(told.get_by_text(f"{second} runs again")).to_be_visible()
         assert page.evaluate("document.activeElement.value") == second
         assert problems == []
 
@@ -97,7 +99,7 @@ def test_a_click_kills_the_writer_and_another_node_takes_over(
         assert status(f"{url}x", "POST", Origin=origin) == 404
         assert "CA-A-1 was killed" not in told.inner_text()
         demo.send_signal(signal.SIGINT)
-        page.get_by_text("This page may be out of date").wait_for()
+        expect(page.get_by_text("This page may be out of date")).to_be_visible()
         page.close()
         out, error = demo.communicate(timeout=SECONDS_MAX)
     assert demo.returncode == 0, error

@@ -25,13 +25,13 @@ from ballot.replication.messages import RECOVERY_EPOCHS
 from ballot.requests import HOST
 from otp.testing import eventually
 from tests.ports import ports_in_a_row
+from tests.system.elections import clusters
+from tests.system.elections.clusters import NODES_AND_HOST, SECONDS_MAX, Done
 from tests.system.elections.polls import Poll
 from tests.system.help import assert_gone
 
 pytestmark = pytest.mark.long
 
-NODES_AND_HOST = 9
-SECONDS_MAX = 60.0
 KEY = "lake/site"
 ELECTION = f"{{key: {KEY}, title: Site, method: irv, candidates: {{heron: Heron, mill: Mill}}}}"
 BALLOT = [sys.executable, "-m", "ballot"]
@@ -48,10 +48,9 @@ def kill_all(process: subprocess.Popen[str]) -> None:
     assert_gone(everything)
 
 
-def run(runs: Path, name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+def run(runs: Path, *arguments: str) -> Done:
     """Runs a command of `ballot` for the cluster in this folder."""
-    command = [*BALLOT, name, "--run-dir", str(runs), *arguments]
-    return subprocess.run(command, capture_output=True, text=True, timeout=SECONDS_MAX, check=False)
+    return clusters.ballot(*arguments, "--run-dir", str(runs))
 
 
 def test_an_election_outlives_its_processes_its_copies_and_its_record(tmp_path: Path) -> None:
@@ -86,7 +85,9 @@ def test_an_election_outlives_its_processes_its_copies_and_its_record(tmp_path: 
         assert (found()["status"], found()["casted_ballots"]) == ("open", 1)
         with without_nodes(cluster, Poll(cluster, Elections([]), KEY).members[1:4]) as away:
             assert f"until more copies answer: {away}" in ballot("status", code=1)
-        eventually(lambda: len(json.loads(ballot("status", "--json", KEY))) == 5)
+        eventually(
+            lambda: len(json.loads(ballot("status", "--json", KEY))) == 5, within=SECONDS_MAX
+        )
         lose_all_copies(cluster, kept, cast["position"])
         eventually(lambda: found()["status"] == "stopped", within=SECONDS_MAX)
         shown = ballot("recover", KEY)
@@ -135,6 +136,8 @@ def lose_all_copies(cluster: Cluster, kept: Path, position: int) -> None:
     """All five copies lose their RAM, when a journal has the entry at `position`."""
     poll = Poll(cluster, Elections([]), KEY)
     file = JournalFile(kept / "journal" / f"{poll.members[0]}.sqlite")
-    eventually(lambda: file.ends()[KEY].position >= position, ignoring=(KeyError,))
+    eventually(
+        lambda: file.ends()[KEY].position >= position, within=SECONDS_MAX, ignoring=(KeyError,)
+    )
     file.close()
     poll.forget(*poll.members)

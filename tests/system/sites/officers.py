@@ -1,39 +1,28 @@
-"""Officers who send forms to real sites, as a browser without scripts does."""
+"""Officers who send forms to sites, as a browser without scripts does."""
 
 from __future__ import annotations
 
-import html
 import re
 import secrets
-import ssl
 from collections.abc import Mapping
-from http.client import HTTPConnection, HTTPSConnection
-from typing import NamedTuple
+from contextlib import closing
+from pathlib import Path
 from urllib.parse import urlencode, urlsplit
-from urllib.request import Request, urlopen
 
-from tests.system.elections.shared_cluster import SharedCluster
+from ballot.office.database import OfficeStore, office_file
+from ballot.office.mail.mail_texts import TEMPLATES
+from tests.system.elections.clusters import AnyCluster, ballot
+from tests.system.sites.pages import FORM, Answer, hidden, request
 
-SECONDS_MAX = 60.0
+PHRASE = "four odd little words"
+MEMBERS = b"name,email\nZoe,zoe@x.example\nYan,yan@x.example\n"
 BOUNDARY = "x" * 30
-
-
-class Answer(NamedTuple):
-    """The text of a page without its tags, and where it leads."""
-
-    status: int
-    text: str
-    page: str
-    cookie: str
-    location: str
 
 
 class Browser:
     """Sends forms with the cookie of one officer."""
 
-    def __init__(
-        self, cluster: SharedCluster, site: str, link: str = "", *, proxy: str = ""
-    ) -> None:
+    def __init__(self, cluster: AnyCluster, site: str, link: str = "", *, proxy: str = "") -> None:
         """`proxy` is the address of a proxy of this site."""
         self.origin = (proxy or cluster.sites.urls[site]).rstrip("/")
         self.host = urlsplit(self.origin).netloc
@@ -54,7 +43,7 @@ class Browser:
     ) -> Answer:
         """Opens a page, or sends a form, or its `text`. `name` is the field with the file."""
         headers = {"cookie": self.cookie}
-        method, body = "GET", b""
+        body = None
         if file is not None:
             fields = [f'name="{each}"\r\n\r\n{value}' for each, value in (form or {}).items()]
             fields.append(f'name="{name}"; filename="{name}"\r\n\r\n{file.decode("latin-1")}')
@@ -63,36 +52,12 @@ class Browser:
             ]
             body = f"{''.join(parts)}--{BOUNDARY}--\r\n".encode("latin-1")
             headers["content-type"] = f"multipart/form-data; boundary={BOUNDARY}"
-            method = "POST"
         elif form is not None:
-            headers["content-type"] = "application/x-www-form-urlencoded"
-            method, body = "POST", (text or urlencode(form)).encode()
-        if method == "POST":
+            headers |= FORM
+            body = (text or urlencode(form)).encode()
+        if body is not None:
             headers["origin"] = self.origin
-        if self.origin.startswith("https:"):
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-            connection: HTTPConnection = HTTPSConnection(
-                self.host, timeout=SECONDS_MAX, context=context
-            )
-        else:
-            connection = HTTPConnection(self.host, timeout=SECONDS_MAX)
-        try:
-            connection.request(method, path, body, headers)
-            answer = connection.getresponse()
-            page = answer.read().decode(errors="replace")  # a backup is no text
-        finally:
-            connection.close()
-        main = page[page.find("<main") : page.find("</main>")] or page
-        text = " ".join(html.unescape(re.sub(r"<[^>]*>", " ", main)).split())
-        cookie = (answer.getheader("set-cookie") or "").partition(";")[0]
-        return Answer(answer.status, text, page, cookie, answer.getheader("location") or "")
-
-    def read(self, path: str) -> bytes:
-        """Downloads a file."""
-        request = Request(f"{self.origin}{path}", headers={"cookie": self.cookie})
-        with urlopen(request, timeout=SECONDS_MAX) as answer:
-            return bytes(answer.read())
+        return request(f"{self.origin}{path}", body, headers)
 
     def send_text(self, path: str, body: str, **form: str) -> Answer:
         """Sends a form in which a field can stand several times."""
@@ -110,8 +75,22 @@ class Browser:
         assert found
         return found[1]
 
+    def seal(self, path: str) -> None:
+        done = self.send(path, {"action": "seal", "revision": self.revision(path)})
+        assert done.location == path, done.text
 
-def officer(cluster: SharedCluster, name: str, community: str = "TX") -> str:
+    def invite(self, path: str) -> Answer:
+        """Makes the backup, and sends the usual invitation."""
+        assert self.send(f"{path}/backup", {"passphrase": PHRASE}).status == 200
+        usual, form = (
+            TEMPLATES["invitation"],
+            hidden(self.send(f"{path}/mail?kind=invitation").page),
+        )
+        form |= {"kind": "invitation", "subject": usual.subject, "text": usual.text}
+        return self.send(f"{path}/mail", {**form, "action": "send"})
+
+
+def officer(cluster: AnyCluster, name: str, community: str = "TX") -> str:
     done = cluster.ballot("officer", name, "--community", community)
     assert done.returncode == 0, done.stderr
     return done.stdout.split()[-1]
@@ -132,3 +111,40 @@ def ask_and_agree(
     assert asked.location == f"{path}{page}", asked.text
     done = second.send(path, {"action": "confirm", "id": id, "seen": seen(second, path)})
     assert done.location == path, done.text
+
+
+def verify(export: Answer, folder: Path, *options: str) -> str:
+    """Returns what `ballot verify` says of a download, which it must accept."""
+    assert export.status == 200, export.page
+    (folder / "export.zip").write_bytes(export.body)
+    done = ballot("verify", str(folder / "export.zip"), *options)
+    assert (done.returncode, done.stderr) == (0, ""), done
+    return done.stdout
+
+
+class Board:
+    """Two officers of MI, and their sealed votes."""
+
+    def __init__(self, cluster: AnyCluster) -> None:
+        self.cluster = cluster
+        self.links = {name: officer(cluster, name, "MI") for name in ("Mia", "Max")}
+        self.mia, self.max = (Browser(cluster, "MI", link) for link in self.links.values())
+
+    def vote(self, title: str, members: bytes = MEMBERS, **paper: str) -> str:
+        """Seals a vote. Returns the path of its page."""
+        path = self.mia.new_vote(title, contact="board@x.example", **paper)
+        self.mia.send(f"{path}/members", {"revision": "1"}, file=members)
+        self.max.seal(path)
+        return path
+
+    def both(self, path: str, **form: str) -> None:
+        """Mia asks for something, and Max agrees."""
+        ask_and_agree(self.mia, self.max, path, form)
+
+    def store(self) -> closing[OfficeStore]:
+        return closing(OfficeStore(office_file(self.cluster.run_dir, "MI")))
+
+    def codes(self, path: str) -> list[str]:
+        """The codes of the members, which only their mails show."""
+        with self.store() as store:
+            return [member.code for member in store.members(path.removeprefix("/office/"))]

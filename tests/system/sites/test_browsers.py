@@ -5,21 +5,22 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from urllib.request import urlopen
 
 import pytest
 
-from ballot.office.mail.mail_texts import TEMPLATES
 from ballot.web.voting import voter_texts as texts
 from otp.testing import eventually
 from tests.browser import chromium, firefox
-from tests.system.elections.shared_cluster import SHARED, ballot
-from tests.system.sites.officers import Browser, ask_and_agree, officer
-from tests.system.sites.test_secret_votes import SECONDS_MAX, SecretVote
-from tests.system.sites.voters import hidden
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+    SECONDS_MAX,
+)
+from tests.system.sites import waits
+from tests.system.sites.officers import Browser, verify
+from tests.system.sites.pages import request
+from tests.system.sites.secret_votes import SecretVote
 
-pytestmark = [SHARED, pytest.mark.long]
+pytestmark = [IN_MEMORY, pytest.mark.long]
 
 QUESTIONS = {"title1": "A boat?", "title2": "Trip", "method2": "irv", "candidates2": "Lake\nTown"}
 CHOICES = [("yes", "lake"), ("no", "town"), ("yes", "town"), ("yes", "town"), ("abstain", "lake")]
@@ -71,13 +72,6 @@ class FirefoxTab(Tab):
         self._element(selector).send_keys(text)
 
 
-@pytest.fixture(scope="module")
-def officers(cluster) -> list[Browser]:
-    pytest.importorskip("litestar")
-    cluster.wait_for_sites()
-    return [Browser(cluster, "MI", officer(cluster, name, "MI")) for name in ("Ida", "Ivo")]
-
-
 @pytest.fixture(params=["Firefox", "Chromium"])
 def tab(request) -> Iterator[Tab]:
     if request.param == "Firefox":
@@ -90,18 +84,11 @@ def tab(request) -> Iterator[Tab]:
 
 def invite(ida: Browser, path: str) -> list[str]:
     """Sends the invitations. Returns the first link of each, from the outbox."""
-    assert ida.send(f"{path}/backup", {"passphrase": "five members and a boat"}).status == 200
-    usual, form = TEMPLATES["invitation"], hidden(ida.send(f"{path}/mail?kind=invitation").page)
-    form |= {"kind": "invitation", "subject": usual.subject, "text": usual.text, "action": "send"}
-    sent = ida.send(f"{path}/mail", form)
-
-    def links() -> list[str]:
-        outbox = ida.send("/office/outbox", {"key": path.removeprefix("/office/")}).page
-        mails = re.findall(r"<pre.*?>(.*?)</pre>", outbox, re.DOTALL)
-        assert len(mails) == len(CHOICES), sent.text
-        return [re.findall(r"http\S+#\S+", html.unescape(mail))[0] for mail in mails]
-
-    return eventually(links, within=SECONDS_MAX, ignoring=(AssertionError,))
+    sent = ida.invite(path)
+    outbox = ida.send("/office/outbox", {"key": path.removeprefix("/office/")}).page
+    mails = re.findall(r"<pre.*?>(.*?)</pre>", outbox, re.DOTALL)
+    assert len(mails) == len(CHOICES), sent.text
+    return [re.findall(r"http\S+#\S+", html.unescape(mail))[0] for mail in mails]
 
 
 def vote(tab: Tab, link: str, answer: str, first: str) -> list[str]:
@@ -115,14 +102,12 @@ def vote(tab: Tab, link: str, answer: str, first: str) -> list[str]:
     return tab.all(".ballot-numbers code")
 
 
-def test_a_whole_secret_vote(cluster, officers, tab, tmp_path):
-    ida, ivo = officers
-    path = ida.new_vote("Summer", secret="1", contact="board@x.example", **QUESTIONS)
+def test_a_whole_secret_vote(cluster, board, tab, tmp_path):
+    ida, path = board.mia, board.vote("Summer", MEMBERS.encode(), secret="1", **QUESTIONS)
     key, sites = path.removeprefix("/office/"), cluster.sites.urls
-    ida.send(f"{path}/members", {"revision": "1"}, file=MEMBERS.encode())
-    assert ivo.send(path, {"action": "seal", "revision": ivo.revision(path)}).location == path
-    eventually(lambda: 'value="open"' in ida.send(path).page, within=SECONDS_MAX)
-    ask_and_agree(ida, ivo, path, {"action": "open"})
+    questions = (f"{key}-1", f"{key}-2")
+    waits.keys_exchanged(cluster, questions)
+    board.both(path, action="open")
     links = invite(ida, path)
     numbers = [vote(tab, link, *choice) for link, choice in zip(links, CHOICES, strict=True)]
     assert len({number for both in numbers for number in both}) == 2 * len(CHOICES)
@@ -145,37 +130,25 @@ def test_a_whole_secret_vote(cluster, officers, tab, tmp_path):
     def each_site_shows_the_numbers(sentence: str) -> None:
         for url in sites.values():
             address = f"{url}vote/{key}"
-            eventually(lambda at=address: sentence.encode() in read(at), within=SECONDS_MAX)
+            assert sentence in request(address).page
             tab.open(f"{address}#{code}")
             assert tab.wait_for(".ballot-numbers code") == numbers[-1], url
 
     each_site_shows_the_numbers(texts.CHECK)
-    ask_and_agree(ida, ivo, path, {"action": "close"})
+    board.both(path, action="close")
     each_site_shows_the_numbers(texts.WAS_IT_THERE)
     tab.open(look)
     tab.wait_for(".lead", texts.LOOK_ENDED)
-    eventually(lambda: "Look at it together" in ida.send(path).text, within=SECONDS_MAX)
-    ask_and_agree(ida, ivo, path, {"action": "certify"})
+    waits.closed(cluster, questions)
+    assert "Look at it together" in ida.send(path).text
+    board.both(path, action="certify")
+    for question in questions:
+        waits.counted(cluster, question)
     each_site_shows_the_numbers("The result is final.")
 
-    counted = SecretVote(cluster, 0)
-    counted.keys = (f"{key}-1", f"{key}-2")
-    motion, trip = counted.results()
+    motion, trip = SecretVote.of_officers(cluster, *questions).results()
     assert motion.tally == {"yes": 3, "no": 1, "abstain": 1}
     assert trip.rounds[0].tally == {"lake": 2, "town": 3}
-    for question in counted.keys:
-
-        def is_verified(question: str = question) -> bool:
-            file = tmp_path / "export.zip"
-            file.write_bytes(read(f"{sites['TX']}api/elections/{question}/export.zip"))
-            with ThreadPoolExecutor(1) as thread:  # Playwright has an event loop in this one
-                done = thread.submit(ballot, "verify", str(file), "--all", "--code", code).result()
-            assert done.returncode == 0 and "This code has a ballot" in done.stdout, done
-            return True
-
-        eventually(is_verified, within=SECONDS_MAX, ignoring=(OSError, AssertionError))
-
-
-def read(url: str) -> bytes:
-    with urlopen(url, timeout=SECONDS_MAX) as answer:
-        return answer.read()
+    for question in questions:
+        export = request(f"{sites['TX']}api/elections/{question}/export.zip")
+        assert "This code has a ballot" in verify(export, tmp_path, "--all", "--code", code)

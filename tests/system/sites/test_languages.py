@@ -1,4 +1,4 @@
-"""A vote whose members read several languages, with real sites and a browser."""
+"""A vote whose members read several languages."""
 
 from __future__ import annotations
 
@@ -8,15 +8,17 @@ import io
 import pytest
 
 from ballot.i18n.language import languages
-from otp.testing import eventually
 from tests.ballot.messages import messages
-from tests.browser import PHONE, check_page, chromium
-from tests.system.elections.shared_cluster import SHARED, SharedCluster
-from tests.system.sites.officers import SECONDS_MAX
-from tests.system.sites.test_office_rights import Board
-from tests.system.sites.voters import send
+from tests.browser import PHONE, check_page, expect
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+    SHARED,
+)
+from tests.system.sites import waits
+from tests.system.sites.officers import Board
+from tests.system.sites.pages import request
+from tests.system.sites.voters import cast
 
-pytestmark = SHARED
 LIST = """name;email;Sprache
 Ann;ann@x.example;Polski
 Ben;ben@x.example;de
@@ -43,69 +45,72 @@ def foreign(page, language):
     return others & {*page.evaluate(TEXTS)}
 
 
-@pytest.mark.long
-def test_each_member_votes_in_one_language(cluster: SharedCluster) -> None:
-    pytest.importorskip("litestar")
-    cluster.wait_for_sites()
-    board = Board(cluster)
-    paper = {"method1": "motion", "closes": "2099-01-01T10:00", "language": "fr"}
-    path = board.mia.new_vote("Nowa łódź?", **paper)
-    key = path.removeprefix("/office/")
+PAPER = {"method1": "motion", "closes": "2099-01-01T10:00", "language": "fr"}
+
+
+def links_of(board: Board, path: str) -> list[str]:
+    table = board.mia.send(f"{path}/links", {"who": "all", "form": "table"}).page
+    return [row["link"] for row in csv.DictReader(io.StringIO(table.lstrip("\ufeff")))]
+
+
+@SHARED
+def test_letters_pages_and_receipts_are_in_the_language_of_each_member(board: Board) -> None:
+    path = board.mia.new_vote("Nowa łódź?", **PAPER)
+    key, url = path.removeprefix("/office/"), board.cluster.sites.urls["MI"]
     listed = board.mia.send(f"{path}/members", {"revision": "1"}, file=LIST.encode())
     assert "Polski" in listed.text
-    seal = {"action": "seal", "revision": board.max.revision(path)}
-    assert board.max.send(path, seal).location == path
-
+    board.max.seal(path)
     letters = board.mia.send(f"{path}/links", {"who": "all", "form": "letters"}).text
     assert [code for code in CODES if CLOSES[code] not in letters] == []
-    table = board.mia.send(f"{path}/links", {"who": "all", "form": "table"}).page
-    links = [row["link"] for row in csv.DictReader(io.StringIO(table.lstrip("\ufeff")))]
+    links = links_of(board, path)
     assert [link.partition("?lang=")[2].partition("#")[0] for link in links] == [*CODES]
+    board.both(path, action="open")
+    for code, link in zip(CODES, links, strict=True):
+        assert languages()[code].text("Check my ballot") in request(link).text
+        cast(url, key, link.partition("#")[2], {"q1": "yes"})
+    wanted = [languages()[code].text("{vote}: your ballot is in the box") for code in CODES]
+    subjects = [" ".join(text.format(vote="Nowa łódź?").split()) for text in wanted]
+    waits.in_background(lambda: board.mia.send(f"/office/outbox?key={key}"), *subjects)
 
-    url, code = cluster.sites.urls["MI"], links[0].partition("#")[2]
-    eventually(lambda: "Nowa" in send(url, key, {"code": code}), within=SECONDS_MAX)
-    with chromium() as browser:
-        page = browser.new_page(viewport={"width": PHONE, "height": 800})
-        page.goto(links[0])  # before voting opens
-        page.get_by_text("Polski").click()
-        german = page.get_by_role("link", name="Deutsch").get_attribute("href") or ""
-        assert german.endswith(f"?lang=de#{code}")
-        board.both(path, action="open")
-        eventually(lambda: "q1" in send(url, key, {"code": code}), within=SECONDS_MAX)
-        page.reload()
-        page.get_by_text("W urnie nie ma jeszcze Twojego głosu.").wait_for()
-        page.get_by_text("Tak", exact=True).click()
-        page.get_by_text("Polski").click()
-        page.get_by_role("link", name="Deutsch").click()  # keeps the code and the choice
-        page.get_by_text("Von Ihnen ist noch kein Stimmzettel in der Urne.").wait_for()
-        assert page.get_by_label("Ja").is_checked()
+
+@IN_MEMORY
+@pytest.mark.long
+def test_each_member_votes_in_one_language(board: Board, browser) -> None:
+    path = board.vote("Nowa łódź?", LIST.encode(), **PAPER)
+    links = links_of(board, path)
+    code = links[0].partition("#")[2]
+    page = browser.new_page(viewport={"width": PHONE, "height": 800})
+    page.goto(links[0])  # before voting opens
+    page.get_by_text("Polski").click()
+    german = page.get_by_role("link", name="Deutsch").get_attribute("href") or ""
+    assert german.endswith(f"?lang=de#{code}")
+    board.both(path, action="open")
+    page.reload()
+    expect(page.get_by_text("W urnie nie ma jeszcze Twojego głosu.")).to_be_visible()
+    page.get_by_text("Tak", exact=True).click()
+    page.get_by_text("Polski").click()
+    page.get_by_role("link", name="Deutsch").click()  # keeps the code and the choice
+    expect(page.get_by_text("Von Ihnen ist noch kein Stimmzettel in der Urne.")).to_be_visible()
+    expect(page.get_by_label("Ja")).to_be_checked()
+    page.close()
+    for code, link in zip(CODES, links, strict=True):
+        page, language = (
+            browser.new_page(viewport={"width": PHONE, "height": 800}),
+            languages()[code],
+        )
+        page.goto(link)
+        expect(
+            page.get_by_text(language.text("No ballot of yours is in the box yet."))
+        ).to_be_visible()
+        for step in ("check", "cast", ""):
+            assert foreign(page, language) == set(), (code, step)
+            check_page(page)
+            if step == "check":
+                page.locator("input[type=radio]").first.check()
+            if step:
+                page.locator(f"button[value={step}]").click()
+                wanted = "Is this your ballot?" if step == "check" else "Your ballot is in the box"
+                expect(page.get_by_role("heading", name=language.text(wanted))).to_be_visible()
+        other = page.get_by_role("link", name="TX").get_attribute("href") or ""
+        assert f"?lang={code}#" in other
         page.close()
-        for code, link in zip(CODES, links, strict=True):
-            page, language = (
-                browser.new_page(viewport={"width": PHONE, "height": 800}),
-                languages()[code],
-            )
-            page.goto(link)
-            page.get_by_text(language.text("No ballot of yours is in the box yet.")).wait_for()
-            for step in ("check", "cast", ""):
-                assert foreign(page, language) == set(), (code, step)
-                check_page(page)
-                if step == "check":
-                    page.locator("input[type=radio]").first.check()
-                if step:
-                    page.locator(f"button[value={step}]").click()
-                    wanted = (
-                        "Is this your ballot?" if step == "check" else "Your ballot is in the box"
-                    )
-                    page.get_by_role("heading", name=language.text(wanted)).wait_for()
-            other = page.get_by_role("link", name="TX").get_attribute("href") or ""
-            assert f"?lang={code}#" in other
-            page.close()
-
-    def receipts() -> list[str]:
-        page = board.mia.send("/office/outbox").text  # without no-break spaces
-        wanted = [languages()[code].text("{vote}: your ballot is in the box") for code in CODES]
-        subjects = [" ".join(text.format(vote="Nowa łódź?").split()) for text in wanted]
-        return [text for text in subjects if text not in page]
-
-    eventually(lambda: not receipts(), within=SECONDS_MAX)

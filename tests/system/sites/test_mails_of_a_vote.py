@@ -28,7 +28,7 @@ from ballot.office.mail import smtp
 from otp.testing import eventually
 from tests.ballot.office.mails import SITES, Inbox, member, sample_vote, serving
 from tests.ballot.samples import chosen, definition
-from tests.system.elections.shared_cluster import SHARED
+from tests.system.elections.clusters import SHARED
 
 pytestmark = SHARED
 

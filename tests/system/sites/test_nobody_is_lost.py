@@ -17,22 +17,24 @@ from msgspec.structs import replace
 
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeStore, office_file
-from ballot.office.mail.mail_texts import TEMPLATES
 from ballot.web.voting import voter_texts as texts
-from otp.testing import eventually
 from tests.ballot.files.sheets.test_workbooks import write_xlsx, xlsx_cell
 from tests.ballot.office.mails import Clock, Inbox, send_all, server_at, serving
 from tests.ballot.web.voting.test_ballot_page import IN_BOX, OLD_BROWSER
-from tests.browser import chromium
+from tests.browser import expect
 from tests.ports import ports_in_a_row
-from tests.system.elections.shared_cluster import SHARED, SharedCluster
-from tests.system.sites.officers import Answer, Browser, officer, seen
-from tests.system.sites.voters import hidden, send
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+)
+from tests.system.elections.memory_cluster import MemoryCluster
+from tests.system.sites.officers import Browser, officer, seen
+from tests.system.sites.pages import Answer
+from tests.system.sites.voters import cast
 
 if TYPE_CHECKING:
     from playwright.sync_api import BrowserContext
 
-pytestmark = [SHARED, pytest.mark.long]
+pytestmark = [IN_MEMORY, pytest.mark.long]
 
 SITE, OTHER_SITE = "CA", "MI"
 SINGLES = [(f"Member {n}", f"m{n}@club.example") for n in range(38)]
@@ -126,14 +128,9 @@ def read_the_list(ann: Browser, path: str, file: Path) -> None:
 
 def invite(ann: Browser, path: str) -> None:
     """Seals the vote, opens it, and sends the invitations."""
-    assert ann.send(path, {"action": "seal", "revision": ann.revision(path)}).location == path
-    assert ann.send(f"{path}/backup", {"passphrase": "four odd little words"}).status == 200
+    ann.seal(path)
     ann.send(path, {"action": "open", "id": "01" * 16, "seen": seen(ann, path)})
-    template = TEMPLATES["invitation"]
-    form = {"kind": "invitation", "subject": template.subject, "text": template.text}
-    page = ann.send(f"{path}/mail?kind=invitation").page
-    sent = ann.send(f"{path}/mail", {**hidden(page), **form, "action": "send"})
-    assert "50 mails on the way" in sent.text
+    assert "50 mails on the way" in ann.invite(path).text
 
 
 def vote(browser: BrowserContext, link: str, code: str) -> None:
@@ -145,21 +142,12 @@ def vote(browser: BrowserContext, link: str, code: str) -> None:
         page.check("input[name=q1][value=yes]")
         page.click(f"text={texts.CHECK}")
         page.click(f"text={texts.CAST}")
-        page.wait_for_selector(IN_BOX)
-
-
-def vote_without_script(key: str, page: str, code: str) -> None:
-    """Votes with a browser that runs no scripts. So the member types the code."""
-    ballot = {"code": code, "q1": "yes"}
-    checked = hidden(send(page, key, {**ballot, "action": "check"}))
-    assert texts.IN_THE_BOX in send(page, key, {**checked, "action": "cast"})
+        expect(page.locator(IN_BOX)).to_be_visible()
 
 
 def test_each_member_votes_or_the_officers_know_why_not(
-    cluster: SharedCluster, tmp_path: Path
+    cluster: MemoryCluster, browser, tmp_path: Path
 ) -> None:
-    pytest.importorskip("litestar")
-    cluster.wait_for_sites()
     ann = Browser(cluster, SITE, officer(cluster, "Ann", SITE))
     path = ann.new_vote("New statutes")
     read_the_list(ann, path, tmp_path / "members.xlsx")
@@ -178,23 +166,20 @@ def test_each_member_votes_or_the_officers_know_why_not(
     assert len(papers) == len(WITHOUT_MAIL)
     assert len({code for _, code in (*links, *papers)}) == len(MEMBERS) - len(UNKNOWN)
 
-    with chromium() as started:
-        browsers = [started.new_context() for _ in BROWSERS]
-        for browser, script in zip(browsers, BROWSERS, strict=True):
-            browser.add_init_script(script)
-        for number, (page, code) in enumerate(links[:IN_BROWSERS]):
-            forms = {"code": code, "lower": code.lower(), "encoded": code.replace("-", "%252D")}
-            link = CHANGED_LINKS[number % len(CHANGED_LINKS)].format(page=page, **forms)
-            vote(browsers[number % len(BROWSERS)], link, code)
+    contexts = [browser.new_context() for _ in BROWSERS]
+    for context, script in zip(contexts, BROWSERS, strict=True):
+        context.add_init_script(script)
+    for number, (page, code) in enumerate(links[:IN_BROWSERS]):
+        forms = {"code": code, "lower": code.lower(), "encoded": code.replace("-", "%252D")}
+        link = CHANGED_LINKS[number % len(CHANGED_LINKS)].format(page=page, **forms)
+        vote(contexts[number % len(BROWSERS)], link, code)
     for page, code in (*links[IN_BROWSERS:], *papers):
-        vote_without_script(path.removeprefix("/office/"), page, code)
+        site, key = page.split("/vote/")
+        cast(site, key, code, {"q1": "yes"})
 
-    def state() -> dict[str, str]:
-        rows = re.findall(r"<th>(.*?)</th><td>(.*?)</td>", ann.send(f"{path}/members").page)
-        return {re.sub(r" ?<.*", "", name): f"{name} {more}" for name, more in rows}
-
-    eventually(lambda: str(state()).count("Has voted") == len(MEMBERS) - len(UNKNOWN))
-    found = state()
+    rows = re.findall(r"<th>(.*?)</th><td>(.*?)</td>", ann.send(f"{path}/members").page)
+    found = {re.sub(r" ?<.*", "", name): f"{name} {more}" for name, more in rows}
+    assert str(found).count("Has voted") == len(MEMBERS) - len(UNKNOWN)
     assert found.keys() == {name for name, _ in MEMBERS}
     for name, address in MEMBERS:
         assert (REASON if address in UNKNOWN else "Has voted") in found[name]

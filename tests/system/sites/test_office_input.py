@@ -8,20 +8,17 @@ import pytest
 
 from ballot.office.database import OfficeStore, office_file
 from ballot.office.sealing import freeze
-from otp.testing import eventually
-from tests.system.elections.shared_cluster import SHARED, SharedCluster
-from tests.system.sites.officers import SECONDS_MAX, Browser, officer, seen
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+    SECONDS_MAX,
+    AnyCluster,
+)
+from tests.system.sites.officers import Browser, officer, seen
 
-pytestmark = SHARED
-
-
-@pytest.fixture(scope="module", autouse=True)
-def sites(cluster: SharedCluster) -> None:
-    pytest.importorskip("litestar")
-    cluster.wait_for_sites()
+pytestmark = IN_MEMORY
 
 
-def test_wrong_lists_of_members(cluster: SharedCluster) -> None:
+def test_wrong_lists_of_members(cluster: AnyCluster) -> None:
     ann = Browser(cluster, "TX", officer(cluster, "Ann"))
     path = ann.new_vote("Lists")
 
@@ -52,7 +49,7 @@ def test_wrong_lists_of_members(cluster: SharedCluster) -> None:
     assert ann.send(path, {"action": "delete"}).location == "/office"
 
 
-def test_wrong_officers(cluster: SharedCluster) -> None:
+def test_wrong_officers(cluster: AnyCluster) -> None:
     old = officer(cluster, "Ann")
     link = officer(cluster, "Ann")  # a lost link is replaced, and there is still one Ann
     assert "cluster" in cluster.ballot("officer", "Cluster").stderr.lower()
@@ -69,7 +66,7 @@ def test_wrong_officers(cluster: SharedCluster) -> None:
     assert "Votes of this community" not in stranger.send("/office").text
 
 
-def test_two_officers_seal_once_and_not_what_they_did_not_see(cluster: SharedCluster) -> None:
+def test_two_officers_seal_once_and_not_what_they_did_not_see(cluster: AnyCluster) -> None:
     ann = Browser(cluster, "TX", officer(cluster, "Ann"))
     ben = Browser(cluster, "TX", officer(cluster, "Ben"))
     cid = Browser(cluster, "TX", officer(cluster, "Cid"))
@@ -88,10 +85,7 @@ def test_two_officers_seal_once_and_not_what_they_did_not_see(cluster: SharedClu
     seal["revision"] = ben.revision(path)
     assert {ben.send(path, seal).location, cid.send(path, seal).location} == {path}
     key = path.removeprefix("/office/")
-    public = eventually(
-        lambda: (page := ben.send(f"/elections/{key}")).status == 200 and page,
-        within=SECONDS_MAX,
-    )
+    public = ben.send(f"/elections/{key}")
     assert "by Ben" in public.text and "zoe" not in public.page.lower()
     refused = cluster.ballot("close", key)
     assert refused.returncode == 1 and f"/office/{key}" in refused.stderr
@@ -104,24 +98,22 @@ def test_two_officers_seal_once_and_not_what_they_did_not_see(cluster: SharedClu
 
 
 @pytest.mark.long
-def test_votes_with_the_same_title_have_questions_of_their_own(cluster: SharedCluster) -> None:
+def test_votes_with_the_same_title_have_questions_of_their_own(cluster: AnyCluster) -> None:
     ann, ben = (Browser(cluster, "TX", officer(cluster, name)) for name in ("Ann", "Ben"))
     two = {"title1": "A?", "method2": "motion", "title2": "B?"}
     first, second = ann.new_vote("Twice", **two), ann.new_vote("Twice")
     for path, name in ((first, b"Zoe"), (second, b"Yan")):
         ann.send(f"{path}/members", {"revision": "1"}, file=b"name\n" + name)
     for path, name in ((second, "Yan"), (first, "Zoe")):
-        seal = {"action": "seal", "revision": ben.revision(path)}
-        assert ben.send(path, seal).location == path
+        ben.seal(path)
         assert name in ben.send(f"{path}/members").text
     backup = ann.send(f"{first}/backup", {"passphrase": "ten letters"})
     assert backup.status == 200
-    said = "Ann made the backup, locked with a passphrase."
-    eventually(lambda: said in ben.send(first).text, within=SECONDS_MAX)  # a copy can be late
+    assert "Ann made the backup, locked with a passphrase." in ben.send(first).text
 
 
 @pytest.mark.long
-def test_two_officers_who_share_the_work_learn_how_to_seal(cluster: SharedCluster) -> None:
+def test_two_officers_who_share_the_work_learn_how_to_seal(cluster: AnyCluster) -> None:
     ann, ben = (Browser(cluster, "NY", officer(cluster, name, "NY")) for name in ("Ann", "Ben"))
     path = ann.new_vote("Shared")
     ben.send(f"{path}/members", {"revision": "1"}, file=b"name\nZoe\n")
@@ -129,18 +121,15 @@ def test_two_officers_who_share_the_work_learn_how_to_seal(cluster: SharedCluste
     form = {"revision": ben.revision(path + "/paper"), "title": "Shared", "method1": "motion"}
     ben.send(f"{path}/paper", {**form, "action": "save"})
     assert "must check and seal it. Who can do this: Ann." in ben.send(path).text
-    assert ann.send(path, {"action": "seal", "revision": ann.revision(path)}).location == path
+    ann.seal(path)
     changed = {"action": "extend", "closes": "2099-01-31T18:00", "id": "07" * 16}
     ann.send(path, {**changed, "seen": seen(ann, path)})
     ben.send(path, {"action": "confirm", "id": changed["id"], "seen": seen(ben, path)})
-    letters = {"who": "all", "form": "letters"}
-    eventually(  # the site looks at the closing time every few seconds
-        lambda: "31 January 2099, 18:00" in ann.send(f"{path}/links", letters).text,
-        within=SECONDS_MAX,
-    )
+    letters = ann.send(f"{path}/links", {"who": "all", "form": "letters"})
+    assert "31 January 2099, 18:00" in letters.text
 
 
-def test_a_change_counts_when_the_whole_form_has_arrived(cluster: SharedCluster) -> None:
+def test_a_change_counts_when_the_whole_form_has_arrived(cluster: AnyCluster) -> None:
     ann, ben = (Browser(cluster, "TX", officer(cluster, name)) for name in ("Ann", "Ben"))
     path = ann.new_vote("Slow")
     ann.send(f"{path}/members", {"revision": "1"}, file=b"name\nZoe\n")
@@ -151,14 +140,14 @@ def test_a_change_counts_when_the_whole_form_has_arrived(cluster: SharedCluster)
         slow.putheader(*header)
     slow.endheaders()
     assert ben.send(path).status == 200  # meanwhile, the site has read the headers of the other one
-    assert ben.send(path, {"action": "seal", "revision": ben.revision(path)}).location == path
+    ben.seal(path)
     slow.send(body)
     slow.getresponse().read()
     slow.close()
     assert "Zoe" in ben.send(f"{path}/members").text
 
 
-def test_sealing_continues_after_a_kill(cluster: SharedCluster) -> None:
+def test_sealing_continues_after_a_kill(cluster: AnyCluster) -> None:
     ann, ben = (Browser(cluster, "TX", officer(cluster, name)) for name in ("Ann", "Ben"))
     path = ann.new_vote("Interrupted")
     ann.send(f"{path}/members", {"revision": "1"}, file=b"name\nZoe\n")
@@ -171,7 +160,7 @@ def test_sealing_continues_after_a_kill(cluster: SharedCluster) -> None:
 
 
 @pytest.mark.long
-def test_a_full_disk_loses_nothing(cluster: SharedCluster) -> None:
+def test_a_full_disk_loses_nothing(cluster: AnyCluster) -> None:
     ann = Browser(cluster, "TX", officer(cluster, "Ann"))
     path = ann.new_vote("Full")
     store = OfficeStore(office_file(cluster.run_dir, "TX"))

@@ -4,26 +4,24 @@ from __future__ import annotations
 
 import re
 import secrets
-from contextlib import suppress
-from functools import partial
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
-from ballot.client import Elections
 from ballot.election.codes import code_hashes
-from ballot.election.messages import Choice, CountSlips, GiveSlips, Recorded
+from ballot.election.messages import Choice, CountSlips, GiveSlips
 from ballot.web.voting import voter_texts as texts
-from otp.testing import eventually
 from tests.ballot.samples import ranked
-from tests.system.elections.shared_cluster import SHARED, SharedCluster, ballot
-from tests.system.sites.officers import SECONDS_MAX, Answer, Browser, seen
-from tests.system.sites.test_office_rights import Board
-from tests.system.sites.test_secret_votes import SecretVote
-from tests.system.sites.voters import hidden, send
-
-pytestmark = SHARED
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+    SHARED,
+    AnyCluster,
+)
+from tests.system.sites import waits
+from tests.system.sites.officers import Board, Browser, seen, verify
+from tests.system.sites.pages import Answer, ballot_page, hidden, request
+from tests.system.sites.secret_votes import SecretVote
+from tests.system.sites.voters import cast
 
 NAMES = ("Jo Park", "Kim Lee", "Lou Ray", "Max Orr", "Nia Fox", "Pat Roe")
 LIST = "\n".join(["name,email", *(f"{name},{name[:2]}@x.example" for name in NAMES)]).encode()
@@ -34,41 +32,21 @@ QUESTIONS = {
 TABLE = b"1st,2nd\nlake,Town\nHill,\n"
 
 
-@pytest.fixture(scope="module")
-def board(cluster: SharedCluster) -> Board:
-    pytest.importorskip("litestar")
-    cluster.wait_for_sites()
-    return Board(cluster)
-
-
 class Hall:
     """An open vote. Its members vote, and the desk marks them."""
 
     def __init__(self, board: Board) -> None:
         self.board, self.mia = board, board.mia
-        self.path = board.mia.new_vote("Meeting", contact="board@x.example", **QUESTIONS)
+        self.path = board.vote("Meeting", LIST, **QUESTIONS)
         self.key = self.path.removeprefix("/office/")
         self.slips = f"{self.path}/slips"
-        self.mia.send(f"{self.path}/members", {"revision": "1"}, file=LIST)
-        seal = {"action": "seal", "revision": board.max.revision(self.path)}
-        assert board.max.send(self.path, seal).location == self.path
         board.both(self.path, action="open")
         self.codes = dict(zip(NAMES, board.codes(self.path), strict=True))
         self.url = board.cluster.sites.urls["TX"]
 
-    def vote(self, name: str, chair: str, trip: str) -> str:
-        """Votes in a browser. Returns the last page."""
-        choice = {"code": self.codes[name], "q1": chair, f"q2.{trip}": "1", "action": "check"}
-        page = eventually(
-            lambda: self.found(choice, texts.IS_THIS_IT, texts.ON_PAPER), within=SECONDS_MAX
-        )
-        if texts.IS_THIS_IT not in page:
-            return page
-        return send(self.url, self.key, {**hidden(page), "action": "cast"})
-
-    def found(self, form: dict[str, str], *wanted: str) -> str:
-        page = send(self.url, self.key, form)
-        return page if any(text in page for text in wanted) else ""
+    def vote(self, name: str, chair: str, trip: str) -> None:
+        """Votes in a browser."""
+        cast(self.url, self.key, self.codes[name], {"q1": chair, f"q2.{trip}": "1"})
 
     def mark(self, officer: Browser, name: str) -> Answer:
         """Finds a member, and says that this one votes on paper."""
@@ -85,24 +63,21 @@ class Hall:
         return officer.send(self.slips, form, file=table, name="table2")
 
 
-def verified(cluster: SharedCluster, key: str, file: Path) -> bool:
-    """Whether `ballot verify` accepts the export of an election. Some sites may still count."""
-    with suppress(OSError):
-        url = f"{cluster.sites.urls['TX']}api/elections/{key}/export.zip"
-        with urlopen(url, timeout=SECONDS_MAX) as answer:
-            file.write_bytes(answer.read())
-        return ballot("verify", str(file), "--all").returncode == 0
-    return False
+def verify_all(cluster: AnyCluster, key: str, folder: Path) -> None:
+    """All communities must have signed the export of an election."""
+    waits.counted(cluster, key)
+    verify(request(f"{cluster.sites.urls['TX']}api/elections/{key}/export.zip"), folder, "--all")
 
 
-@pytest.mark.long
+@SHARED
 def test_a_meeting_with_paper_browsers_and_a_lot(board: Board, tmp_path: Path) -> None:
     hall = Hall(board)
     for name, chair, trip in (("Jo Park", "ann", "lake"), ("Kim Lee", "ben", "town")):
-        assert texts.IN_THE_BOX in hall.vote(name, chair, trip)
+        hall.vote(name, chair, trip)
     assert "Give a ballot to Lou Ray now" in hall.mark(board.mia, "Lou").text
     assert "Give a ballot to Max Orr now" in hall.mark(board.max, "Max").text
-    assert texts.ON_PAPER in hall.vote("Lou Ray", "ann", "lake")
+    choice = {"code": hall.codes["Lou Ray"], "q1": "ann", "q2.lake": "1", "action": "check"}
+    assert texts.ON_PAPER in ballot_page(hall.url, hall.key, choice).page
     page = board.mia.send(hall.slips, {"action": "find", "find": "jo"}).page
     assert "Has voted in a browser" in page and "Votes on paper</button>" not in page
     assert "To close voting now, enter their ballots" in board.mia.send(hall.path).text
@@ -121,11 +96,8 @@ def test_a_meeting_with_paper_browsers_and_a_lot(board: Board, tmp_path: Path) -
     ids = {"id": id[1], "seen": seen(board.max, hall.path)}
     assert board.max.send(hall.path, {"action": "confirm", **ids}).location == hall.path
 
-    def tie() -> str:
-        text = board.mia.send(hall.path).text
-        return text if "One of them wins" in text else ""
-
-    assert "A tie: Chair" in eventually(tie, within=SECONDS_MAX)
+    tie = board.mia.send(hall.path).text
+    assert "A tie: Chair" in tie and "One of them wins" in tie
     question = f"{hall.key}-1"
     form = {"action": "tie", "question": question, "tied": "ann", "winner": "ben"}
     how = "lot, drawn by Jo Park"
@@ -141,24 +113,18 @@ def test_a_meeting_with_paper_browsers_and_a_lot(board: Board, tmp_path: Path) -
     agree = {"action": "confirm", "id": ids["id"], "seen": seen(board.max, hall.path)}
     assert board.max.send(hall.path, agree).location == hall.path
 
-    def result() -> str:
-        text = board.mia.send(f"/elections/{question}").text
-        return text if "Ben has won the count" in text else ""
-
-    assert "the officers decided between Ann and Ben" in eventually(result, within=SECONDS_MAX)
-
-    def decided() -> str:  # the pages of officers run in another process than the public ones
-        text = board.mia.send(f"{hall.path}/minutes").text
-        return text if f"The officers decided: {how}. Elected: Ben." in text else ""
-
-    minutes = eventually(decided, within=SECONDS_MAX)
+    for key in (question, f"{hall.key}-2"):
+        verify_all(board.cluster, key, tmp_path)
+    result = board.mia.send(f"/elections/{question}").text
+    assert "Ben has won the count" in result
+    assert "the officers decided between Ann and Ben" in result
+    minutes = board.mia.send(f"{hall.path}/minutes").text
+    assert f"The officers decided: {how}. Elected: Ben." in minutes
     text = "2 ballots on paper were counted (members who had got one: 2), by Mia and Max."
     assert text in minutes
-    for key in (question, f"{hall.key}-2"):
-        is_proved = partial(verified, board.cluster, key, tmp_path / f"{key[-1]}.zip")
-        eventually(is_proved, within=SECONDS_MAX)
 
 
+@IN_MEMORY
 def test_a_member_on_paper_gets_a_new_link_only_for_a_returned_ballot(board: Board) -> None:
     hall = Hall(board)
     assert "Give a ballot to Lou Ray now" in hall.mark(board.mia, "Lou").text
@@ -174,25 +140,20 @@ def test_a_member_on_paper_gets_a_new_link_only_for_a_returned_ballot(board: Boa
     assert board.max.send(hall.path, {"action": "confirm", **ids}).location == hall.path
     board.mia.send(f"{hall.path}/members")
     hall.codes = dict(zip(NAMES, board.codes(hall.path), strict=True))
-    assert texts.IN_THE_BOX in hall.vote("Lou Ray", "ann", "lake")
+    hall.vote("Lou Ray", "ann", "lake")
 
 
+@IN_MEMORY
 @pytest.mark.long
-def test_a_secret_vote_with_paper(cluster: SharedCluster, board: Board, tmp_path: Path) -> None:
+def test_a_secret_vote_with_paper(cluster: AnyCluster, tmp_path: Path) -> None:
     vote = SecretVote(cluster, 10).open()
     vote.cast([[1, 2, 0], [1, 0, 0]], vote.codes[:5])
     last = code_hashes(vote.codes[5:], "secret")
     contents = zip(vote.keys, (ranked("b"), Choice("v", (("no",),))), strict=True)
-
-    async def paper(_: Elections, officer: Elections) -> None:
-        for key, choice in contents:
-            marked = await vote.do(officer, key, GiveSlips, credentials=last)
-            box = {"ballots": ((5, choice),), "box": 5, "given": 5}
-            counted = await vote.do(officer, key, CountSlips, **box)
-            assert isinstance(marked, Recorded) and isinstance(counted, Recorded), counted
-
-    vote.run(paper)
+    for key, choice in contents:
+        vote.must(key, GiveSlips, credentials=last)
+        vote.must(key, CountSlips, ballots=((5, choice),), box=5, given=5)
     first, motion = vote.results()
     assert first.ballots == 10 and motion.tally == {"yes": 5, "no": 5, "abstain": 0}
     assert first.rounds[0].tally == {"a": 5, "b": 5, "c": 0}
-    eventually(lambda: verified(cluster, vote.keys[0], tmp_path / "a.zip"), within=SECONDS_MAX)
+    verify_all(cluster, vote.keys[0], tmp_path)

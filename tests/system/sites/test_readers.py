@@ -8,46 +8,40 @@ import os
 import random
 import threading
 from collections.abc import AsyncIterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
-from urllib.request import urlopen
 
 import jsonschema
 import pytest
 
 from ballot.cluster.topology import MemberList, place
 from ballot.requests import GROUP, HOST, slug
-from otp.testing import eventually
-from tests.browser import check_page
-from tests.system.elections.shared_cluster import SHARED, SharedCluster
+from tests.browser import check_page, expect
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+    KILLS_SITES,
+    AnyCluster,
+)
+from tests.system.sites import waits
+from tests.system.sites.officers import Browser
+from tests.system.sites.pages import request
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
-pytestmark = SHARED
-
 READERS, CHANGES = 50, 3
-SECONDS_MAX = 120.0
+READ_SECONDS_MAX = 120.0
 
 
-@pytest.fixture(scope="module", autouse=True)
-def sites(cluster: SharedCluster) -> None:
-    pytest.importorskip("litestar")
-    cluster.wait_for_sites()
-
-
-def must(cluster: SharedCluster, *words: str) -> None:
-    """Runs a command in a thread: Playwright has an event loop in this one."""
-    with ThreadPoolExecutor(1) as thread:
-        done = thread.submit(cluster.ballot, *words).result()
+def must(cluster: AnyCluster, *words: str) -> None:
+    done = cluster.ballot(*words)
     assert done.returncode == 0, done.stderr
 
 
-def create(cluster: SharedCluster, folder: Path) -> str:
+def create(cluster: AnyCluster, folder: Path) -> str:
     key = f"lake/{os.urandom(4).hex()}"
     file = folder / "board.yaml"
     file.write_text(f"key: {key}\ntitle: Board\nmethod: irv\ncandidates: {{a: Ann, b: Ben}}\n")
@@ -90,15 +84,16 @@ async def changes(reader: asyncio.StreamReader) -> AsyncIterator[tuple[str, Any]
             yield id, json.loads(value)
 
 
+@KILLS_SITES
 @pytest.mark.long
 def test_fifty_readers_have_each_change_once_while_processes_are_killed(
-    cluster: SharedCluster, tmp_path: Path
+    cluster: AnyCluster, tmp_path: Path
 ) -> None:
     key = create(cluster, tmp_path)
     urls = [*cluster.sites.urls.values()]
 
     async def all_readers() -> list[list[tuple[int, str]]]:
-        async with asyncio.timeout(SECONDS_MAX):
+        async with asyncio.timeout(READ_SECONDS_MAX):
             readers = (read(urls, key, random.Random(n)) for n in range(READERS))
             return await asyncio.gather(*readers)
 
@@ -107,12 +102,10 @@ def test_fifty_readers_have_each_change_once_while_processes_are_killed(
     reading.start()
     writer, follower, other, *_ = place(MemberList(tuple(cluster.nodes), 1), key)
     for node, step in ((writer, "open"), (follower, "close")):
-        with cluster.node(node) as handle:
-            handle.kill(f"{GROUP}/{slug(key)}/copy")
+        cluster.kill(node, f"{GROUP}/{slug(key)}/copy")
         must(cluster, step, key)
-    with cluster.node(HOST) as host:
-        host.kill("sites/MI")
-        host.kill(f"nodes/{other}")
+    cluster.kill(HOST, "sites/MI")
+    cluster.kill(HOST, f"nodes/{other}")
     must(cluster, "certify", key)
     reading.join()
     kinds = ["election_created", "election_opened", "election_closed", "election_validated"]
@@ -126,13 +119,12 @@ POST = """url => fetch(url, {method: "POST", body: "token=x", mode: "no-cors", h
   {"content-type": "application/x-www-form-urlencoded"}}).catch(() => "refused")"""
 
 
+@IN_MEMORY
 @pytest.mark.long
 def test_another_web_site_shows_the_election_and_reads_the_api(
-    cluster: SharedCluster, tmp_path: Path, browser: Browser
+    cluster: AnyCluster, tmp_path: Path, browser: Browser
 ) -> None:
     key, site = create(cluster, tmp_path), cluster.sites.urls["NY"]
-    # A site finds a new election within a second, and the frame has no script that asks again.
-    eventually(lambda: urlopen(f"{site}api/elections/{key}"), within=60, ignoring=(OSError,))
 
     class Club(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -151,7 +143,7 @@ def test_another_web_site_shows_the_election_and_reads_the_api(
         page.on("response", lambda answer: answers.update({answer.url: answer.status}))
         page.goto(f"http://127.0.0.1:{club.server_port}/")
         frame = page.frame_locator("iframe")
-        frame.get_by_text("Not open yet").first.wait_for()
+        expect(frame.get_by_text("Not open yet").first).to_be_visible()
         check_page(page)
         assert page.evaluate(READ, f"{site}api/elections/{key}") == "sealed"
         page.evaluate(POST, f"{site}office")
@@ -159,16 +151,16 @@ def test_another_web_site_shows_the_election_and_reads_the_api(
         club.shutdown()
 
 
+@IN_MEMORY
 @pytest.mark.long
-def test_all_answers_fit_their_description(cluster: SharedCluster, tmp_path: Path) -> None:
+def test_all_answers_fit_their_description(cluster: AnyCluster, tmp_path: Path) -> None:
     key = create(cluster, tmp_path)
     must(cluster, "open", key)
     must(cluster, "cast", key, "--credential", "v", "a")
     must(cluster, "close", key)
     site = cluster.sites.urls["TX"]
-    eventually(lambda: urlopen(f"{site}api/elections/{key}/results"), ignoring=(OSError,))
-    with urlopen(f"{site}api/openapi.json") as answer:
-        described = json.load(answer)
+    waits.counted(cluster, key)
+    described = request(f"{site}api/openapi.json").json
     facility, id = key.split("/")
     checked = 0
     for path, methods in described["paths"].items():
@@ -176,9 +168,9 @@ def test_all_answers_fit_their_description(cluster: SharedCluster, tmp_path: Pat
         if "application/json" not in content or "{name}" in path:
             continue
         url = f"{site[:-1]}{path.format(facility=facility, id=id)}"
-        with urlopen(url, timeout=60) as answer:
-            found = json.load(answer)
+        answer = request(url)
+        assert answer.status == 200, url
         schema = {**content["application/json"]["schema"], "components": described["components"]}
-        jsonschema.Draft202012Validator(schema).validate(found)
+        jsonschema.Draft202012Validator(schema).validate(answer.json)
         checked += 1
     assert checked >= 6

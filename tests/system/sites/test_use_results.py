@@ -13,18 +13,21 @@ from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any, ClassVar
-from urllib.error import HTTPError
-from urllib.request import urlopen
 
 import pytest
 
 import otp
-from ballot.requests import HOST
 from otp.testing import eventually
 from tests.ports import ports_in_a_row
-from tests.system.elections.shared_cluster import SHARED, SharedCluster
-
-pytestmark = SHARED
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+    SECONDS_MAX,
+    SHARED,
+    AnyCluster,
+)
+from tests.system.elections.memory_cluster import MemoryCluster
+from tests.system.sites import waits
+from tests.system.sites.pages import request
 
 GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "use-results.md"
 BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", GUIDE.read_text(encoding="utf-8"), re.M | re.S)
@@ -36,7 +39,6 @@ method: irv
 candidates: {{ann: Ann, ben: Ben, cleo: Cleo}}
 """
 KINDS = ["election_created", "election_opened", "election_closed", "election_validated"]
-SECONDS_MAX = 90.0
 
 
 def block(start: str) -> str:
@@ -48,7 +50,7 @@ def block(start: str) -> str:
 class Election:
     """An election that programs follow from the beginning."""
 
-    def __init__(self, cluster: SharedCluster, folder: Path) -> None:
+    def __init__(self, cluster: AnyCluster, folder: Path) -> None:
         self.cluster, self.folder = cluster, folder
         self.id = os.urandom(4).hex()
         self.key = f"lake/{self.id}"
@@ -65,14 +67,13 @@ class Election:
         done = self.cluster.ballot(*words)
         assert done.returncode == 0, done.stderr
 
-    def hold(self) -> None:
-        """From its creation to the final result. Its first site is killed meanwhile."""
+    def hold(self, site: subprocess.Popen[bytes]) -> None:
+        """From its creation to the final result. The `first_site` is killed meanwhile."""
         self.must("create", str(self.folder / "board.yaml"))
         self.must("open", self.key)
         for voter, choice in enumerate(("ann", "ben", "ann")):
             self.must("cast", self.key, "--credential", f"v{voter}", choice)
-        with self.cluster.node(HOST) as host:
-            host.kill("sites/CA")
+        site.kill()
         self.must("close", self.key)
         self.must("certify", self.key)
 
@@ -99,14 +100,8 @@ def ended(program: subprocess.Popen[str]) -> str:
     return errors
 
 
-@pytest.fixture(scope="module", autouse=True)
-def sites(cluster: SharedCluster) -> None:
-    pytest.importorskip("litestar")
-    cluster.wait_for_sites()
-
-
 @pytest.fixture
-def election(cluster: SharedCluster, tmp_path: Path) -> Iterator[Election]:
+def election(cluster: AnyCluster, tmp_path: Path) -> Iterator[Election]:
     election = Election(cluster, tmp_path)
     yield election
     for program in election.programs:
@@ -115,15 +110,24 @@ def election(cluster: SharedCluster, tmp_path: Path) -> Iterator[Election]:
             program.communicate()
 
 
+@pytest.fixture
+def first_site(cluster: MemoryCluster, election: Election) -> Iterator[subprocess.Popen[bytes]]:
+    """The site at which programs begin to follow, as a process of this test."""
+    with cluster.site_process("CA") as (site, url):
+        election.urls["ca"] = url.rstrip("/")
+        yield site
+
+
+@IN_MEMORY
 def test_a_short_program_follows_an_election_and_goes_on_at_another_site(
-    election: Election,
+    election: Election, first_site: subprocess.Popen[bytes]
 ) -> None:
     script = election.here(block("urllib.request"))
     assert len(script.splitlines()) <= 20
     (election.folder / "follow.py").write_text(script)
     start = [sys.executable, str(election.folder / "follow.py")]
     with subprocess.Popen(start, stdout=subprocess.PIPE, text=True) as program:
-        election.hold()
+        election.hold(first_site)
         output, _ = program.communicate(timeout=SECONDS_MAX)
     numbers = [line.split()[0] for line in output.splitlines() if line[0].isdigit()]
     assert numbers == ["1", "2", "3", "4"]
@@ -133,17 +137,13 @@ class Watched:
     """All that says who has won: files, a program, a plug-in, and the page for other web sites."""
 
     def __init__(self, election: Election) -> None:
-        self.election, self.url = election, election.urls["mi"]  # tests kill the other
+        self.election, self.url = election, election.urls["mi"]
         self.public, self.seen = election.folder / "public", election.folder / "seen"
         election.follow("--folder", "public", "--state", "1")
         election.follow("--run", "cat >> seen; echo >> seen", "--state", "2")
 
     def read(self, path: str) -> str:
-        try:
-            with urlopen(f"{self.url}{path}", timeout=SECONDS_MAX) as answer:
-                return str(answer.read().decode())
-        except HTTPError as error:
-            return str(error.read().decode())
+        return request(f"{self.url}{path}").page
 
     def file(self, name: str) -> str:
         """A file for a web site, or nothing if it is not there."""
@@ -157,13 +157,18 @@ class Watched:
         lines = self.seen.read_text().split("\n") if self.seen.exists() else [""]
         return [json.loads(line) for line in lines[:-1]]  # the last one may be half written
 
-    def winners(self) -> dict[str, str]:
-        """Whom each of them names as the winner now, or nobody."""
-        key = self.election.key
+    def followers(self) -> dict[str, str]:
+        """Whom the programs that follow the election name as the winner now, or nobody."""
         return {
             "result.json": _winner(json.loads(self.file("result.json") or "null")),
             "index.html": _named(self.file("index.html")),
             "program": _winner((self.told() or [{"result": None}])[-1]["result"]),
+        }
+
+    def site(self) -> dict[str, str]:
+        """The same for the site."""
+        key = self.election.key
+        return {
             "plug-in": json.loads(self.read(f"/api/elections/{key}/figures/leader")).get(
                 "value", ""
             ),
@@ -182,6 +187,7 @@ def _named(page: str) -> str:
     return found[1].lower() if found else ""
 
 
+@SHARED
 def test_nobody_names_the_winner_of_a_void_vote(election: Election) -> None:
     """Neither while it is void, nor during the repeat, nor after it."""
     election.must("create", str(election.folder / "board.yaml"))
@@ -194,8 +200,12 @@ def test_nobody_names_the_winner_of_a_void_vote(election: Election) -> None:
         election.must("close", election.key)
 
     def all_name(winner: str, *, never: str = "") -> None:
+        if winner:
+            waits.counted(election.cluster, election.key)
+        assert {*(found := watched.site()).values()} == {winner}, found
+
         def same() -> bool:
-            found = watched.winners()
+            found = watched.followers()
             assert not never or never not in found.values(), found
             return {*found.values()} == {winner}
 
@@ -235,8 +245,9 @@ class Chat(BaseHTTPRequestHandler):
         pass
 
 
+@IN_MEMORY
 @pytest.mark.long
-def test_the_recipes_of_the_guide(election: Election) -> None:
+def test_the_recipes_of_the_guide(election: Election, first_site: subprocess.Popen[bytes]) -> None:
     folder = election.folder
     for name, start in (("chat.sh", "# chat.sh"), ("commit.sh", "# commit.sh")):
         (folder / name).write_text(block(start))
@@ -255,7 +266,7 @@ def test_the_recipes_of_the_guide(election: Election) -> None:
             election.follow("--run", "sh commit.sh", "--state", "2", **git),
             election.follow("--folder", "public", "--state", "3"),
         ]
-        election.hold()
+        election.hold(first_site)
         for program in programs:
             ended(program)
         chat.shutdown()
@@ -288,12 +299,15 @@ def database(tmp_path: Path, otp_start) -> Iterator[dict[str, str]]:
     shutil.rmtree(data)
 
 
+@IN_MEMORY
 @pytest.mark.long
 def test_a_table_has_one_row_for_each_change(election: Election, database) -> None:
     node = database.pop("node")
 
     def kill() -> None:  # also if it is still starting after the last time
-        eventually(lambda: node.kill("postgres"), within=SECONDS_MAX, ignoring=(otp.NoProcess,))
+        eventually(lambda: node.whereis("postgres"), within=SECONDS_MAX)
+        with node.expect(otp.ChildExited, "data/postgres"):
+            node.kill("postgres")
 
     (election.folder / "fill.sql").write_text(block("create table"))
     program = election.follow(

@@ -5,38 +5,21 @@ from __future__ import annotations
 import re
 import secrets
 from pathlib import Path
-from urllib.error import HTTPError
-from urllib.request import urlopen
-
-import pytest
 
 from ballot.report.shares import ONLY_OFFICERS
 from ballot.web.voting import voter_texts as texts
-from otp.testing import eventually
-from tests.system.elections.shared_cluster import SHARED, SharedCluster, ballot
-from tests.system.sites.officers import SECONDS_MAX, seen
-from tests.system.sites.test_office_rights import Board
-from tests.system.sites.voters import hidden, send
+from tests.system.elections.clusters import (
+    SHARED,
+)
+from tests.system.sites import waits
+from tests.system.sites.officers import Board, seen, verify
+from tests.system.sites.pages import request
+from tests.system.sites.voters import cast
 
 pytestmark = SHARED
 
 LIST = b"name;email;Miteigentumsanteil\nAnn;ann@x.example;85,25\nBen;;40,5\nCy;;10\n"
 ROOF = {"method1": "motion", "majority1": "more than 1/2 of members; more than 1/2 of all votes"}
-
-
-@pytest.fixture(scope="module")
-def board(cluster: SharedCluster) -> Board:
-    pytest.importorskip("litestar")
-    cluster.wait_for_sites()
-    return Board(cluster)
-
-
-def read(url: str) -> tuple[int, bytes]:
-    try:
-        with urlopen(url, timeout=SECONDS_MAX) as answer:
-            return answer.status, answer.read()
-    except HTTPError as error:
-        return error.code, error.read()
 
 
 def test_the_owners_of_a_house_decide_by_share(board: Board, tmp_path: Path) -> None:
@@ -45,20 +28,12 @@ def test_the_owners_of_a_house_decide_by_share(board: Board, tmp_path: Path) -> 
     key = path.removeprefix("/office/")
     page = mia.send(f"{path}/members", {"revision": "1"}, file=LIST).text
     assert "3 members, 135.75 votes." in page and "Ann ann@x.example 85.25 Ben" in page
-    seal = {"action": "seal", "revision": board.max.revision(path)}
-    assert board.max.send(path, seal).location == path
+    board.max.seal(path)
     board.both(path, action="open")
 
     def vote(code: str, answer: str) -> str:
-        url, form = cluster.sites.urls["TX"], {"code": code, "q1": answer, "action": "check"}
-
-        def asked() -> str:
-            page = send(url, key, form)
-            return page if texts.IS_THIS_IT in page else ""
-
-        page = eventually(asked, within=SECONDS_MAX)
+        page = cast(cluster.sites.urls["TX"], key, code, {"q1": answer})
         assert texts.BY_SHARE in page.replace("&#39;", "'")
-        assert texts.IN_THE_BOX in send(url, key, {**hidden(page), "action": "cast"})
         return page
 
     ann, ben, cy = board.codes(path)
@@ -80,12 +55,14 @@ def test_the_owners_of_a_house_decide_by_share(board: Board, tmp_path: Path) -> 
     board.both(path, action="close")
 
     site = cluster.sites.urls["NY"]
-    eventually(lambda: b"is rejected" in read(f"{site}elections/{key}")[1], within=SECONDS_MAX)
+    waits.counted(cluster, key)
+    assert "is rejected" in request(f"{site}elections/{key}").page
     api = f"{site}api/elections/{key}"
     for name in ("results.csv", "ballots.csv", "export.zip", "figures/x"):
-        assert read(f"{api}/{name}") == (403, f'{{"error":"{ONLY_OFFICERS}"}}'.encode()), name
-    public = [read(url)[1] for url in (api, f"{api}/results", f"{api}/history", f"{api}/map")]
-    public += [read(f"{site}elections/{key}{end}")[1] for end in ("", "/frame", "/map")]
+        refused = request(f"{api}/{name}")
+        assert (refused.status, refused.json) == (403, {"error": ONLY_OFFICERS}), name
+    public = [request(f"{api}{end}").body for end in ("", "/results", "/history", "/map")]
+    public += [request(f"{site}elections/{key}{end}").body for end in ("", "/frame", "/map")]
     figures = re.compile(
         rb"(?<!\w)(?:85[.,]?25|40[.,]?75|50[.,]?75)0?(?!\w)"
     )  # not in a hash or time
@@ -94,10 +71,4 @@ def test_the_owners_of_a_house_decide_by_share(board: Board, tmp_path: Path) -> 
 
     minutes = mia.send(f"{path}/minutes").text
     assert "Votes for yes: 85.25 (members: 1), for no: 50.75 (members: 2)." in minutes
-    file = tmp_path / "export.zip"
-
-    def proved() -> bool:
-        file.write_bytes(mia.read(f"{path}/export/1"))
-        return ballot("verify", str(file), "--all").returncode == 0
-
-    eventually(proved, within=SECONDS_MAX)
+    verify(mia.send(f"{path}/export/1"), tmp_path, "--all")

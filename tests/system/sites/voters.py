@@ -1,52 +1,100 @@
-"""Members who vote by HTTP. They send each request again until a site answers."""
+"""Members who vote by HTTP, and a vote with two questions for them."""
 
 from __future__ import annotations
 
-import html
+import os
 import random
-import re
-from collections.abc import Mapping, Sequence
-from http.client import HTTPConnection, HTTPException
-from typing import Protocol
-from urllib.parse import urlencode, urlsplit
+import time
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
 
+from msgspec.structs import replace
+
+from ballot.client import Elections, new_id
+from ballot.cluster.topology import MemberList, place
+from ballot.election.codes import code_hashes, new_code
+from ballot.election.messages import (
+    AddVoters,
+    CreateElection,
+    ExtendElection,
+    OpenElection,
+    Paper,
+    Recorded,
+    roll_hash,
+)
+from ballot.requests import GROUP, HOST, slug
 from ballot.web.voting import voter_texts as texts
-from otp.testing import eventually
+from tests.ballot.samples import definition
+from tests.system.elections.clusters import AnyCluster
+from tests.system.sites import waits
+from tests.system.sites.pages import ballot_page, hidden
 
-SECONDS_MAX = 60.0
 CANDIDATES, ANSWERS = "abc", ("yes", "no", "abstain")
 
 
-class Box(Protocol):
-    """A paper with a ranked question and a motion, at some sites."""
-
-    key: str
-    urls: Sequence[str]
-    confirmed: dict[str, tuple[str, str]]
-    """By code: the first choice and the answer that the member saw in the box last."""
-
-
-def send(
-    url: str,
-    key: str,
-    form: Mapping[str, str] | None,
-    path: str = "vote",
-) -> str:
-    """Sends a form, or opens the link without one. Raises OSError and HTTPException."""
-    connection = HTTPConnection(urlsplit(url).netloc, timeout=SECONDS_MAX)
-    try:
-        method, body = ("GET", None) if form is None else ("POST", urlencode(form))
-        headers = {"content-type": "application/x-www-form-urlencoded"} if body else {}
-        connection.request(method, f"/{path}/{key}", body, headers)
-        return connection.getresponse().read().decode()
-    finally:
-        connection.close()
+def cast(site: str, key: str, code: str, choices: Mapping[str, str]) -> str:
+    """Checks a ballot and casts it, at the address of a site. Returns the page with the check."""
+    check = ballot_page(site, key, {"code": code, **choices, "action": "check"})
+    assert texts.IS_THIS_IT in check.page, check.text
+    done = ballot_page(site, key, {**hidden(check.page), "action": "cast"})
+    assert texts.IN_THE_BOX in done.page, done.text
+    return check.page
 
 
-def hidden(page: str) -> dict[str, str]:
-    """Returns the hidden fields of a page."""
-    found = re.findall(r'<input type="hidden" name="(.*?)" value="(.*?)">', page)
-    return {html.unescape(name): html.unescape(value) for name, value in found}
+class Box:
+    """A vote with a ranked question and a motion, and what its members were told."""
+
+    def __init__(self, cluster: AnyCluster, key: str = "") -> None:
+        self.cluster, self.key = cluster, key or f"vote/{os.urandom(4).hex()}"
+        self.keys = (f"{self.key}-1", f"{self.key}-2")
+        self.urls = [*cluster.sites.urls.values()]
+        self.codes: list[str] = []
+        self.confirmed: dict[str, tuple[str, str]] = {}
+        """By code: the first choice and the answer that the member saw in the box last."""
+
+    def open(self, members: int) -> Box:
+        """Creates the vote without officers, and opens it. Returns itself."""
+        self.codes = [new_code(os.urandom(10)) for _ in range(members)]
+        hashes = code_hashes(self.codes, "named")
+        paper = Paper(self.key, self.keys, len(hashes), roll_hash(hashes), "Two questions")
+        for key, method in zip(self.keys, ("irv", "motion"), strict=True):
+            what = replace(definition(method, roll="codes"), paper=paper)
+            self._must(key, CreateElection, definition=what)
+            self._must(key, AddVoters, credentials=hashes)
+            self._must(key, OpenElection)
+        return self
+
+    def _must(self, key: str, kind: Any, **fields: Any) -> None:
+        command = kind(command_id=new_id(), key=key, actor="officer", **fields)
+        answer = self.cluster.run(lambda elections: elections.command(command))
+        assert isinstance(answer, Recorded), answer
+
+    def close_by_schedule(self) -> None:
+        """Chooses a closing time, and waits until the writers have closed both questions."""
+        for key in self.keys:
+            self._must(key, ExtendElection, closes=int(time.time() * 1000) + 300)
+        waits.closed(self.cluster, self.keys)
+
+    def check(self) -> None:
+        """The results must equal a count by hand of what the members were told."""
+
+        async def results(elections: Elections) -> list[Any]:
+            return [(await elections.outcome(key, count=True)).result for key in self.keys]
+
+        first, motion = self.cluster.run(results)
+        by_hand = [Counter(column) for column in zip(*self.confirmed.values(), strict=True)]
+        assert first.ballots == motion.ballots == len(self.confirmed)
+        assert Counter(first.rounds[0].tally) == by_hand[0]
+        assert Counter(motion.tally or {}) == by_hand[1]
+
+    def kill_all_kinds(self, site: str) -> None:
+        """Kills a site, the writer of one question, and the node of the other one's writer."""
+        nodes = MemberList(tuple(self.cluster.nodes), 1)
+        first, second = (place(nodes, key)[0] for key in self.keys)
+        self.cluster.kill(HOST, f"sites/{site}")
+        self.cluster.kill(first, f"{GROUP}/{slug(self.keys[0])}/copy")
+        self.cluster.kill(HOST, f"nodes/{second}")
 
 
 class Member:
@@ -56,27 +104,25 @@ class Member:
         self.box, self.code, self.rng = box, code, random.Random(seed)
         self.sent: list[dict[str, str]] = []
 
-    def until(self, form: Mapping[str, str] | None, *wanted: str, path: str = "vote") -> str:
-        def answered() -> str | None:
-            url = self.rng.choice(self.box.urls)
-            page = send(url, self.box.key, form, path)
-            return page if any(text in page for text in wanted) else None
-
-        errors = (OSError, HTTPException)
-        return eventually(answered, within=SECONDS_MAX, ignoring=errors, what=f"a page {wanted}")
+    def send(self, form: Mapping[str, str] | None, wanted: str) -> str:
+        """Returns the first page that a site answers, which must have this text."""
+        box = self.box
+        answer = waits.answered(lambda: ballot_page(self.rng.choice(box.urls), box.key, form))
+        assert wanted in answer.page, answer.text
+        return answer.page
 
     def vote(self) -> None:
         first, answer = self.rng.choice(CANDIDATES), self.rng.choice(ANSWERS)
         form = {"code": self.code, f"q1.{first}": "1", "q2": answer, "action": "check"}
-        ballot = {**hidden(self.until(form, texts.IS_THIS_IT)), "action": "cast"}
+        ballot = {**hidden(self.send(form, texts.IS_THIS_IT)), "action": "cast"}
         self.sent.append(ballot)
-        self.until(ballot, texts.IN_THE_BOX)
+        self.send(ballot, texts.IN_THE_BOX)
         self.box.confirmed[self.code] = first, answer
 
     def repeat_late(self) -> None:
         """A browser or a proxy sends an old request once more."""
         for ballot in self.sent[:-1]:
-            self.until(ballot, texts.OTHER_COUNTS)
+            self.send(ballot, texts.OTHER_COUNTS)
 
     def live(self) -> None:
         for _ in range(self.rng.choice((1, 2, 3))):
