@@ -214,7 +214,8 @@ def module_examples() -> list[ParameterSet]:
     return [
         pytest.param(textwrap.dedent(block), id=file.stem)
         for file in sorted(Path(otp.__file__).parent.rglob("*.py"))
-        for node in ast.walk(ast.parse(file.read_text()))
+        if "    import otp\n" in (text := file.read_text())  # parsing all files takes a second
+        for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.Module | ast.ClassDef)
         for block in INDENTED.findall(ast.get_docstring(node) or "")
         if "import otp\n" in block and ".start(" in block

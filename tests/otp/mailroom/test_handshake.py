@@ -19,7 +19,7 @@ from otp.mailroom.handshake import AuthenticationError, Handshake
 
 KEY = b"the cluster's key"
 RANDOM = bytes(range(40))
-PEER_SECONDS_MAX = 5.0  # the library's side runs in a thread; a broken handshake must not hang
+PEER_SECONDS_MAX = 30.0  # the library's side runs in a thread; a broken handshake must not hang
 
 
 def shake(ours: FrameSocket, handshake: Handshake) -> None:

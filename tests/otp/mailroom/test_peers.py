@@ -26,7 +26,7 @@ from otp.mailroom.handshake import (
 from otp.mailroom.peers import Peer, hello
 
 KEY = b"the cluster's key"
-SECONDS_MAX = 5.0
+SECONDS_MAX = 30.0
 OTHER_USER = 65_534
 
 

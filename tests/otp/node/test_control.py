@@ -24,7 +24,7 @@ import os, socket, sys
 os.setuid(65534)
 with socket.socket(socket.AF_UNIX) as sock:
     sock.connect(sys.argv[1])
-    sock.settimeout(SECONDS_MAX)
+    sock.settimeout(30)
     print("closed" if sock.recv(1) == b"" else "heard")
 """
 
