@@ -38,6 +38,7 @@ from ballot.election.messages import (
 from ballot.election.officers import is_for_two
 from ballot.election.paper_ballots import ON_PAPER, are_missing
 from ballot.election.state import Status
+from ballot.election.vote import Vote
 from ballot.i18n.language import later, say
 from ballot.i18n.numbers import listing, whole_number
 from ballot.office.database import Member, OfficeError, StoredVote
@@ -123,7 +124,17 @@ class VoteState(msgspec.Struct, frozen=True):
     @property
     def status(self) -> Status:
         """The status of the question that is behind the others."""
-        return min((each.status for each in self.questions.values()), key=ORDER.index)
+        return Vote.status(each.status for each in self.questions.values())
+
+    @property
+    def is_before_close(self) -> bool:
+        """Whether no question has closed."""
+        return all(each.status in NOT_CLOSED for each in self.questions.values())
+
+    @property
+    def members_on_paper(self) -> int:
+        """How many members vote on paper, in the question that knows of most."""
+        return max(each.slips.out for each in self.questions.values())
 
     @property
     def seen(self) -> str:

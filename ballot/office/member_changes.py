@@ -25,7 +25,7 @@ from ballot.election.messages import (
 )
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.i18n.language import later, say
-from ballot.office.actions import NOT_CLOSED, OfficerActions, VoteState, mark, settled
+from ballot.office.actions import OfficerActions, VoteState, mark, settled
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.form import length_fault
@@ -154,7 +154,7 @@ class MemberChanges:
             marks = {member.number: mark(view, member) for member in again}
             click = msgspec.structs.replace(click, marks=marks)
         view, found = await self._chosen(click)
-        if any(question.status not in NOT_CLOSED for question in view.questions.values()):
+        if not view.is_before_close:
             raise OfficeError(say("Voting has closed."))
         for member in found:
             if view.is_on_paper(member.code):

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ballot.election import majorities
+from ballot.election.combinations import conflict
 from ballot.election.counting.result import Result, Undecided
 from ballot.election.messages import Definition, Rules
 from ballot.election.phrases import fault_of
@@ -177,13 +178,8 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
         raise BadDraft(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
     check_size(form)
     _check_lengths(form)
-    if form.shares and form.secret:
-        raise BadDraft(
-            say(
-                "A vote by share cannot be secret: a rare share names its owner. Take out one of "
-                "the two marks."
-            )
-        )
+    if refused := conflict({"shares": form.shares, "secrecy": form.secret}):
+        raise BadDraft(say(refused.advice))
     several, time_zone = len(form.questions) > 1, form.time_zone or machine_zone()
     questions = []
     for number, question in enumerate(form.questions, start=1):
@@ -367,8 +363,10 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
     candidates = _candidates(form)
     if not (form.title or title):
         raise BadDraft(say("The question is missing."))
-    if by_share:
-        _check_share(form)
+    is_stv = form.method.startswith("stv")
+    leaves_ties = form.tie and form.method in OFFICERS_DECIDE_TIES  # the form hides it for others
+    if refused := conflict({"shares": by_share, "stv": is_stv, "ties for officers": leaves_ties}):
+        raise BadDraft(say(refused.advice))
     rules: dict[str, Any] = {}
     if form.method in WITH_QUORUM:
         majority = "threshold" if form.method == "motion" else "majority"
@@ -378,7 +376,7 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
     elif form.quorum or form.majority:
         text = later("This way to vote has no quorum and no majority. Empty these fields.")
         raise BadDraft(say(text))
-    if form.tie and form.method in OFFICERS_DECIDE_TIES:  # the form hides it for others
+    if leaves_ties:
         rules["tie"] = "officers"
     given = {name: value for name, value in rules.items() if value is not None}
     one_seat = form.method in ONE_SEAT  # the form hides the field
@@ -407,16 +405,6 @@ def _check_candidates(form: QuestionForm, *, is_secret: bool) -> None:
             "question."
         )
         raise BadDraft(say(text, n=number, most=SECRET_CANDIDATES_MAX))
-
-
-def _check_share(form: QuestionForm) -> None:
-    """Raises BadDraft if members with different numbers of votes cannot have this question."""
-    if form.method.startswith("stv"):
-        text = later("By share, members cannot rank for several seats. Choose another way to vote.")
-        raise BadDraft(say(text))
-    if form.tie and form.method in OFFICERS_DECIDE_TIES:
-        text = later("By share, a lot decides ties: the history would say that two sums are equal.")
-        raise BadDraft(say(text))
 
 
 def _majorities(form: QuestionForm, *, by_share: bool) -> dict[str, Any]:

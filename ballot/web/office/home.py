@@ -20,9 +20,10 @@ from litestar import Request, Response, get
 from litestar.di import NamedDependency
 from litestar.exceptions import NotFoundException
 
+from ballot.election.combinations import conflict
 from ballot.election.messages import Officer
+from ballot.election.vote import Vote
 from ballot.i18n.language import current, later, say, say_count
-from ballot.office.actions import ORDER
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.draft.form import (
     BadDraft,
@@ -104,7 +105,8 @@ def _sealed_status(reader: ClusterReader, vote: StoredVote) -> str:
     found = [known for known in map(reader.known, vote.sealed) if known and known.definition]
     if len(found) < len(vote.sealed):
         return PREPARED
-    return min(found, key=lambda known: ORDER.index(known.figures.status)).stage().status
+    status = Vote.status(known.figures.status for known in found)
+    return next(known for known in found if known.figures.status == status).stage().status
 
 
 def _draft_status(vote: StoredVote, officer: str, officers: tuple[Officer, ...]) -> str:
@@ -198,17 +200,13 @@ async def office_form(
     except OfficeError as error:
         return await _home(office, officer, str(error))
     if copied is not None:
-        secret = "" if copied.paper.shares else "1"
+        secret = "" if conflict({"shares": copied.paper.shares, "secrecy": True}) else "1"
         draft = msgspec.structs.replace(
             copied.paper, title=title, opens="", closes="", secret=secret
         )
         if form.run_off:
-            if copied.paper.shares:
-                problem = say(
-                    "In a vote by share, a run-off would tell everybody who had equal votes. Copy "
-                    "the whole vote."
-                )
-                return await _home(office, officer, problem)
+            if refused := conflict({"shares": copied.paper.shares, "run-off": True}):
+                return await _home(office, officer, say(refused.advice))
             if not (questions := await _run_off(office, counts, copied)):
                 problem = say(
                     "No seat of this vote was decided by lot or is open, so there is no run-off."

@@ -16,7 +16,7 @@ from ballot.election.paper_ballots import Kind, are_missing, needed
 from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing, whole_number
-from ballot.office.actions import NOT_CLOSED, OfficerActions, VoteState, mark
+from ballot.office.actions import OfficerActions, VoteState, mark
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.member_changes import Click, MemberChanges
@@ -165,7 +165,7 @@ async def _page(
     async with office.elections(officer.token) as elections:
         view, members = await office.changes(elections, vote).look()
     rows = _rows(view, members, find, again)
-    out = max((each.slips.out for each in view.questions.values()), default=0)
+    out = view.members_on_paper
     return office.vote_page(
         "office_paper_ballots.html",
         officer,
@@ -173,7 +173,7 @@ async def _page(
         find=find,
         rows=rows[:ROWS_MAX] if find or len(rows) <= ROWS_MAX else [],
         total=len(rows),
-        is_open=all(each.status in NOT_CLOSED for each in view.questions.values()),
+        is_open=view.is_before_close,
         is_over=view.awaits_paper_ballots(now_ms()),
         out=out,
         few=0 < out < SECRET_BALLOTS_MIN and vote.secrecy == "named",

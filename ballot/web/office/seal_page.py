@@ -82,8 +82,7 @@ async def _namesakes(office: Office, officer: SignedInOfficer, vote: StoredVote)
         sealed, figures, paper = known.sealed, known.figures, known.sealed.paper
         is_first = not paper or paper.questions[0] == known.key
         is_here = known.key.partition("/")[0] == community and figures.status != "voided"
-        name = paper.title if paper and paper.title else sealed.title
-        if not (is_first and is_here and same_title(title, name)):
+        if not (is_first and is_here and same_title(title, Vote([sealed]).title)):
             continue
         changes = await office.reader.history(known.key) if known.closed else []
         closed = [change.at for change in changes if change.kind == ElectionClosed.kind]

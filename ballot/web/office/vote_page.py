@@ -114,7 +114,7 @@ async def _sealed(
         box=_entered_box(office, officer, vote, view),
         invited=office.store.has_mail(vote.key, "invitation"),
         candidates=_candidates(vote, view),
-        has_paper_ballots=any(question.slips.out for question in view.questions.values()),
+        has_paper_ballots=view.members_on_paper > 0,
         is_over=view.awaits_paper_ballots(now_ms()),
         ties=await _ties(office, counts, vote, view),
         can_withdraw=vote.secrecy == "named" or view.status == "sealed",
