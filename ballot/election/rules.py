@@ -420,7 +420,7 @@ def _change_status(state: Election, command: StatusCommand, header: EventHeader)
             return ElectionOpened(*header, state.round + 1)
         case CloseElection():
             if paper_ballots.are_missing(state.slips):
-                return _refuse(command, "bad_state", SLIPS_MISSING)
+                return _refuse(command, "bad_state", PAPER_BALLOTS_MISSING)
             return ElectionClosed(*header)
         case ValidateElection():
             return ElectionValidated(*header)
@@ -431,7 +431,9 @@ def _change_status(state: Election, command: StatusCommand, header: EventHeader)
 
 
 INCOMPLETE = "the list of voters is not complete; add all of them again"
-SLIPS_MISSING = "some members vote on paper: enter their ballots, which also closes the vote"
+PAPER_BALLOTS_MISSING = (
+    "some members vote on paper: enter their ballots, which also closes the vote"
+)
 
 
 def _is_incomplete(state: Election) -> bool:

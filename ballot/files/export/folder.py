@@ -224,9 +224,9 @@ def encoded(data: Dataset) -> dict[str, bytes]:
 def _format(data: Dataset) -> str:
     """Returns the second format for what earlier versions would count or check in a wrong way."""
     by_officers = data.definition.contest.rules.tie == "officers"
-    secret_slips = data.inputs.slips and data.definition.secrecy == "secret"
+    secret_on_paper = data.inputs.slips and data.definition.secrecy == "secret"
     has_more = replace(data.inputs, eligible=None, lot="", slips=0) != NO_INPUTS
-    return FORMAT_2 if by_officers or secret_slips or has_more else FORMAT
+    return FORMAT_2 if by_officers or secret_on_paper or has_more else FORMAT
 
 
 # --- election.json and result.json -------------------------------------------------------------

@@ -43,7 +43,7 @@ def page():
 def answer_to(page, content, name="votes.csv", **fields):
     sent = page.post(PATH, data=fields, files={"file": (name, content)})
     assert sent.status_code == 200
-    return html.unescape(sent.text)
+    return " ".join(html.unescape(sent.text).split())
 
 
 def menus(text):
