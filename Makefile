@@ -116,8 +116,8 @@ docs: $(READY)
 texts: $(READY)
 	@mkdir -p build
 	$(BIN)/pybabel --quiet extract -F babel.cfg --add-location=file --no-wrap --project=Ballot \
-		-o build/messages.pot ballot/web/voting ballot/report/stages.py \
-		ballot/office/mail/mail_texts.py ballot/report ballot
+		-o build/messages.pot ballot/web/voting/voter_texts.py ballot/web/voting \
+		ballot/report/stages.py ballot/office/mail/mail_texts.py ballot/report ballot
 	@for file in ballot/i18n/languages/*.po; do \
 		$(BIN)/pybabel --quiet update -i build/messages.pot -o $$file -l $$(basename $$file .po) \
 			--no-wrap --ignore-obsolete --ignore-pot-creation-date || exit 1; \

@@ -8,13 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from msgspec.structs import replace
-
 import otp
 from ballot.actors.ledger import decode_all
 from ballot.actors.plugins import Projections
 from ballot.election.counting import tally
-from ballot.election.counting.result import Result
+from ballot.election.counting.result import Result, with_notes
 from ballot.election.messages import (
     Definition,
     ElectionClosed,
@@ -92,7 +90,7 @@ class CountedLog:
             result = tally.count(self.definition, ballots_counted(self.election), self.inputs)
             if (opening := self.election.opening) is not None:
                 more = notes(opening, self.election.from_browsers)
-                result = replace(result, notes=(*result.notes, *more))
+                result = with_notes(result, *more)
             self._result = position, result
         return Outcome(self.projections.figures(), self._result[1])
 

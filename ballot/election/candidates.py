@@ -23,7 +23,7 @@ from ballot.election.messages import (
     NewName,
     RefusalReason,
 )
-from ballot.election.phrases import later
+from ballot.election.phrases import Phrase, later
 from ballot.election.validation import name_fault
 
 Fault: TypeAlias = tuple[RefusalReason, str]
@@ -84,7 +84,7 @@ GONE = later("{now} has withdrawn, and gets no votes.")
 def sentences(
     definition: Definition,
     changes: CandidateChanges,
-    say: Callable[..., str] = str.format,
+    say: Callable[..., str] = Phrase,
 ) -> tuple[str, ...]:
     """Says what has changed, for the ballot page and for the result. `say` can translate it."""
     before = {each.id: each.name for each in definition.contest.candidates}

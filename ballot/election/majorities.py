@@ -17,8 +17,11 @@ import msgspec
 from ballot.election.phrases import fault_of
 from ballot.election.quorum import share
 
-MISSED = ("The quorum of ", "“Yes” does not have ")
-"""How the notes of a result begin about what a motion has missed."""
+QUORUM_MISSED = "The quorum of {} was not reached."
+MAJORITY_MISSED = "“Yes” does not have {}."
+"""The notes of a result about a rule that a motion has missed."""
+SIMPLE = {"votes": "more than 1/2 of votes", "members": "more than 1/2 of members"}
+"""Each motion needs one of these majorities, also if its rules name none."""
 _MAJORITY = re.compile(
     r"(?P<more>more than )?(?P<part>\S+(?: ?%)?) of (?:the )?(?P<all>all )?(?P<what>votes|members)",
     re.IGNORECASE,
@@ -122,5 +125,5 @@ def missed(
     of_members = bool(rules) and all(rule.of_members for rule in rules)
     figures = members if of_members else votes
     if not lost and figures.yes <= figures.no:  # such as 1/3 of all votes, against more for "no"
-        lost = [f"more than 1/2 of {'members' if of_members else 'votes'}"]
+        lost = [SIMPLE["members" if of_members else "votes"]]
     return short, lost

@@ -59,6 +59,7 @@ from ballot.election.messages import (
     definition_hash,
 )
 from ballot.election.paper_ballots import ON_PAPER
+from ballot.election.phrases import Phrase, later
 from ballot.election.projections import Projection
 from ballot.election.state import Election, Opening, StepState
 from ballot.election.validation import SECRET_BALLOTS_MIN
@@ -149,14 +150,16 @@ def notes(opening: Opening, ballots: int) -> tuple[str, ...]:
     for pair in map(opening.pair, STEPS):
         if away := [name for name in pair if name in opening.skipped]:
             (alone,) = {*pair} - {*away}
-            found.append(
-                f"{alone} opened its envelopes alone, since {away[0]} did not take part: it could "
+            note = later(
+                "{community} opened its envelopes alone, since {other} did not take part: it could "
                 "have read or replaced ballots"
             )
+            found.append(Phrase(note, community=alone, other=away[0]))
     report = agreed(opening, "outer")
     if report is not None and (others := ballots - report.envelopes) > 0:
-        were = "ballots in the log were" if others > 1 else "ballot in the log was"
-        found.append(f"{others:,} {were} not made by a voter, and not opened")
+        one = later("{number} ballot in the log was not made by a voter, and not opened")
+        many = later("{number} ballots in the log were not made by a voter, and not opened")
+        found.append(Phrase(many if others > 1 else one, number=others))
     return tuple(found)
 
 

@@ -115,4 +115,5 @@ def with_known_quorum(definition: Definition, eligible: int | None) -> Definitio
 
 def unchecked(quorum: str) -> str:
     """Returns the note on a quorum that could not be computed."""
-    return f"The quorum was not checked: {quorum!r} needs the number of people who may vote."
+    note = later("The quorum was not checked: {rule} needs the number of people who may vote.")
+    return Phrase(note, rule=repr(quorum))

@@ -71,7 +71,7 @@ def number_of(text: str, what: str) -> int:
     if not text:
         return 0
     if not (text.isascii() and text.isdecimal() and len(text) <= NUMBER_CHARS_MAX):
-        fault = "{field}: “{text}” is no number of ballots."
+        fault = later("{field}: “{text}” is no number of ballots.")
         raise OfficeError(say(fault, field=what, text=text[:20]))
     return int(text)
 
@@ -80,7 +80,7 @@ def from_totals(definition: Definition, totals: Mapping[str, str]) -> Ballots:
     """Returns the ballots that these totals mean, by candidate or `OTHERS`. Raises OfficeError."""
     contest, title = definition.contest, definition.title
     if not takes_totals(contest) and {*totals} - {*OTHERS}:
-        text = (
+        text = later(
             "A ballot of “{title}” can have several choices, so totals do not say what is on it. "
             "Load a table with one ballot in each line."
         )
@@ -149,7 +149,7 @@ def _with_sealed_ids(
         shown = [say("“{text}”", text=name[:40]) for name in unknown[:NAMES_SHOWN]]
         if left := len(unknown) - len(shown):
             shown.append(say_count(left, "{n} other name", "{n} other names"))
-        text = "{names}: not on the ballot of “{title}”. Write names as there."
+        text = later("{names}: not on the ballot of “{title}”. Write names as there.")
         raise FileError(file, None, say(text, names=listing(shown), title=definition.title))
     ballots: dict[Choice, int] = {}
     for choice, number in data.choices().items():
@@ -169,7 +169,7 @@ def _check_columns(file: str, data: Dataset, ids: Mapping[str, str]) -> None:
     for line, row in zip(reading.sheet.lines, reading.sheet.rows, strict=True):
         for j, cell in enumerate(row):
             if line >= reading.start and j not in used and _plain(cell) in ids:
-                text = (
+                text = later(
                     "The column “{column}” has “{name}”, but would be left out. Write nothing but "
                     "names into the columns of choices, and leave the other cells empty."
                 )

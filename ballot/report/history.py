@@ -29,6 +29,7 @@ SENTENCES = {
 }
 """By the kind of a change. A text with `{names}` names the officers itself."""
 _OTHER_REQUEST = later("for a change of another kind ({kind})")
+_OTHER_MAIL = later("a mail")
 _OTHER_CHANGE = later("There was a change of another kind: {kind}")
 _OPENED = {
     ("outer", ""): later("{community} has opened the outer envelopes"),
@@ -136,7 +137,7 @@ def _values(change: Change, time_zone: str) -> dict[str, str]:
     """Returns what stands in the sentences of this change."""
     members = change.members - change.repeated
     who = say_count(members, "{n} member", "{n} members")
-    mail = say(_MAILS.get(change.mail, later("a mail")))
+    mail = say(_MAILS.get(change.mail, _OTHER_MAIL))
     tied, winners = (
         listing(map(visible, names or (say("nobody"),))) for names in (change.tied, change.winners)
     )

@@ -12,7 +12,7 @@ from ballot.report import sentences
 from ballot.report.history import Line
 from ballot.report.html import fill
 from ballot.report.names import candidate_names, with_usual_answers
-from ballot.report.notes import note_text
+from ballot.report.notes import note_texts
 from ballot.report.reason import headline_with_reason
 from ballot.report.rounds import continuing
 from ballot.report.shares import has_no_figures, in_votes, members_sentence
@@ -53,7 +53,7 @@ def question(
         else sentences.ballots_sentence(result, eligible),
         tables=(*round_tables(result, names), *filter(None, others)),
         ties=sentences.tie_sentences(definition, result),
-        rules=(*sentences.rule_sentences(definition, eligible), *map(note_text, result.notes)),
+        rules=(*sentences.rule_sentences(definition, eligible), *note_texts(result)),
         definition=result.definition,
     )
 

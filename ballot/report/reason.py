@@ -10,7 +10,7 @@ from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import number
 from ballot.report.conditions import part_text
 from ballot.report.names import candidate_names
-from ballot.report.notes import missed_rule
+from ballot.report.notes import missed_rules
 from ballot.report.sentences import Status, headline, motion_threshold, people
 from ballot.report.shares import has_no_figures
 
@@ -42,7 +42,7 @@ def headline_with_reason(
     if definition.contest.method == "motion":
         rules = definition.contest.rules
         if rules.majorities or rules.quorums or definition.by_share:
-            reason = next(filter(None, map(missed_rule, result.notes)), "")
+            reason = next(iter(missed_rules(result).values()), "")
         elif not result.winners:
             return say("Not decided: {why}", why=_not_decided(definition, result, eligible))
         else:

@@ -18,7 +18,7 @@ from ballot.report.conditions import conditions
 from ballot.report.history import Line
 from ballot.report.html import Site, fill, safe
 from ballot.report.names import candidate_names, visible, with_usual_answers
-from ballot.report.notes import note_text
+from ballot.report.notes import note_texts
 from ballot.report.reason import headline_with_reason
 from ballot.report.rounds import continuing
 from ballot.report.sankey import NARROW, WIDE, diagram, sankey
@@ -204,7 +204,7 @@ def _document(
         precincts=precinct_table(result, page.precincts, names),
         ties=sentences.tie_sentences(definition, result),
         rules=sentences.method_sentences(definition),
-        notes=[note_text(note) for note in result.notes],
+        notes=note_texts(result),
         downloads=page.downloads,
         history=history,
         definition=result.definition,

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from ballot.election.counting.result import Result, Round, Transfer, Votes
 from ballot.election.messages import VOTE, Definition
-from ballot.i18n.language import say_count
+from ballot.i18n.language import later, say_count
 from ballot.i18n.numbers import percent
 from ballot.i18n.rounding import Share
 
-ONLY_OFFICERS: Final = (
+ONLY_OFFICERS: Final = later(
     "Members have different numbers of votes here. With exact figures, a neighbour who knows them "
     "could find out who chose what. So only the officers of this vote have them."
 )

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal, TypeAlias
 import msgspec
 
 from ballot.election.messages import CandidateChanges, Definition, Rules, definition_hash
+from ballot.election.phrases import Notes, phrases_of
 
 Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=10**15)]
 """A number of ballots. The limit holds for results that other sites and files contain."""
@@ -142,7 +143,7 @@ class Result(msgspec.Struct, frozen=True):
     order: tuple[str, ...] = ()
     """All candidates, the best first (Schulze)."""
     notes: tuple[str, ...] = ()
-    """Sentences for people, such as "The quorum was not checked: ..."."""
+    """Sentences for people, such as "The quorum was not checked: ...". See `with_notes`."""
     changes: CandidateChanges | msgspec.UnsetType = msgspec.UNSET
     """What has changed about the candidates since the sealing. Ids of `definition` stay."""
     undecided: Undecided | msgspec.UnsetType = msgspec.UNSET
@@ -167,6 +168,16 @@ def empty_result(definition: Definition, categories: Mapping[str, int]) -> Resul
         overvoted=categories.get("overvote", 0),
         informal=categories.get("informal", 0),
     )
+
+
+def with_notes(result: Result, *phrases: str) -> Result:
+    """Returns a result with more notes. Their phrases stay with it, but are never encoded."""
+    return msgspec.structs.replace(result, notes=Notes.of(*phrases_of(result.notes), *phrases))
+
+
+def with_phrases(decoded: Result, notes: tuple[str, ...]) -> Result:
+    """Gives a decoded result its phrases back, if these `notes` of the count are its own."""
+    return msgspec.structs.replace(decoded, notes=notes) if decoded.notes == notes else decoded
 
 
 def result_fields(definition: Definition, result: Result) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from ballot.election.counting.ranking import preferences
 from ballot.election.counting.result import Result, Tie, empty_result
 from ballot.election.counting.ties import draw_lots
 from ballot.election.messages import UNKNOWN_CANDIDATE, Choice, Contest, Definition
+from ballot.election.phrases import Notes, Phrase, later
 from ballot.election.quorum import ratio, unchecked
 
 Pairwise: TypeAlias = dict[str, dict[str, int]]
@@ -49,7 +50,7 @@ def schulze(definition: Definition, ballots: Mapping[Choice, int], lot_seed: byt
         ties=ties,
         pairwise=pairwise,
         order=(*order, *dropped),
-        notes=tuple(notes),
+        notes=Notes.of(*notes),
     )
 
 
@@ -111,15 +112,19 @@ def _dropped(contest: Contest, pairwise: Pairwise) -> tuple[list[str], list[str]
         notes.append(unchecked(rules.quorum))
     elif rules.quorum:
         quorum = rules.quorum
-        notes.append(f"The quorum is {quorum:,} votes over {names[default]}.")
+        notes.append(
+            Phrase("The quorum is {number} votes over {name}.", number=quorum, name=names[default])
+        )
     dropped = []
     for c in pairwise:
         over, under = pairwise[c][default], pairwise[default][c]
         if c == default or (over >= quorum and over > under and over * against >= under * needed):
             continue
         dropped.append(c)
-        why = f"{over:,} ballots prefer {names[c]} to {names[default]}, {under:,} the reverse"
-        notes.append(f"{names[c]} cannot win: {why}.")
+        note = later(
+            "{name} cannot win: {over} ballots prefer {name} to {rival}, {under} the reverse."
+        )
+        notes.append(Phrase(note, name=names[c], rival=names[default], over=over, under=under))
     return dropped, notes
 
 

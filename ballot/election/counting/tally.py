@@ -20,12 +20,19 @@ import msgspec
 from ballot.election.candidates import present, sentences, without
 from ballot.election.counting.choices import Choices
 from ballot.election.counting.irv import irv
-from ballot.election.counting.result import Members, Result, Tie, Undecided, empty_result
+from ballot.election.counting.result import (
+    Members,
+    Result,
+    Tie,
+    Undecided,
+    empty_result,
+    with_notes,
+)
 from ballot.election.counting.schulze import schulze
 from ballot.election.counting.star import star
 from ballot.election.counting.stv import stv
 from ballot.election.counting.ties import draw_lots, with_decision
-from ballot.election.majorities import MISSED, MotionVotes, missed
+from ballot.election.majorities import MAJORITY_MISSED, QUORUM_MISSED, SIMPLE, MotionVotes, missed
 from ballot.election.messages import (
     UNCHANGED,
     VOTE,
@@ -36,6 +43,7 @@ from ballot.election.messages import (
     TieDecision,
     definition_hash,
 )
+from ballot.election.phrases import Notes, Phrase, later
 from ballot.election.quorum import share, unchecked, with_known_quorum
 from ballot.election.validation import motion_answers
 
@@ -99,14 +107,13 @@ def count(definition: Definition, ballots: Ballots, inputs: CountInputs = NO_INP
     result = _count(definition, ballots, members, inputs)
     if changes != UNCHANGED:
         result = msgspec.structs.replace(
-            result,
+            with_notes(result, *sentences(sealed, changes)),
             definition=definition_hash(sealed).hex(),
-            notes=(*result.notes, *sentences(sealed, changes)),
             changes=changes,
         )
     if slips:
-        note = f"{slips:,} {'ballot was' if slips == 1 else 'ballots were'} on paper."
-        result = msgspec.structs.replace(result, notes=(*result.notes, note))
+        one, many = later("{number} ballot was on paper."), later("{number} ballots were on paper.")
+        result = with_notes(result, Phrase(one if slips == 1 else many, number=slips))
     return with_decision(result, inputs.decisions)
 
 
@@ -129,8 +136,9 @@ def _count(
         if not lot:  # the hash takes as long as a count, and few counts need it
             text = ballots_hash(ballots)
             result = method(known_quorum, ballots, text.encode())
-        note = f"Lots were drawn from {'the text' if lot else 'the hash of the ballots,'} {text!r}."
-        result = msgspec.structs.replace(result, notes=(*result.notes, note))
+        given = later("Lots were drawn from the text {text}.")
+        hashed = later("Lots were drawn from the hash of the ballots, {text}.")
+        result = with_notes(result, Phrase(given if lot else hashed, text=repr(text)))
     rules = definition.contest.rules
     if rules.majorities or rules.quorums or (members is not None and result.method == "motion"):
         result = _by_majorities(definition, result, members, inputs)
@@ -224,26 +232,31 @@ def motion(definition: Definition, ballots: Ballots, lot_seed: bytes) -> Result:
     """
     rules = definition.contest.rules
     result = _with_tally(definition, ballots)
-    tally, notes = result.tally or {}, []
+    tally = result.tally or {}
     if isinstance(rules.quorum, str):
-        notes.append(unchecked(rules.quorum))
+        result = with_notes(result, unchecked(rules.quorum))
     elif rules.quorum:
-        reached = result.ballots >= rules.quorum
-        text = f"The quorum of {rules.quorum:,} ballots was {'' if reached else 'not '}reached"
-        notes.append(f"{text}: there are {result.ballots:,}.")
-        if not reached:
-            return msgspec.structs.replace(result, notes=tuple(notes))
+        figures = {"quorum": rules.quorum, "ballots": result.ballots}
+        if result.ballots < rules.quorum:
+            note = later("The quorum of {quorum} ballots was not reached: there are {ballots}.")
+            return with_notes(result, Phrase(note, **figures))
+        note = later("The quorum of {quorum} ballots was reached: there are {ballots}.")
+        result = with_notes(result, Phrase(note, **figures))
     answers = motion_answers(definition.contest)
     yes, no = tally[answers["yes"]], tally[answers["no"]]
     part, whole = share(rules.threshold or "1/2")
     carried = yes > no and yes * whole >= (yes + no) * part
     winners = (answers["yes" if carried else "no"],) if yes + no else ()
-    needs = "more than half" if part * 2 <= whole else f"at least {rules.threshold}"
-    notes.append(f'"Yes" needs {needs} of the {yes + no:,} votes for yes or no, and has {yes:,}.')
+    note = later('"Yes" needs more than half of the {cast} votes for yes or no, and has {yes}.')
+    if part * 2 > whole:
+        note = later(
+            '"Yes" needs at least {part} of the {cast} votes for yes or no, and has {yes}.'
+        )
+    result = with_notes(result, Phrase(note, part=rules.threshold or "", cast=yes + no, yes=yes))
     if rules.tie == "officers" and yes == no > 0 and part * 2 <= whole:
         undecided = Undecided((answers["yes"], answers["no"]), 1)
-        return msgspec.structs.replace(result, notes=tuple(notes), undecided=undecided)
-    return msgspec.structs.replace(result, winners=winners, notes=tuple(notes))
+        return msgspec.structs.replace(result, undecided=undecided)
+    return msgspec.structs.replace(result, winners=winners)
 
 
 def _by_majorities(
@@ -258,7 +271,7 @@ def _by_majorities(
 
     heads = result if members is None else _with_tally(definition, members)
     all_votes = inputs.shares.votes if inputs.shares else inputs.eligible
-    needed = rules.majorities or ("more than 1/2 of votes",)
+    needed = rules.majorities or (SIMPLE["votes"],)
     try:
         short, lost = missed(
             needed,
@@ -269,12 +282,12 @@ def _by_majorities(
         )
     except LookupError as error:
         note = unchecked(str(error.args[0]))
-        return msgspec.structs.replace(result, winners=(), notes=(note,))
+        return msgspec.structs.replace(result, winners=(), notes=Notes.of(note))
     yes_or_no = figures(result, None)
     is_open = bool(short) or yes_or_no.yes + yes_or_no.no == 0
     winners = () if is_open else (answers["no" if lost else "yes"],)
-    notes = [f"{MISSED[0]}{text} was not reached." for text in short]
-    notes += [f"{MISSED[1]}{text}." for text in lost if not short]
+    notes = [QUORUM_MISSED.format(text) for text in short]
+    notes += [MAJORITY_MISSED.format(text) for text in lost if not short]
     return msgspec.structs.replace(result, winners=winners, notes=tuple(notes))
 
 

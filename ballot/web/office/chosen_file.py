@@ -119,7 +119,7 @@ def _load(
             read = [*read, likeliest.read] if likeliest.read else read
         else:
             return data, how, first
-    text = "nobody can say what this table means; `ballot count` asks more"
+    text = later("nobody can say what this table means; `ballot count` asks more")
     raise FileError(path, None, say(text))
 
 

@@ -11,7 +11,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ballot.election.candidates import present
-from ballot.election.counting.result import Result
+from ballot.election.counting.result import Result, with_phrases
 from ballot.election.messages import (
     Definition,
 )
@@ -64,6 +64,7 @@ class Counted(msgspec.Struct, frozen=True):
     - table: the file results.csv. By share, there is none
     - figures: the whole result, if only officers may see it
     - eligible: how many people could vote, if there is a list
+    - notes: those of the whole result, with the phrases that JSON lacks
     - status, opening: those of the election in the counted log
     """
 
@@ -77,6 +78,7 @@ class Counted(msgspec.Struct, frozen=True):
     table: bytes = b""
     figures: bytes = b""
     eligible: int | None = None
+    notes: tuple[str, ...] = ()
     status: Status = "closed"
     opening: Opening | None = None
 
@@ -137,16 +139,21 @@ def counted(
         table=b"" if definition.by_share else result_csv(definition, result).encode(),
         figures=msgspec.json.encode(result) if definition.by_share else b"",
         eligible=eligible,
+        notes=result.notes,
         status=status,
     )
 
 
 def translated_pages(
-    definition: Definition, answer: bytes, closed_at: int, eligible: int | None
+    definition: Definition,
+    answer: bytes,
+    notes: tuple[str, ...],
+    closed_at: int,
+    eligible: int | None,
 ) -> ResultPages:
     """Returns the pages of the own `answer` of the API, in the language of the reader."""
     own = msgspec.json.decode(answer, type=api_types.ElectionResult)
-    return _pages(own, definition, own.result, closed_at, eligible)
+    return _pages(own, definition, with_phrases(own.result, notes), closed_at, eligible)
 
 
 def _pages(

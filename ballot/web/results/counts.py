@@ -12,7 +12,7 @@ import msgspec
 from litestar.exceptions import HTTPException, PermissionDeniedException
 from msgspec import UNSET, UnsetType
 
-from ballot.election.counting.result import Result
+from ballot.election.counting.result import Result, with_phrases
 from ballot.election.state import Status
 from ballot.i18n.language import current, language, say, use
 from ballot.office.communities import other_key
@@ -73,13 +73,16 @@ class Published(msgspec.Struct, frozen=True):
     figures: bytes = b""
     """The whole result, if only officers may see it."""
     eligible: int | None = None
+    notes: tuple[str, ...] = ()
+    """Those of the whole result, with the phrases that JSON lacks."""
 
     @property
     def result(self) -> Result:
         """The whole result, for officers. Reading a large one takes seconds."""
         if self.figures:
-            return msgspec.json.decode(self.figures, type=Result)
-        return msgspec.json.decode(self.answer, type=ElectionResult).result
+            return with_phrases(msgspec.json.decode(self.figures, type=Result), self.notes)
+        answer = msgspec.json.decode(self.answer, type=ElectionResult)
+        return with_phrases(answer.result, self.notes)
 
 
 class _KeptResult(msgspec.Struct, frozen=True):
@@ -290,14 +293,15 @@ class Counts:
             counted.table,
             counted.figures,
             counted.eligible,
+            counted.notes,
         )
         return _KeptResult(result, time.monotonic(), ballots, was, time.monotonic() + (wait or inf))
 
 
 async def _translated(known: KnownElection, published: Published) -> ResultPages:
     """Makes the pages of a result in the language of the reader. Raises JobError."""
-    made_of = known.present, published.answer, known.figures.closed_at, published.eligible
-    return await jobs.run(translated_pages, *made_of)
+    made_of = known.present, published.answer, published.notes, known.figures.closed_at
+    return await jobs.run(translated_pages, *made_of, published.eligible)
 
 
 def _round(known: KnownElection) -> tuple[str, int]:

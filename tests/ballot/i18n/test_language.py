@@ -18,7 +18,8 @@ from ballot.i18n.catalog import read_language
 from ballot.i18n.language import FOLDER, language_of, languages, say, say_count, speaking
 from ballot.report.stages import STAGES
 from ballot.web.voting.voter_texts import your_share
-from tests.ballot.messages import ROOT, messages
+from tests.ballot.i18n.marked import marked
+from tests.ballot.messages import ROOT
 
 FILES = sorted((ROOT / FOLDER).glob("*.po"))
 FEW = [("{n} vote", "{n} votes"), "Yes", "Questions? {contact}"]
@@ -34,13 +35,16 @@ def faults(content, code, wanted):
             found.append(f"line {message.lineno}: unused: {text!r}")
         if not any(message.string):
             found.append(f"line {message.lineno}: not translated: {text!r}")
+        elif message.fuzzy:
+            found.append(f"line {message.lineno}: guessed by pybabel: {text!r}")
     return found
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda each: each.stem)
 def test_each_language_has_all_messages(file):
-    if found := faults(file.read_bytes(), file.stem, messages()):
-        pytest.fail("\n".join([f"{file.name}: {len(found)} faults", *found]), pytrace=False)
+    if found := faults(file.read_bytes(), file.stem, marked()):
+        heading = f"{file.name}: {len(found)} faults; see docs/translate.md"
+        pytest.fail("\n".join([heading, *found]), pytrace=False)
 
 
 def test_the_check_finds_each_kind_of_fault():
@@ -50,13 +54,15 @@ def test_the_check_finds_each_kind_of_fault():
         'msgid "Old"\nmsgstr "Alt"',
         'msgid "Questions? {contact}"\nmsgstr "Fragen?"',
         'msgid "{n} vote"\nmsgid_plural "{n} votes"\nmsgstr[0] "{n} Stimme"',
+        '#, fuzzy\nmsgid "Abstain"\nmsgstr "Nein"',
     ]
-    assert faults("\n\n".join([head, *lines]).encode(), "de", [*FEW, "No"]) == [
+    assert faults("\n\n".join([head, *lines]).encode(), "de", [*FEW, "No", "Abstain"]) == [
         "line 11: placeholders should be {contact}: 'Fragen?'",
         "line 14: not complete: '{n} vote'",
         "missing: 'No'",
         "line 5: not translated: 'Yes'",
         "line 8: unused: 'Old'",
+        "line 19: guessed by pybabel: 'Abstain'",
     ]
 
 

@@ -7,7 +7,9 @@ import re
 
 import pytest
 
+from ballot.election.counting.result import with_notes
 from ballot.election.history import Change
+from ballot.election.phrases import Phrase
 from ballot.i18n.language import Language, languages, say, speaking
 from ballot.office.draft.form import DraftForm, QuestionForm, definitions
 from ballot.report.action_words import WORDS_OF_KIND
@@ -180,6 +182,7 @@ def test_a_translated_page_says_so():
 
 def test_links_keep_the_language(monkeypatch):
     definition, result = results.runoff()
+    result = with_notes(result, Phrase("{number} ballots were on paper.", number=2))
     tasks = []
 
     async def run(job, *arguments, kind=""):
@@ -204,6 +207,8 @@ def test_links_keep_the_language(monkeypatch):
             status, text = get(port, path)
             found = status, f'<html lang="{language}"' in text, won in text, link in text
             assert found == (200, True, True, True), path
+        note = languages()["pl"].text("{number} ballots were on paper.").format(number=2)
+        assert "on paper" not in note and note in get(port, f"{page}?lang=pl")[1]
         assert "Nie ma głosowania lake/no" in get(port, "/elections/lake/no?lang=pl")[1]
         assert "There is no election" in get(port, "/api/elections/lake/no?lang=pl")[1]
     assert tasks == [with_log, translated_pages]  # another language needs no count, and is kept
