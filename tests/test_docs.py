@@ -38,6 +38,7 @@ from otp.core.reports import report_text
 from otp.spec.tree import ChildSpec, Ready, Supervisor
 from otp.supervisor.spawner import open_files_text, unkillable_text
 from otp.testing import eventually
+from otp.web import hosting
 from tests.otp.programs import ONLY_OUR_PLUGIN
 from tests.ports import ports_in_a_row
 
@@ -279,6 +280,7 @@ def test_the_reference_has_every_public_name() -> None:
     named = set(re.findall(r"^\.\. auto\w+:: otp\.([\w.]+)$", api, re.M))
     public = set(otp.__all__) - {"aio", "sys"}
     public |= {f"aio.{name}" for name in otp.aio.__all__} | {f"sys.{n}" for n in otp.sys.__all__}
+    public |= {f"web.hosting.{name}" for name in hosting.__all__ if name.islower()}
     same = {"aio.AsyncClient", "sys.SystemRequest"}  # the first is otp.AsyncClient, too
     assert {name for name in named if not name.startswith("testing.")} == public - same
 

@@ -22,7 +22,7 @@ import otp
 from ballot.web.base.in_job import JobKind
 
 IDLE_SECONDS_MAX = 120.0
-"""The node stops after this time without a job. Starting it costs as much as thirty small jobs."""
+"""The node stops after this time without a job. Starting it costs as much as twenty small jobs."""
 JOB_BYTES_MAX = 4 << 30
 """Of the address space of a job."""
 OFFICE_BYTES_MAX = 2 << 30

@@ -89,7 +89,13 @@ def test_a_job_is_killed_after_its_time_and_when_nobody_waits_for_it(monkeypatch
 
 def test_a_dead_node_is_started_again_and_an_idle_one_stops(monkeypatch):
     dead = NODE.running()
-    os.kill(dead.pid, signal.SIGKILL)
+
+    def kill_node(pid):
+        os.kill(pid, signal.SIGKILL)
+        signal.pause()
+
+    with pytest.raises(JobEnded):
+        run(kill_node, dead.pid)
     assert dead.wait() == -signal.SIGKILL
     monkeypatch.setattr(site_node, "IDLE_SECONDS_MAX", 0)
     with NODE.in_use():
