@@ -25,7 +25,8 @@ ZONES: Final = ("A", "B")
 EMBEDDED_MIN: Final = len(DATA_CENTRES) * len(ZONES)  # one node in each zone
 EMBEDDED_MAX: Final = 4 * EMBEDDED_MIN  # four nodes in each zone
 POINTS: Final = 256  # of each name on its ring; shares differ by about 1/sqrt(256) = 6 %
-RINGS_CACHED_MAX: Final = 8  # the current member list and a few old ones
+LISTS_CACHED_MAX: Final = 8  # the current member list and a few old ones
+RINGS_CACHED_MAX: Final = 32  # a new list shares most of its rings with the one before
 PLACES_CACHED_MAX: Final = 4_096
 
 _NAME: Final = re.compile(r"([A-Z][A-Z0-9]{1,7})-([A-Z])-([1-9][0-9]?)")
@@ -84,24 +85,20 @@ class MemberList(msgspec.Struct, frozen=True):
             raise TopologyError(f"member list: version {self.version} is negative")
 
 
-def _ring(names: Iterable[str]) -> HashRing:
+@lru_cache(maxsize=RINGS_CACHED_MAX)
+def _ring(names: frozenset[str]) -> HashRing:
     # Sorted, because the last name wins when two points collide.
     return HashRing(sorted(names), hash_fn=_blake2b, vnodes=POINTS)
 
 
-@lru_cache(maxsize=RINGS_CACHED_MAX)
+@lru_cache(maxsize=LISTS_CACHED_MAX)
 def _rings(members: MemberList) -> tuple[HashRing, dict[str, HashRing]]:
     """Returns the ring of data centres, and that of the nodes in each of them."""
-    by_data_centre: dict[str, list[str]] = {}
+    by_data_centre: dict[str, set[str]] = {}
     for node in members.nodes:
-        by_data_centre.setdefault(parse_node(node).data_centre, []).append(node)
-    nodes_of = {centre: _ring(nodes) for centre, nodes in by_data_centre.items()}
-    return _ring(by_data_centre), nodes_of
-
-
-@lru_cache(maxsize=RINGS_CACHED_MAX)
-def _ring_of_all(members: MemberList) -> HashRing:
-    return _ring(members.nodes)
+        by_data_centre.setdefault(parse_node(node).data_centre, set()).add(node)
+    nodes_of = {centre: _ring(frozenset(nodes)) for centre, nodes in by_data_centre.items()}
+    return _ring(frozenset(by_data_centre)), nodes_of
 
 
 def _in_order(ring: HashRing, key: str) -> list[str]:
@@ -144,8 +141,8 @@ def place(members: MemberList, key: str) -> tuple[str, ...]:
     followers = [node for node in near if _closeness(node, writer) == 1][:1]
     followers += [_first(nodes_of[c], key) for c in centres[1 : COPIES - 1]]
     if len(followers) < COPIES - 1:
-        taken = {writer, *followers}
-        spare = [node for node in _in_order(_ring_of_all(members), key) if node not in taken]
+        taken, everyone = {writer, *followers}, _ring(frozenset(members.nodes))
+        spare = [node for node in _in_order(everyone, key) if node not in taken]
         followers += sorted(spare, key=lambda node: _closeness(node, writer))
     return (writer, *followers[: COPIES - 1])
 

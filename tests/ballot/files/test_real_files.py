@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import csv
+import runpy
 import subprocess
-import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+
+from ballot.cli import main
 
 ROOT = Path(__file__).resolve().parents[3]
 FILES = ROOT.parent / "shared" / "data" / "ballot-files"
@@ -18,21 +22,40 @@ pytestmark = [
 ]
 
 
-def check(folder: Path, tmp_path: Path) -> subprocess.CompletedProcess[str]:
-    """Counts each file of a folder, and compares the winners with the right ones."""
-    program = tmp_path / "ballot"
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m ballot "$@"\n')
-    program.chmod(0o755)
-    command = [sys.executable, str(FILES / "check_files.py"), str(folder), "--ballot", str(program)]
-    return subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+@pytest.fixture
+def check(monkeypatch, capsys):
+    """Counts each file of a folder. Returns their number, and what is wrong with the winners.
+
+    The checker beside the files would start an interpreter for each file. It gets `main` instead.
+    """
+
+    def run(command, *, cwd, **_):
+        monkeypatch.chdir(cwd)
+        try:
+            code = main(command[1:])
+        except SystemExit as exit:
+            code = exit.code
+        out, err = capsys.readouterr()
+        return subprocess.CompletedProcess(command, code, out.encode(), err.encode())
+
+    problem = runpy.run_path(str(FILES / "check_files.py"))["problem"]
+    problem.__globals__["subprocess"] = SimpleNamespace(**{**vars(subprocess), "run": run})
+
+    def check(folder):
+        with (folder / "EXPECTED.tsv").open(encoding="utf-8", newline="") as table:
+            rows = [*csv.DictReader(table, delimiter="\t", quoting=csv.QUOTE_NONE)]
+        found = ((row["file"], problem("ballot", folder, row, questions=False)) for row in rows)
+        return len(rows), [f"{file}: {wrong}" for file, wrong in found if wrong]
+
+    return check
 
 
-def test_each_real_file_has_its_right_winners(tmp_path):
-    done = check(FILES, tmp_path)
-    assert done.returncode == 0, done.stdout + done.stderr
+def test_each_real_file_has_its_right_winners(check):
+    files, wrong = check(FILES)
+    assert files > 0 and wrong == []
 
 
-def test_no_table_of_a_club_has_a_wrong_winner(tmp_path):
-    *wrong, summary = check(TABLES, tmp_path).stdout.splitlines()
-    assert int(summary.split()[0]) >= 48, summary
+def test_no_table_of_a_club_has_a_wrong_winner(check):
+    files, wrong = check(TABLES)
+    assert files - len(wrong) >= 48, wrong
     assert [line for line in wrong if ": refused: " not in line] == []
