@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 
 import pytest
 
@@ -54,6 +54,8 @@ OFFICERS = ("Ann", "Ben")
 HOUR = 3_600_000
 TRIES_MAX = 12
 """Steps of officers at the end of an evening."""
+hashes_of = lru_cache(maxsize=1024)(code_hashes)
+"""The site looks at the same codes again and again, and a secret code needs a key pair."""
 
 
 class Writer:
@@ -159,7 +161,7 @@ class Meeting:
         return new_code(self.random.getrandbits(80).to_bytes(10, "big"))
 
     def hashes(self, codes):
-        return code_hashes(codes, self.secrecy)
+        return hashes_of(tuple(codes), self.secrecy)
 
     def hash(self, code):
         return self.hashes([code])[0].hex()

@@ -10,7 +10,7 @@ import sqlite3
 import time
 from collections import Counter
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -19,6 +19,7 @@ import pytest
 from msgspec import UNSET
 
 from ballot.actors.plugins import Projections
+from ballot.election import envelopes, opening
 from ballot.election import messages as m
 from ballot.election.codes import code_hash, new_code
 from ballot.election.counting.tally import CountInputs, count
@@ -51,6 +52,8 @@ VOTERS, ABSENT, IN_HALL, NEW, STRANGERS = CODES[:7], CODES[7], CODES[8:13], CODE
 MINUTE = 60_000
 ROUNDS_MAX = 20
 hashed = cache(code_hash)
+is_signed = lru_cache(maxsize=4096)(envelopes.is_signed)
+"""Each job of each site checks all signatures of the log again, and the answers do not change."""
 
 
 class KeysInMemory(KeyFile):
@@ -178,6 +181,8 @@ class World:
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(jobs, "run", run)
+            patch.setattr(envelopes, "is_signed", is_signed)
+            patch.setattr(opening, "is_signed", is_signed)
             patch.setattr(audited_log, "_read_log", read_log)
             patch.setattr(count_job, "_pages", lambda *_: count_job.ResultPages("", (), "", None))
             patch.setattr(open_job, "KeyFile", lambda path: self.files[path.name])

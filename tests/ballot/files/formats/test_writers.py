@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -53,13 +54,18 @@ def choices(what: Any) -> Any:
     return some.map(lambda chosen: Choice(kind, (tuple(id for id in ids if id in chosen),)))
 
 
+@cache
+def boxes(method: str) -> Any:
+    what, _ = contest_of(method)
+    return st.dictionaries(choices(what), st.integers(1, 40), min_size=3, max_size=9)
+
+
 @pytest.mark.parametrize("method", KIND_OF_METHOD)
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(data=st.data())
 def test_the_files_have_the_votes_and_the_winners(method: str, tmp_path: Path, data: Any) -> None:
     what, names = contest_of(method)
-    some = st.dictionaries(choices(what), st.integers(1, 40), min_size=3, max_size=9)
-    box = {**data.draw(some), BLANK: 2}
+    box = {**data.draw(boxes(method)), BLANK: 2}
     expected = count(what, box, CountInputs(lot="x"))
     files = {"ballots.csv": ballots_csv}
     if KIND_OF_METHOD[method] == "r":

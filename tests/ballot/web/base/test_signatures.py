@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+from functools import cache
 from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -14,7 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ballot.election.counting.tally import CountInputs
-from ballot.election.messages import Choice, Contest
+from ballot.election.messages import Choice
 from ballot.election.validation import KIND_OF_METHOD, NOT_TALLIED, choice_fault
 from ballot.files.dataset import exported
 from ballot.files.export.folder import load, save
@@ -97,8 +98,10 @@ def test_the_signed_ballots_are_the_lines_of_an_export_in_one_order(
     )
 
 
-def accepted_choices(what: Contest) -> st.SearchStrategy[Choice]:
+@cache
+def boxes(method: str) -> st.SearchStrategy[dict[Choice, int]]:
     """Each ballot that an election accepts, also with empty and equal ranks in any order."""
+    what = contest(method)
     cell = st.lists(st.sampled_from("abc*"), max_size=3).map(tuple)
     marks = st.lists(cell, max_size=4).map(tuple)
     kind = KIND_OF_METHOD[what.method]
@@ -106,7 +109,8 @@ def accepted_choices(what: Contest) -> st.SearchStrategy[Choice]:
         marks = cell.map(lambda chosen: (chosen,))
     usual = st.builds(Choice, st.just(kind), marks)
     others = st.sampled_from(NOT_TALLIED).map(lambda word: Choice("x", ((word,),)))
-    return st.one_of(usual, others).filter(lambda choice: choice_fault(what, choice) is None)
+    accepted = st.one_of(usual, others).filter(lambda choice: choice_fault(what, choice) is None)
+    return st.dictionaries(accepted, st.integers(1, 9))
 
 
 @pytest.mark.parametrize("method", ["irv", "approval", "plurality", "star", "schulze"])
@@ -115,7 +119,7 @@ def accepted_choices(what: Contest) -> st.SearchStrategy[Choice]:
 def test_who_reads_an_export_finds_the_signed_ballots(method: str, data: st.DataObject) -> None:
     """Otherwise a true file would look changed."""
     what = definition(method)
-    ballots = data.draw(st.dictionaries(accepted_choices(what.contest), st.integers(1, 9)))
+    ballots = data.draw(boxes(method))
     pairs = ((n, choice) for choice, n in ballots.items())
     with TemporaryDirectory() as folder:
         path = Path(folder, "export")

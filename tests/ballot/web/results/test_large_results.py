@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import json
 import socket
+import sys
 import threading
-import time
+from collections import Counter
 from collections.abc import Callable
+from types import FrameType
 
 import pytest
 from msgspec.structs import replace
@@ -31,8 +32,8 @@ DEFINITION, RESULT = results.runoff()
 BOARD, OTHER, OPEN = "lake/board", "lake/other", "lake/vote"
 JSON_BYTES, TABLE_BYTES, PAGE_CHARS = 16_000_000, 2_000_000, 300_000
 """As of a result with 1,000 candidates."""
-STEP_SECONDS_MAX = 0.1
-"""How long the site may compute before it looks for other requests."""
+STEP_CALLS_MAX, STEP_BYTES_MAX = 25_000, 1 << 20
+"""How much the site may do before it looks for other requests."""
 
 
 class Process:
@@ -70,19 +71,29 @@ def process(monkeypatch: pytest.MonkeyPatch, reader: StillReader) -> Process:
 
 
 @pytest.fixture
-def steps(monkeypatch: pytest.MonkeyPatch) -> list[float]:
-    """How long each step of the site computes. A busy machine does not change it."""
-    found: list[float] = []
+def count_steps(monkeypatch: pytest.MonkeyPatch) -> Callable[[], list[Counter[str]]]:
+    """Starts to count the calls of each step of the event loop, and the bytes that it writes."""
+    found: list[Counter[str]] = []
     run = asyncio.Handle._run
 
-    def measured(handle: asyncio.Handle) -> None:
-        began = time.thread_time()
-        run(handle)
-        found.append(time.thread_time() - began)
+    def note(frame: FrameType, event: str, _: object) -> None:
+        found[-1]["calls"] += event in ("call", "c_call")
+        if event == "call" and frame.f_code.co_qualname == "_SelectorSocketTransport.write":
+            found[-1]["bytes"] += len(frame.f_locals["data"])
 
-    monkeypatch.setattr(asyncio.Handle, "_run", measured)
-    gc.freeze()  # a site has no objects of earlier tests, which a step could have to look through
-    return found
+    def run_and_count(handle: asyncio.Handle) -> None:
+        found.append(Counter())
+        sys.setprofile(note)
+        try:
+            run(handle)
+        finally:
+            sys.setprofile(None)
+
+    def start() -> list[Counter[str]]:
+        monkeypatch.setattr(asyncio.Handle, "_run", run_and_count)
+        return found
+
+    return start
 
 
 @pytest.fixture
@@ -105,7 +116,7 @@ def read_again_and_again(port: int, path: str, stop: threading.Event, found: lis
 
 
 def test_ballot_pages_do_not_wait_while_others_read_a_result_with_1000_candidates(
-    process: Process, reader: StillReader, steps: list[float]
+    process: Process, reader: StillReader, count_steps: Callable[[], list[Counter[str]]]
 ) -> None:
     paths = (f"/elections/{BOARD}", f"/api/elections/{BOARD}/results", f"/elections/{BOARD}/frame")
     sizes: dict[str, list[int]] = {path: [] for path in paths}
@@ -113,7 +124,7 @@ def test_ballot_pages_do_not_wait_while_others_read_a_result_with_1000_candidate
     with running(reader) as port:
         for path in (f"/vote/{OPEN}", f"/elections/{OTHER}", f"/elections/{OTHER}/frame"):
             assert get(port, path)[0] == 200  # the first pages read all templates
-        steps.clear()
+        steps = count_steps()
         threads = [
             threading.Thread(target=read_again_and_again, args=(port, path, stop, found))
             for path, found in sizes.items()
@@ -128,7 +139,8 @@ def test_ballot_pages_do_not_wait_while_others_read_a_result_with_1000_candidate
             stop.set()
             for thread in threads:
                 thread.join()
-    assert max(steps) < STEP_SECONDS_MAX
+    assert 0 < max(step["calls"] for step in steps) < STEP_CALLS_MAX
+    assert 0 < max(step["bytes"] for step in steps) < STEP_BYTES_MAX
     assert sizes[paths[0]][0] > PAGE_CHARS and sizes[paths[1]][0] > JSON_BYTES
     assert len(process.tasks) == 2  # also after new events
 
