@@ -8,7 +8,6 @@ selects the writer, and the rings of the others select the followers.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import blake2b
 from typing import Final

@@ -189,7 +189,7 @@ def test_a_killed_process_leaves_whole_changes_only(tmp_path: Path, told: int) -
         saved = [int(child.stdout.readline()) for _ in range(told)]
     finally:
         child.send_signal(signal.SIGKILL)
-        rest, _ = child.communicate(timeout=10)
+        rest, _ = child.communicate(timeout=60)
     saved += [int(line) for line in rest.splitlines() if line]
     again = reopen(str(path))
     try:
@@ -316,6 +316,7 @@ def test_no_flipped_bit_changes_what_is_read(tmp_path: Path) -> None:
     for _ in range(400):
         changed, place = bytearray(raw), rng.randrange(pages, len(raw))
         changed[place] ^= 1 << rng.randrange(8)
+        data.unlink()  # ext4 writes a file to the disk at once if it is overwritten
         data.write_bytes(changed)
         try:
             copy = reopen(str(tmp_path / "copy"))

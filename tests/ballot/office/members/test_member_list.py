@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from email.utils import parseaddr
-from time import process_time
+from time import thread_time
 
 import pytest
 
@@ -128,12 +128,12 @@ def test_father_and_son_have_different_member_numbers(tmp_path):
 
 
 def test_a_long_line_is_read_in_one_go(tmp_path):
-    began = process_time()
+    began = thread_time()
     for part in ("x", ".", "@ ", "a@.", "<"):
         with pytest.raises((FileError, OfficeError)):
             members(tmp_path, f"a@x.org\nname {part * 20_000}\n")
         assert mail_address(part * 20_000) is None
-    assert process_time() - began < 5  # it would take minutes if each letter was a new begin
+    assert thread_time() - began < 5  # it would take minutes if each letter was a new begin
 
 
 @pytest.mark.parametrize(

@@ -90,7 +90,7 @@ def test_open_elections_come_first_and_results_have_their_winners(
     first = client.get("/").text
     assert keys(first) == ["d/soon", "c/late", "e/newest", "b/final", "f/void", "a/sealed"]
     assert re.findall(r"<h2 .*?>(.*?)</h2>", first) == ["Open", "Results", "Not yet open"]
-    eventually(lambda: "being counted" not in client.get("/").text)
+    eventually(lambda: client.get("/").text.count("<strong>B ") == 2)
     page = client.get("/").text
     assert re.findall(r"<strong>(.*?)</strong>", page) == ["B has won the count", "B wins"]
     assert 'og:description" content="Mayor of Alderbay: B has won the count. Mayor' in page

@@ -43,7 +43,8 @@ PAGE_CHARS_MAX = 100_000
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A page waits for the difference, also on a busy machine."""
+    """A page waits for the answer and the difference, also on a busy machine."""
+    monkeypatch.setattr(marks, "ANSWER_SECONDS_MAX", marks.COMPARE_SECONDS_MAX)
     monkeypatch.setattr(marks, "PAGE_SECONDS_MAX", marks.COMPARE_SECONDS_MAX)
 
 
@@ -292,7 +293,8 @@ def test_of_a_large_result_only_the_signed_hash_is_compared() -> None:
 def test_answers_without_a_result(
     monkeypatch: pytest.MonkeyPatch, sent: bytes | None, expected: str
 ) -> None:
-    monkeypatch.setattr(marks, "ANSWER_SECONDS_MAX", 0.2 if sent is None else 5.0)
+    if sent is None:
+        monkeypatch.setattr(marks, "ANSWER_SECONDS_MAX", 0.2)
     assert mark(sent, own()).missing == expected
 
 

@@ -19,7 +19,7 @@ from ballot.election.paper_ballots import ON_PAPER
 from ballot.requests import VoterStatus
 from ballot.web.secret.key_file import has_all_keys, keys_file, load_key, new_key, public_part
 from ballot.web.voting import voter_texts as texts
-from tests.browser import check_page
+from tests.browser import check_page, expect
 
 pytest.importorskip("litestar")
 
@@ -34,6 +34,7 @@ from tests.ballot.web.voting.test_ballot_page import KEYS, OTHER_CODE, PAPER, RE
 CODE = new_code(bytes(10))
 ADDRESS = f"http://127.0.0.1/vote/{PAPER.key}"
 OTHER_SITE = f"http://127.0.0.2/vote/{PAPER.key}"
+NO_BALLOT_YET = "No ballot of yours is in the box yet."
 
 
 class Site:
@@ -105,9 +106,15 @@ def site(browser):
     assert "q1" not in everything and "q2" not in everything
 
 
+def open_link(page):
+    """Opens the link of CODE, and waits for the site's answer to the script's first question."""
+    page.goto(f"{ADDRESS}#{CODE}")
+    expect(page.get_by_text(NO_BALLOT_YET)).to_be_visible()
+
+
 def press(page, button, text):
     page.get_by_role("button", name=button, exact=True).click()
-    page.get_by_text(text, exact=True).first.wait_for()
+    expect(page.get_by_text(text, exact=True).first).to_be_visible()
 
 
 def ranked(page):
@@ -148,9 +155,9 @@ def test_a_script_that_fails_sends_nothing_and_says_what_to_do(site, script, tex
 @pytest.mark.long
 def test_choices_stay_until_they_are_cast(site):
     page, _ = site
-    page.goto(f"{ADDRESS}#{CODE}")
+    open_link(page)
     rank_two(page)
-    press(page, texts.IS_IT_THERE, "No ballot of yours is in the box yet.")
+    press(page, texts.IS_IT_THERE, NO_BALLOT_YET)
     assert ranked(page) == 2
     press(page, texts.CHECK, texts.IS_THIS_IT)
     ballot = page.locator("main").inner_text()
@@ -166,7 +173,7 @@ def test_choices_stay_until_they_are_cast(site):
 
 def test_a_vote_that_closes_meanwhile_says_so(site):
     page, answers = site
-    page.goto(f"{ADDRESS}#{CODE}")
+    open_link(page)
     rank_two(page)
     answers.status = "opening"
     press(page, texts.CHECK, "No ballot of yours was in the box when voting closed.")
@@ -204,7 +211,7 @@ def numbers_on(page):
 
 def test_members_see_the_numbers_of_their_ballot_and_whether_it_was_replaced(site):
     page, answers = site
-    page.goto(f"{ADDRESS}#{CODE}")
+    open_link(page)
     cast(page)
     numbers = numbers_on(page)
     assert numbers == [short_number(answers.present[key]) for key in KEYS]
@@ -216,9 +223,7 @@ def test_members_see_the_numbers_of_their_ballot_and_whether_it_was_replaced(sit
 def numbers_at(answers):
     """Returns the numbers that a site shows at the link of CODE, and its page."""
     voter = voter_key(normal_code(CODE)).public_key().public_bytes_raw().hex()
-    with ThreadPoolExecutor(1) as thread:  # Playwright can have an event loop in this one
-        answer = thread.submit(asyncio.run, answers.vote({"voter": [voter]}).answer("status"))
-    page = answer.result().content
+    page = asyncio.run(answers.vote({"voter": [voter]}).answer("status")).content
     return re.findall(r'<code dir="ltr" translate="no">(.*?)</code>', page), page
 
 
@@ -256,8 +261,8 @@ def test_a_site_asks_no_copy_of_another_community_for_a_ballot(tmp_path):
     writer_client, question = WriterClient(ClusterReader("MI", tmp_path), {}), known(KEYS[0])
     writer_client.elections = lambda: SimpleNamespace(present=present)
     question.record = replace(RECORD, members=("CA-A-1", "MI-A-1", "NY-A-1"))
-    with ThreadPoolExecutor(1) as thread, pytest.raises(ServiceUnavailableException):
-        thread.submit(asyncio.run, writer_client.present(question, b"")).result()
+    with pytest.raises(ServiceUnavailableException):
+        asyncio.run(writer_client.present(question, b""))
     assert asked == ["MI-A-1"]
 
 
@@ -292,7 +297,7 @@ def test_after_casting_neither_the_back_button_nor_the_address_shows_the_choice(
 @pytest.mark.long
 def test_the_back_button_shows_no_number_of_a_replaced_ballot(site):
     page, _ = site
-    page.goto(f"{ADDRESS}#{CODE}")
+    open_link(page)
     cast(page)
     first = numbers_on(page)
     press(page, texts.VOTE_AGAIN, texts.CHECK)
@@ -310,13 +315,13 @@ def test_the_back_button_shows_no_number_of_a_replaced_ballot(site):
 def test_a_site_that_a_member_has_left_for_another_keeps_no_choice(site):
     page, answers = site
     page.add_init_script("const later = setTimeout; setTimeout = action => later(action, 0)")
-    page.goto(f"{ADDRESS}#{CODE}")
+    open_link(page)
     rank_two(page)
     answers.down = ADDRESS
     press(page, texts.CHECK, texts.NO_ANSWER)
     page.locator(".away a").click()
-    page.wait_for_url(f"{OTHER_SITE}#{CODE}")
-    assert ranked(page) == 2
+    expect(page).to_have_url(f"{OTHER_SITE}#{CODE}")
+    expect(page.locator(".ranked-row")).to_have_count(2)
     page.goto(f"{ADDRESS}#{CODE}")
     assert not has_choice(page)
 
@@ -326,7 +331,7 @@ def test_a_page_that_the_browser_has_kept_drops_a_choice_that_was_cast_on_anothe
     """Such as the page in another language. Playwright turns this cache of the browser off."""
     page, _ = site
     comes_back = "dispatchEvent(new PageTransitionEvent('pageshow', {persisted: true}))"
-    page.goto(f"{ADDRESS}#{CODE}")
+    open_link(page)
     rank_two(page)
     page.evaluate(comes_back)
     assert ranked(page) == 2
@@ -337,7 +342,7 @@ def test_a_page_that_the_browser_has_kept_drops_a_choice_that_was_cast_on_anothe
 @pytest.mark.long
 def test_only_the_envelope_in_the_box_shows_its_ballot(site):
     page, _ = site
-    page.goto(f"{ADDRESS}#{CODE}")
+    open_link(page)
     rank_two(page)
     link = cast(page)
     tab = look(page, link, texts.LOOK_MEANS)
@@ -398,7 +403,7 @@ def test_marks_that_would_not_count_are_not_shown_as_a_choice(site):
 @pytest.mark.long
 def test_nobody_can_look_into_an_envelope_after_the_close(site):
     page, answers = site
-    page.goto(f"{ADDRESS}#{CODE}")
+    open_link(page)
     rank_two(page)
     link = cast(page)
     answers.status = "opening"  # the site has not heard of it when it sends the page
