@@ -19,7 +19,7 @@ from ballot.files.reading import FileError
 from ballot.files.tables.questions import AmbiguousTable
 from ballot.files.tables.table import reading_of
 from ballot.i18n.language import later, say, say_count
-from ballot.i18n.numbers import listing
+from ballot.i18n.numbers import listing, whole_number
 from ballot.office.database import OfficeError
 from ballot.report.names import candidate_names, with_usual_answers
 
@@ -70,10 +70,10 @@ def number_of(text: str, what: str) -> int:
     text = "".join(text.split())
     if not text:
         return 0
-    if not (text.isascii() and text.isdecimal() and len(text) <= NUMBER_CHARS_MAX):
+    if (number := whole_number(text, NUMBER_CHARS_MAX)) is None:
         fault = later("{field}: “{text}” is no number of ballots.")
         raise OfficeError(say(fault, field=what, text=text[:20]))
-    return int(text)
+    return number
 
 
 def from_totals(definition: Definition, totals: Mapping[str, str]) -> Ballots:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from importlib.resources import files
 from typing import get_args
 
 import pytest
@@ -15,6 +17,7 @@ from ballot.office.actions import ORDER
 from ballot.report.action_words import ACTION_WORDS
 from ballot.report.history import sentence
 from ballot.report.stages import stage_of
+from ballot.web.office.buttons import FORM_OF_BUTTON
 from ballot.web.office.vote_page import STEP_OF
 
 NOT_IN_HISTORY = {
@@ -40,6 +43,13 @@ def test_the_history_fills_each_placeholder_of_an_action(kind):
         change = Change(1, "", 0, each, by=("Ann",), officers=("Ann",), asks_for=event)
         text = sentence(change, "")
         assert "Ann" in text and "{" not in text and "another kind" not in text
+
+
+def test_each_button_of_the_table_is_on_the_page_and_has_one_meaning():
+    page = files("ballot.web.office").joinpath("templates/office_vote.html").read_text()
+    values = [words.button.value for words in ACTION_WORDS.values() if words.button]
+    assert sorted(values) == sorted({*re.findall(r'command\("([^"]+)"', page)})
+    assert FORM_OF_BUTTON.keys().isdisjoint(values)
 
 
 @pytest.mark.parametrize("status", get_args(Status))
