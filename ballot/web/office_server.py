@@ -32,7 +32,7 @@ from ballot.web.base.office_socket import (
 )
 from ballot.web.base.site_node import NODE
 from ballot.web.office.context import Office
-from otp.web.hosting import Application
+from otp.web.hosting import Application, Message, Receive, Send
 
 NEWS_SECONDS = 1.0
 """How often the site learns which votes there are."""
@@ -70,15 +70,25 @@ async def serve(settings: Settings, socket: str) -> None:
     application = cast(Application, site)
 
     async def handle(stream: Stream) -> None:
+        async def tell_keys(now: int = 0) -> float:
+            await stream.write(VoteKeys(_known(office)))
+            return NEWS_SECONDS
+
+        async def with_keys(scope: Message, receive: Receive, send: Send) -> None:
+            async def send_after_keys(message: Message) -> None:
+                if message["type"] == "http.response.start" and scope["method"] == "POST":
+                    await tell_keys()  # so the next ballot page knows a restored vote
+                await send(message)
+
+            await application(scope, receive, send_after_keys)
+
         match await stream.read():
             case Head() as head:
-                await serve_request(application, head, stream)
+                await serve_request(with_keys, head, stream)
             case Asked(links):
                 office.link_requests.send(links)
             case VoteKeys():
-                while True:
-                    await stream.write(VoteKeys(_known(office)))
-                    await asyncio.sleep(NEWS_SECONDS)
+                await reader.loops.start(tell_keys)
 
     async with site.lifespan():
         tasks = (site.state.reading, site.state.office)

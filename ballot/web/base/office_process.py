@@ -194,7 +194,9 @@ class OfficeProcess:
             while True:
                 async with asyncio.timeout(ANSWER_SECONDS_MAX):
                     part = await stream.read()
-                if isinstance(part, Start):
+                if isinstance(part, VoteKeys):
+                    self._votes = part.keys
+                elif isinstance(part, Start):
                     headers = [*part.headers]
                     await send(
                         {"type": "http.response.start", "status": part.status, "headers": headers}

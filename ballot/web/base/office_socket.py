@@ -80,7 +80,8 @@ class Asked(msgspec.Struct, frozen=True, tag=True):
 class VoteKeys(msgspec.Struct, frozen=True, tag=True):
     """The keys of the votes whose members the officers' process knows.
 
-    The site sends this once, without keys. It then gets them regularly.
+    The site sends this once, without keys. It then gets them regularly, and before the answer to
+    each form.
     """
 
     keys: frozenset[str] = frozenset()
