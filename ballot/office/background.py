@@ -9,8 +9,10 @@ import fcntl
 import os
 import sys
 import traceback
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from math import inf
 
 from msgspec.structs import replace
 
@@ -22,10 +24,11 @@ from ballot.office.actions import NOT_CLOSED, Missing, OfficerActions, VoteState
 from ballot.office.clock import now_ms
 from ballot.office.database import MailKind, Member, OfficeError, OfficeStore, StoredVote
 from ballot.office.draft.reminders import hours_of, is_due
+from ballot.office.loops import Loops, LoopStep
 from ballot.office.mail.mail_texts import new_mails
 from ballot.office.mail.mailings import write_recorded
-from ballot.office.mail.smtp import MailServer, send_mails
-from ballot.office.mail.to_officers import tell_officers
+from ballot.office.mail.smtp import MailSender
+from ballot.office.mail.to_officers import write_request_mails
 from ballot.office.member_changes import settle, with_paper_ballot
 
 WATCH_SECONDS = 5.0
@@ -36,112 +39,129 @@ TOLD_AGAIN_MS = 300_000
 FINAL = ("certified", "voided")
 
 
+class VoteWatcher:
+    """Saves what the writers say of the votes in a store, and writes the mails about it.
+
+    `site` is the address of the own site, and `language` that of mails to officers.
+    """
+
+    def __init__(self, store: OfficeStore, site: str, language: Language = ENGLISH) -> None:
+        self._store, self._site, self._language = store, site, language
+        self._turns = defaultdict[str, asyncio.Lock](asyncio.Lock)
+        """One look at a vote at a time, so that no older answer is saved over a newer one."""
+        self._versions: dict[str, Sequence[int]] = {}
+
+    async def look_at_all(self, elections: Elections, now: int) -> dict[str, str]:
+        """Looks at all votes once. Returns why that was not possible, by key.
+
+        `elections` has the token of the cluster.
+        """
+
+        async def look(key: str) -> str:
+            async with self._turns[key]:
+                return await self._look(elections, key, now)
+
+        keys = [v.key for v in self._store.votes() if v.sealed and (not v.ended_at or v.mailings)]
+        problems = await asyncio.gather(*map(look, keys))
+        return {key: text for key, text in zip(keys, problems, strict=True) if text}
+
+    async def catch_up(self, elections: Elections, key: str, versions: Sequence[int]) -> None:
+        """Looks at a vote for a page, unless the store has these versions of its questions."""
+        if self._versions.get(key) != versions:
+            async with self._turns[key]:
+                is_new = self._versions.get(key) != versions  # after the wait, too
+                if is_new and not await self._look(elections, key, now_ms()):
+                    self._versions[key] = versions
+
+    async def _look(self, elections: Elections, key: str, now: int) -> str:
+        """Looks at one vote. Returns why that was not possible, or nothing."""
+        store, name = self._store, f"Vote {key}"
+        try:
+            if (vote := store.vote(key)) is None:
+                return ""
+            members = () if vote.ended_at else store.members(key)
+            view = await OfficerActions(elections, vote).look(members)
+            with store.change():
+                if vote.ended_at:  # only a mail is left that an officer has asked for
+                    write_recorded(store, key, view, now)
+                elif (present := store.vote(key)) is not None:  # else somebody has deleted it
+                    settle(store, present, view, members)
+                    _save(store, key, view, now)
+            write_request_mails(store, key, view, self._site, now, self._language)
+            store.problems.pop(name, None)
+        except Missing as error:  # without invitations, it is being sealed at this moment
+            return str(error) if store.has_mail(key, "invitation") else ""
+        except OfficeError as error:
+            return str(error)
+        except Exception as error:  # whatever is wrong with it, the site looks at the others
+            problem = f"{type(error).__name__}: {error}"
+            store.problems[name] = f"the site cannot see who has voted: {problem}"
+            return problem
+        return ""
+
+
 async def run_office(
+    loops: Loops,
     store: OfficeStore,
-    folders: Callable[[], Sequence[str]],
-    token: str,
-    sites: Sequence[str],
-    server: MailServer | None,
-    language: Language = ENGLISH,
+    watcher: VoteWatcher,
+    connect: Callable[[], Elections | None],
+    sender: MailSender | None,
 ) -> None:
     """Sends mails, sees who has voted, and forgets old votes, until it is cancelled.
 
-    - folders: returns the socket folders of the nodes on this machine, as the site knows them now
-    - token: that of the cluster
-    - sites: the addresses for links: of the own community, and of a second one, if any
-    - server: without it, mails wait in the store
-    - language: of mails to officers
+    `connect` returns a new client with the token of the cluster, or None while no node runs on this
+    machine. Without a `sender`, mails wait in the store.
     """
-    problems = dict[str, str]()
+    problems, forgotten_at = dict[str, str](), -inf
+    lock = os.open(store.file.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
-    async def watch() -> None:
+    async def watch(now: int) -> float:
         nonlocal problems
-        if nodes := folders():
-            async with Elections(nodes, token=token) as elections:
-                found = await watch_votes(store, elections, now_ms())
-            for key, text in found.items():
-                if problems.get(key) != text:
-                    _report(f"{key}: cannot see who has voted: {text}")
+        if (client := connect()) is not None:
+            async with client as elections:
+                found = await watcher.look_at_all(elections, now)
+            for key, text in found.items() - problems.items():
+                _report(f"{key}: cannot see who has voted: {text}")
             problems = found
-        await asyncio.sleep(WATCH_SECONDS)
+            loops.wake(steps[-1])  # there can be new mails
+        return WATCH_SECONDS
 
-    async def forget() -> None:
-        store.forget(now_ms())
-        await asyncio.sleep(FORGET_SECONDS)
+    async def forget(now: int) -> float:
+        nonlocal forgotten_at
+        if now - forgotten_at >= 1000 * FORGET_SECONDS:
+            store.forget(now)
+            forgotten_at = now
+        return FORGET_SECONDS
 
-    lock = await _lock(store)
+    work = (watch, forget, sender.step) if sender else (watch, forget)
+    steps = [partial(_guarded, lock, each) for each in work]
     try:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(_repeat(watch))
-            tasks.create_task(_repeat(forget))
-            tell = partial(tell_officers, store, folders, token, sites, language)
-            tasks.create_task(_repeat(tell))
-            if server is not None:
-                tasks.create_task(_repeat(partial(send_mails, store, server, sites)))
+        await asyncio.gather(*map(loops.start, steps))
     finally:
         os.close(lock)
+        if sender is not None:
+            await sender.aclose()
 
 
-async def _repeat(work: Callable[[], Awaitable[None]]) -> None:
-    """Does the work again and again, also after a problem such as a full disk."""
-    while True:
-        try:
-            await work()
-        except OfficeError as error:
-            _report(str(error))
-            await asyncio.sleep(RETRY_SECONDS)
-        except Exception:  # a fault of one kind of work must not stop the others
-            traceback.print_exc()
-            await asyncio.sleep(RETRY_SECONDS)
+async def _guarded(lock: int, step: LoopStep, now: int) -> float | None:
+    """Takes a step, unless another site has the store: people would get each mail twice.
 
-
-async def _lock(store: OfficeStore) -> int:
-    """Waits until no other site has this store: else people would get each mail twice."""
-    lock = os.open(store.file.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    while True:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            return lock
-        except BlockingIOError:
-            await asyncio.sleep(WATCH_SECONDS)
+    After a problem such as a full disk, the loop goes on later.
+    """
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        return await step(now)
+    except BlockingIOError:
+        return WATCH_SECONDS
+    except OfficeError as error:
+        _report(str(error))
+    except Exception:  # a fault of one kind of work must not stop the others
+        traceback.print_exc()
+    return RETRY_SECONDS
 
 
 def _report(text: str) -> None:
     print(f"office: {text}", file=sys.stderr, flush=True)
-
-
-async def watch_votes(store: OfficeStore, elections: Elections, now: int) -> dict[str, str]:
-    """Looks at all votes once. Returns why that was not possible, by key.
-
-    `elections` has the token of the cluster.
-    """
-    problems = {}
-
-    async def look(vote: StoredVote) -> None:
-        name = f"Vote {vote.key}"
-        try:
-            if vote.ended_at:  # only a mail is left that an officer has asked for
-                write_recorded(store, vote.key, await OfficerActions(elections, vote).look(), now)
-                return
-            members = store.members(vote.key)
-            view = await OfficerActions(elections, vote).look(members)
-            with store.change():
-                if (present := store.vote(vote.key)) is not None:  # else somebody has deleted it
-                    settle(store, present, view, members)
-                    _save(store, vote.key, view, now)
-            store.problems.pop(name, None)
-        except Missing as error:
-            if store.has_mail(vote.key, "invitation"):  # else it is being sealed at this moment
-                problems[vote.key] = str(error)
-        except OfficeError as error:
-            problems[vote.key] = str(error)
-        except Exception as error:  # whatever is wrong with it, the site looks at the others
-            problems[vote.key] = f"{type(error).__name__}: {error}"
-            store.problems[name] = f"the site cannot see who has voted: {problems[vote.key]}"
-
-    found = [vote for vote in store.votes() if vote.sealed and (not vote.ended_at or vote.mailings)]
-    await asyncio.gather(*map(look, found))
-    return problems
 
 
 def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:

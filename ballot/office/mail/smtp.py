@@ -6,11 +6,10 @@ mail on its way is sent again, with the same Message-ID: mail programs can drop 
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import re
 import sys
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from email.errors import HeaderParseError
 from email.header import decode_header, make_header
@@ -25,11 +24,9 @@ import msgspec
 from msgspec.structs import replace
 
 from ballot.cluster.records import LOOPBACK
-from ballot.office.clock import now_ms
 from ballot.office.database import (
     URGENCY,
     Mail,
-    MailState,
     Member,
     OfficeError,
     OfficeStore,
@@ -194,91 +191,90 @@ def mail_server(environment: Mapping[str, str]) -> MailServer | None:
     )
 
 
-async def send_mails(
-    store: OfficeStore,
-    server: MailServer,
-    sites: Sequence[str],
-    *,
-    now: Callable[[], int] = now_ms,
-    sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
-) -> None:
-    """Sends mails until it is cancelled. Raises OfficeError if the store cannot be written.
+class MailSender:
+    """Sends the mails of a store, one in each step.
 
     `sites` are the addresses for links: of the own community, and of a second one, if any.
     """
-    smtp, failures, alike = Connection(server), 0, _Alike()
-    pace, turn, last = Pace(server.per_hour, store.tries()), 0, now()
-    accepted_at = 0
 
-    async def rest(seconds: float) -> None:
-        if now() - last > IDLE_MS_MAX:
-            await smtp.leave()
-        await sleep(min(seconds, POLL_SECONDS))
+    def __init__(self, store: OfficeStore, server: MailServer, sites: Sequence[str]) -> None:
+        self._store, self._sender, self._sites = store, server.sender, sites
+        self._smtp, self._pace = Connection(server), Pace(server.per_hour, store.tries())
+        self._alike = _Alike()
+        self._turn = self._failures = 0
+        self._tried_at = self._accepted_at = self._paused_until = 0
 
-    try:
-        while True:
-            mail = _next(store, pace, now(), is_turn_of_others=turn >= TURN)
-            if mail is None:
-                await rest(POLL_SECONDS)
-                continue
-            vote, members = store.vote(mail.key), members_of(store, mail)
-            if vote is None or _is_outdated(mail, vote, members):
-                store.update_mail(replace(mail, state="outdated", at=now()))
-                continue
-            is_urgent = not URGENCY[mail.kind]
-            if wait := pace.wait_ms(now(), is_urgent=is_urgent):
-                await rest(wait / 1000)
-                continue
-            last = now()
-            tried = replace(mail, tries=mail.tries + 1, at=last, due=last + _pause_ms(mail))
-            try:
-                message = _message(tried, vote, members, server.sender, sites)
-            except Exception as error:  # whatever is wrong with it, the others must leave
-                store.update_mail(replace(tried, state="refused", answer=_words(error)))
-                continue
-            store.begin_try(tried)
-            pace.add(last, is_urgent=is_urgent)
-            turn = 1 if turn >= TURN else turn + 1
-            try:
-                await smtp.open()
-                to = ascii_domain(mail.address)
-                _, answer = await smtp.send_message(
-                    message, sender=server.sender.addr_spec, recipients=[to]
-                )
-            except (OSError, ValueError, NoAnswer, aiosmtplib.SMTPException) as error:
-                fault = _fault(error)
-                tried = replace(tried, answer=_words(error))
-                if is_about_sender := fault == "sender":  # only the pause of this mail grows
-                    tried = replace(tried, tries=mail.tries)
-                # If the server has taken others since the last try, it means this one. But words
-                # that name no cause can be those of a limit, which was reached again.
-                is_sure = mail.tries > 0 and accepted_at > mail.at and names_address(tried.answer)
-                is_refused = fault in ("address", "mail") and not is_sure
-                if is_refused and (again := alike.add(tried, error)):
-                    fault = "sender"
-                    for each in again:
-                        if each.tries < TRIES_MAX:
-                            store.update_mail(each)
-                if fault == "server":  # this was no try
-                    store.update_mail(replace(mail, answer=tried.answer))
-                else:
-                    is_last = tried.tries >= TRIES_OF[fault] and not is_about_sender
-                    state: MailState = "refused" if is_last else "waiting"
-                    store.update_mail(replace(tried, state=state))
-                if fault in ("server", "sender"):
-                    await smtp.leave()
-                    longest = SENDER_SECONDS_MAX if fault == "sender" else SERVER_SECONDS_MAX
-                    pause = min(SERVER_SECONDS_FIRST * 2**failures, longest)
-                    failures = min(failures + 1, 10)
-                    print(
-                        f"mails wait for {pause:g} s: {tried.answer}", file=sys.stderr, flush=True
-                    )
-                    await sleep(pause)
-            else:
-                failures, alike, accepted_at = 0, _Alike(), last
-                store.update_mail(replace(tried, state="sent", answer=answer[:ANSWER_CHARS_MAX]))
-    finally:
-        await smtp.leave()
+    async def aclose(self) -> None:
+        """Ends the connection to the server."""
+        await self._smtp.leave()
+
+    async def step(self, now: int) -> float:
+        """Sends the next mail, if one may leave. Raises OfficeError if nothing can be saved."""
+        store, pace = self._store, self._pace
+        if self._tried_at <= now < self._paused_until:
+            return (self._paused_until - now) / 1000
+        if (mail := _next(store, pace, now, is_turn_of_others=self._turn >= TURN)) is None:
+            return await self._rest(now, POLL_SECONDS)
+        vote, members = store.vote(mail.key), members_of(store, mail)
+        if vote is None or _is_outdated(mail, vote, members):
+            store.update_mail(replace(mail, state="outdated", at=now))
+            return 0
+        is_urgent = not URGENCY[mail.kind]
+        if wait := pace.wait_ms(now, is_urgent=is_urgent):
+            return await self._rest(now, wait / 1000)
+        tried = replace(mail, tries=mail.tries + 1, at=now, due=now + _pause_ms(mail))
+        try:
+            message = _message(tried, vote, members, self._sender, self._sites)
+        except Exception as error:  # whatever is wrong with it, the others must leave
+            store.update_mail(replace(tried, state="refused", answer=_words(error)))
+            return 0
+        store.begin_try(tried)
+        pace.add(now, is_urgent=is_urgent)
+        self._tried_at, self._turn = now, self._turn % TURN + 1
+        try:
+            await self._smtp.open()
+            _, answer = await self._smtp.send_message(
+                message, sender=self._sender.addr_spec, recipients=[ascii_domain(mail.address)]
+            )
+        except (OSError, ValueError, NoAnswer, aiosmtplib.SMTPException) as error:
+            return await self._failed(mail, replace(tried, answer=_words(error)), error)
+        self._failures, self._alike, self._accepted_at = 0, _Alike(), now
+        store.update_mail(replace(tried, state="sent", answer=answer[:ANSWER_CHARS_MAX]))
+        return 0
+
+    async def _rest(self, now: int, seconds: float) -> float:
+        if now - self._tried_at > IDLE_MS_MAX:
+            await self.aclose()
+        return min(seconds, POLL_SECONDS)
+
+    async def _failed(self, mail: Mail, tried: Mail, error: Exception) -> float:
+        """Saves the outcome of a try that has failed. Returns how long all mails wait."""
+        store, fault = self._store, _fault(error)
+        if is_about_sender := fault == "sender":  # only the pause of this mail grows
+            tried = replace(tried, tries=mail.tries)
+        # If the server has taken others since the last try, it means this one. But words that name
+        # no cause can be those of a limit, which was reached again.
+        is_sure = mail.tries > 0 and self._accepted_at > mail.at and names_address(tried.answer)
+        is_refused = fault in ("address", "mail") and not is_sure
+        if is_refused and (again := self._alike.add(tried, error)):
+            fault = "sender"
+            for each in again:
+                if each.tries < TRIES_MAX:
+                    store.update_mail(each)
+        if fault == "server":  # this was no try
+            store.update_mail(replace(mail, answer=tried.answer))
+        else:
+            is_last = tried.tries >= TRIES_OF[fault] and not is_about_sender
+            store.update_mail(replace(tried, state="refused" if is_last else "waiting"))
+        if fault not in ("server", "sender"):
+            return 0
+        await self.aclose()
+        longest = SENDER_SECONDS_MAX if fault == "sender" else SERVER_SECONDS_MAX
+        pause: float = min(SERVER_SECONDS_FIRST * 2**self._failures, longest)
+        self._failures = min(self._failures + 1, 10)
+        self._paused_until = tried.at + int(1000 * pause)
+        print(f"mails wait for {pause:g} s: {tried.answer}", file=sys.stderr, flush=True)
+        return pause
 
 
 class _Alike:

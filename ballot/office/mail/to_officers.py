@@ -7,23 +7,17 @@ request has ended is not sent.
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 
 import msgspec
 from msgspec.structs import replace
 
-from ballot.client import Elections
 from ballot.i18n.language import ENGLISH, Language, say, speaking
-from ballot.office.actions import OfficerActions, Request, VoteState
-from ballot.office.clock import now_ms
-from ballot.office.database import Mail, OfficeError, OfficeStore, StoredVote
+from ballot.office.actions import Request, VoteState
+from ballot.office.database import Mail, OfficeStore, StoredVote
 from ballot.report.names import visible
-
-LOOK_SECONDS = 5.0
 
 
 class NotifiedOfficers(msgspec.Struct, frozen=True):
@@ -131,29 +125,3 @@ def _mail(
 
 def _one_line(text: str) -> str:
     return visible(" ".join(text.split()))
-
-
-async def tell_officers(
-    store: OfficeStore,
-    folders: Callable[[], Sequence[str]],
-    token: str,
-    sites: Sequence[str],
-    language: Language = ENGLISH,
-) -> None:
-    """Looks at all votes once, writes mails to officers, and rests.
-
-    The arguments are those of `background.run_office`.
-    """
-    votes = [vote for vote in store.votes() if vote.sealed and (not vote.ended_at or vote.mailings)]
-    if votes and (nodes := folders()):
-        async with Elections(nodes, token=token) as elections:
-
-            async def tell(vote: StoredVote) -> None:
-                with suppress(OfficeError):  # such as no answer: `watch_votes` reports it
-                    view = await OfficerActions(elections, vote).look()
-                    write_request_mails(store, vote.key, view, sites[0], now_ms(), language)
-
-            outcomes = await asyncio.gather(*map(tell, votes), return_exceptions=True)
-        for error in filter(None, outcomes):  # whatever is wrong with one vote, the others are done
-            raise error
-    await asyncio.sleep(LOOK_SECONDS)

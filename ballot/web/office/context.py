@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Any
 
 from litestar import Response
@@ -16,10 +17,10 @@ from ballot.office.actions import (
     NoOfficer,
     OfficerActions,
 )
-from ballot.office.background import run_office
+from ballot.office.background import VoteWatcher, run_office
 from ballot.office.database import OfficeError, OfficeStore, StoredVote
 from ballot.office.mail.link_again import link_requests
-from ballot.office.mail.smtp import MailServer
+from ballot.office.mail.smtp import MailSender, MailServer
 from ballot.office.member_changes import MemberChanges
 from ballot.office.paper_ballots import EnteredBoxes
 from ballot.office.sealing import check_versions
@@ -62,15 +63,26 @@ class Office(OfficeAccess):
 
     async def run(self) -> None:
         """Sends mails and sees who has voted, until it is cancelled."""
-        if self._store is not None:
-            await run_office(
-                self._store,
-                lambda: self.reader.folders,
-                self.token,
-                self.urls,
-                self.mail,
-                language(self.language),
-            )
+
+        def connect() -> Elections | None:
+            return self.elections(self.token) if self.reader.folders else None
+
+        if (store := self._store) is not None:
+            sender = MailSender(store, self.mail, self.urls) if self.mail else None
+            await run_office(self.reader.loops, store, self.watcher, connect, sender)
+
+    @cached_property
+    def watcher(self) -> VoteWatcher:
+        """Keeps the store as current as the writers. Raises OfficeError if there is no store."""
+        return VoteWatcher(self.store, next(iter(self.urls), ""), language(self.language))
+
+    async def vote_for(self, officer: SignedInOfficer, key: str) -> StoredVote:
+        """Also brings the store up to date, which says who has voted and what has ended."""
+        if (vote := await super().vote_for(officer, key)).sealed:
+            questions = filter(None, map(self.reader.known, vote.sealed))
+            async with self.elections(self.token) as cluster:
+                await self.watcher.catch_up(cluster, key, [k.figures.version for k in questions])
+        return self.vote(key)
 
     def changes(self, elections: Elections, vote: StoredVote) -> MemberChanges:
         """Returns what changes the members of a sealed vote, for the officer of `elections`."""

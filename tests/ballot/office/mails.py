@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from email import message_from_bytes, policy
 from email.headerregistry import Address
 from pathlib import Path
@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from ballot.election.codes import new_code
 from ballot.office.database import Member, OfficeStore, StoredVote
 from ballot.office.draft.form import DraftForm
-from ballot.office.mail.smtp import MailServer, send_mails
+from ballot.office.mail.smtp import MailSender, MailServer
 from tests.ballot.samples import definition
 
 KEY, SITES = "lake/board", ("https://ca.example.org", "https://mi.example.org/")
@@ -114,8 +114,12 @@ def server_at(port, per_hour=3600):
 
 
 async def send_all(store, server, clock, sites=SITES):
-    with suppress(Finished):
-        await send_mails(store, server, sites, now=clock.now, sleep=clock.sleep)
+    sender = MailSender(store, server, sites)
+    async with aclosing(sender):
+        with suppress(Finished):
+            while True:
+                if seconds := await sender.step(clock.now()):
+                    await clock.sleep(seconds)
 
 
 if __name__ == "__main__":

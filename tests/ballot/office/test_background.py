@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 from msgspec.structs import replace
@@ -11,12 +12,23 @@ from ballot.election.codes import code_hash
 from ballot.election.messages import UNCHANGED, CandidateChanges, NewName, Refused
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.office import actions
-from ballot.office.background import watch_votes
+from ballot.office.background import VoteWatcher, run_office
 from ballot.office.draft.form import DraftForm
+from ballot.office.loops import Loops
 from ballot.office.mail.mail_texts import TEMPLATES, filled, new_mails
 from ballot.office.mail.mailings import begin, mailing_of
+from ballot.office.mail.smtp import MailSender
 from ballot.requests import OfficeStatus
-from tests.ballot.office.mails import KEY, SITES, START, member, sample_vote, store_with
+from tests.ballot.office.mails import (
+    KEY,
+    SITES,
+    START,
+    Inbox,
+    member,
+    sample_vote,
+    serving,
+    store_with,
+)
 
 BOTH = ("lake/board-1", "lake/board-2")
 
@@ -57,7 +69,7 @@ def paper(tmp_path):
 
 def look(store, writers, now=START):
     """Looks once. Returns who got a receipt until now."""
-    asyncio.run(watch_votes(store, writers, now))
+    asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(writers, now))
     return [mail.member for mail in store.mails(KEY) if mail.kind == "receipt"]
 
 
@@ -216,7 +228,7 @@ def test_a_vote_that_does_not_answer_delays_no_other(paper):
     store.save(lost)
     store.add_mails(new_mails("invitation", lost, [member(1)], START))
     writers.vote(member(1))
-    (problem,) = asyncio.run(watch_votes(store, writers, START)).items()
+    (problem,) = asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(writers, START)).items()
     assert problem == ("lake/a", "This is not possible: there is no such election.")
     assert store.members(KEY)[0].voted_at == START
 
@@ -224,9 +236,9 @@ def test_a_vote_that_does_not_answer_delays_no_other(paper):
 def test_a_vote_that_is_being_sealed_is_no_problem(paper):
     store, _ = paper
     nothing = Writers()
-    assert asyncio.run(watch_votes(store, nothing, START)) == {}
+    assert asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(nothing, START)) == {}
     store.add_mails(new_mails("invitation", store.vote(KEY), store.members(KEY), START))
-    assert list(asyncio.run(watch_votes(store, nothing, START))) == [KEY]
+    assert list(asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(nothing, START))) == [KEY]
 
 
 def test_all_members_hear_that_a_candidate_has_withdrawn(paper):
@@ -254,3 +266,41 @@ def test_invited_members_hear_at_once_what_has_changed(paper, status, kind):
     look(store, writers)
     look(store, writers)
     assert [mail.member for mail in store.mails(KEY) if mail.kind == kind] == [1, 2]
+
+
+def test_a_page_makes_the_site_look_once_for_each_change(paper):
+    store, writers = paper
+    watcher, (ann, ben) = VoteWatcher(store, SITES[0]), store.members(KEY)
+
+    def voted(version):
+        asyncio.run(watcher.catch_up(writers, KEY, [version, 1]))
+        return [bool(each.voted_at) for each in store.members(KEY)]
+
+    writers.vote(ann)
+    assert voted(1) == [True, False]
+    writers.vote(ben)
+    assert voted(1) == [True, False]  # a look asks about every member, which takes long
+    assert voted(2) == [True, True]
+
+
+def test_the_loops_send_a_receipt_once_although_two_sites_have_the_store(paper):
+    store, writers = paper
+    inbox, both = Inbox(), (Loops(lambda: START), Loops(lambda: START))
+
+    async def run():
+        async with serving(inbox) as server, asyncio.TaskGroup() as tasks:
+            sites = []
+            for loops in both:
+                watcher, sender = VoteWatcher(store, SITES[0]), MailSender(store, server, SITES)
+                work = run_office(loops, store, watcher, lambda: nullcontext(writers), sender)
+                sites.append(tasks.create_task(work))
+                await loops.settle()
+            writers.vote(member(2))
+            await both[1].settle()
+            assert inbox.addresses() == []
+            await both[0].settle()
+            assert inbox.addresses() == ["2@lake.example"]
+            for each in sites:
+                each.cancel()
+
+    asyncio.run(run())

@@ -21,6 +21,7 @@ from ballot.election.counting.tally import CountInputs, count
 from ballot.election.history import HISTORY, Change
 from ballot.election.messages import Officer, Recorded, credential_hash
 from ballot.office import sessions
+from ballot.office.background import VoteWatcher
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeStore, StoredVote
 from ballot.office.draft.form import DraftForm, QuestionForm
@@ -198,6 +199,7 @@ def board_site(folder, officers=("Ann", "Bob", "Cat"), questions=QUESTIONS, *, c
         patch.setattr(Office, "elections", elections)
         client, office = _site()
         patch.setattr(office, "_store", store)
+        patch.setattr(office, "watcher", VoteWatcher(store, SITES[0]))
         patch.setattr(office, "boxes", EnteredBoxes())
         board = Board(client, office, writers)
         if created:

@@ -19,9 +19,10 @@ from ballot.election.messages import (
     WithdrawCandidate,
 )
 from ballot.office.actions import VoteState
+from ballot.office.background import VoteWatcher
 from ballot.office.database import OfficeStore
 from ballot.office.mail import to_officers
-from ballot.office.mail.to_officers import tell_officers, told, write_request_mails
+from ballot.office.mail.to_officers import told, write_request_mails
 from ballot.report.action_words import in_words
 from ballot.requests import OfficeStatus
 from tests.ballot.office.mails import (
@@ -142,15 +143,6 @@ def test_an_odd_vote_keeps_no_mail_of_another_one(store, monkeypatch):
         store.save(sample_vote(key=key, sealed={key: sealed}))
 
     class Elections:
-        def __init__(self, nodes, *, token):
-            assert (nodes, token) == (["node"], "token of the cluster")
-
-        async def __aenter__(self):
-            return self
-
-        async def __aexit__(self, *_):
-            pass
-
         async def office(self, key, codes, *, timeout):
             if key == "lake/a-odd":
                 raise KeyError("odd")
@@ -158,9 +150,8 @@ def test_an_odd_vote_keeps_no_mail_of_another_one(store, monkeypatch):
                 return Refused("no_such_election", "there is no such election")
             return status(asked(OpenElection))
 
-    monkeypatch.setattr(to_officers, "Elections", Elections)
-    with pytest.raises(KeyError, match="odd"):  # the site prints it, and goes on
-        asyncio.run(tell_officers(store, lambda: ["node"], "token of the cluster", SITES))
+    problems = asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(Elections(), START))
+    assert problems == {"lake/a-odd": "KeyError: 'odd'"}
     assert [mail.officer for mail in store.request_mails(KEY)] == ["Ben Ode"]
 
 
