@@ -6,7 +6,6 @@ which have stopped after their audit. So each site audits for its readers, too.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from contextlib import suppress
 
@@ -39,12 +38,10 @@ class Audits:
             bool(known.sealed.holders) and figures.status in ("sealed", "opening")
         )
         is_quiet = now - known.version_at >= QUIET_SECONDS
-        is_new = known.audited_version < figures.version and self._done.result(state) is None
+        is_new = known.audited_version < figures.version
         if is_readable and is_quiet and is_new:
             with suppress(CountError, TimeoutError):
-                auditing = self._done.start(state, lambda: self._audit(known))
-                async with asyncio.timeout(PAGE_SECONDS_MAX):
-                    await asyncio.shield(auditing)
+                await self._done.get(state, lambda: self._audit(known), PAGE_SECONDS_MAX)
         return known.broken
 
     async def _audit(self, known: KnownElection) -> bool:

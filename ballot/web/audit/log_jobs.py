@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable
-from typing import Any, Concatenate, TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -24,7 +24,7 @@ from ballot.web.base import jobs
 from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
 from ballot.web.base.in_job import JobEnded, JobError, JobKind
-from ballot.web.base.jobs import CountError
+from ballot.web.base.jobs import Arguments, CountError
 
 BROKEN_SECONDS = 600.0
 """How long the finding of an audit stands. After that, `ballot recover` can have mended the log."""
@@ -55,8 +55,8 @@ def broken_text(broken: Broken) -> str:
 async def run_nearest(
     reader: ClusterReader,
     known: KnownElection,
-    job: Callable[Concatenate[AuditedLog, ...], T],
-    *arguments: Any,
+    job: Callable[[AuditedLog, *Arguments], T],
+    *arguments: *Arguments,
     only_own: bool = False,
     kind: JobKind = "results",
 ) -> T:
@@ -69,13 +69,14 @@ async def run_nearest(
         raise LogIsBroken(known.broken)
     text = "no copy of this community answers" if only_own else "no node answers"
     version = known.figures.version
+    anything: tuple[Any, ...] = arguments  # for mypy, which cannot pass their types on
     for node in reader.nearest(known.record) if reader.folders else ():
         own = is_own(node, reader.community)
         if not own and (only_own or known.broken is not None):
             break
         copy = LogCopy(reader.community, known.key, node, reader.folders)
         try:
-            answer: T = await jobs.run(with_log, copy, job, *arguments, kind=kind)
+            answer: T = await jobs.run(with_log, copy, job, *anything, kind=kind)
         except BrokenLog as error:
             broken = error.broken
             if known.record and known.record.epoch == error.epoch:  # it knows the writer better

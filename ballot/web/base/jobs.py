@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Hashable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, TypeVarTuple
 
 from litestar.exceptions import ServiceUnavailableException
 
@@ -34,13 +34,16 @@ WAITING_MAX = 20
 """Pieces of work of one kind that run or wait."""
 
 T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
 
 _threads = ThreadPoolExecutor(RUNNING_MAX, "job")
 """Each waits for a job. A thread starts only when all others are busy."""
 
 
 async def run(
-    job: Callable[..., Coroutine[Any, Any, T] | T], *arguments: Any, kind: JobKind = "results"
+    job: Callable[[*Arguments], Coroutine[Any, Any, T] | T],
+    *arguments: *Arguments,
+    kind: JobKind = "results",
 ) -> T:
     """Returns `job(*arguments)` from a new process, in the language of this one. Raises JobError.
 
@@ -98,6 +101,17 @@ class SharedWork(Generic[T]):
             return None
         self._kept[key] = self._kept.pop(key)  # now it is the latest
         return self._kept[key]
+
+    async def get(
+        self,
+        key: Hashable,
+        work: Callable[[], Coroutine[Any, Any, T]],
+        seconds: float | None = None,
+    ) -> T:
+        """Returns what is kept, or waits for the work. It goes on after a TimeoutError."""
+        if (kept := self.result(key)) is not None:
+            return kept
+        return await asyncio.wait_for(asyncio.shield(self.start(key, work)), seconds)
 
     def start(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
         """Returns the work that runs for this key, or starts it. Raises CountError.

@@ -161,12 +161,13 @@ class Counts:
             return published.pages
         made_of = published.digest, published.status, known.figures.closed_at, published.eligible
         wanted = asked, _round(known), made_of
-        if (kept := self._pages.result(wanted)) is not None:
-            return kept
+        shown = known.present, published.answer, published.notes, known.figures.closed_at
         try:
-            making = self._pages.start(wanted, lambda: _translated(known, published))
-            async with asyncio.timeout(ANSWER_SECONDS_MAX):
-                return await asyncio.shield(making)
+            return await self._pages.get(
+                wanted,
+                lambda: jobs.run(translated_pages, *shown, published.eligible),
+                ANSWER_SECONDS_MAX,
+            )
         except (CountError, JobError, TimeoutError):
             return published.pages
 
@@ -296,12 +297,6 @@ class Counts:
             counted.notes,
         )
         return _KeptResult(result, time.monotonic(), ballots, was, time.monotonic() + (wait or inf))
-
-
-async def _translated(known: KnownElection, published: Published) -> ResultPages:
-    """Makes the pages of a result in the language of the reader. Raises JobError."""
-    made_of = known.present, published.answer, published.notes, known.figures.closed_at
-    return await jobs.run(translated_pages, *made_of, published.eligible)
 
 
 def _round(known: KnownElection) -> tuple[str, int]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 
 from ballot.web.audit.log_jobs import run_nearest
@@ -40,11 +39,9 @@ class Exports:
         An export contains the `counts` of all communities: see `signed_counts`.
         """
         wanted = known.key, file, result.count.log, tuple(counts.items())
-        if (content := self._files.result(wanted)) is not None:
-            return content
-        job = ballot_file, file, result.count.hash, dict(counts)
-        return await asyncio.shield(
-            self._files.start(wanted, lambda: run_nearest(self._reader, known, *job, kind="files"))
+        asked = file, result.count.hash, dict(counts)
+        return await self._files.get(
+            wanted, lambda: run_nearest(self._reader, known, ballot_file, *asked, kind="files")
         )
 
 

@@ -162,15 +162,10 @@ class OtherSites:
         if other.digest is None:
             return say(TOO_LARGE)
         wanted = own.digest, name, other.count.hash, other.digest, current().code
-        if (found := self._differences.result(wanted)) is not None:
-            return found
         try:
-            async with asyncio.timeout(PAGE_SECONDS_MAX):
-                return await asyncio.shield(
-                    self._differences.start(
-                        wanted, lambda: self._compare(definition, own, name, other)
-                    )
-                )
+            return await self._differences.get(
+                wanted, lambda: self._compare(definition, own, name, other), PAGE_SECONDS_MAX
+            )
         except (OSError, TimeoutError, ValueError, CountError):
             return say(OTHER_RESULT)
 
