@@ -6,8 +6,8 @@ Templates escape each value, and show its invisible characters: so no page can f
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
-from functools import cache, partial
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
 from importlib.resources import files
 from typing import TYPE_CHECKING
 
@@ -44,80 +44,65 @@ class PackageMissing(ImportError):
 
 _BREAKS = ("\r", "\n", "\t")
 
-FOLDERS = (
-    "report/templates",
-    *(f"web/{part}/templates" for part in ("base", "map", "office", "public", "voting")),
-)
+
+class Templates:
+    """The folder `templates` of a package. Its templates can use those of `uses`.
+
+    `inline` are the style sheets and scripts that pages contain, by their names in the templates.
+    Each consists of one or more files of the folder.
+    """
+
+    def __init__(self, package: str, uses: Templates | None, **inline: Sequence[str]) -> None:
+        self._package, self._uses, self._files = package, uses, inline
+        self.packages: tuple[str, ...] = (package, *(uses.packages if uses else ()))
+
+    def inline(self, suffix: str) -> Mapping[str, str]:
+        """Returns the style sheets (".css") or scripts (".js") that its pages can contain."""
+        folder = files(self._package) / "templates"
+        own = {
+            name: "".join((folder / file).read_text(encoding="utf-8") for file in parts)
+            for name, parts in self._files.items()
+            if parts[0].endswith(suffix)
+        }
+        return {**(self._uses.inline(suffix) if self._uses else {}), **own}
+
+    def fill(self, template: str, *, site: Site | None = None, **values: object) -> str:
+        """Returns a page, for example `fill("message.html", title="Not found", text="...")`.
+
+        Raises PackageMissing without Jinja2.
+        """
+        return environment(self).get_template(template).render(values, site=site)
 
 
-def _file(name: str) -> str:
-    return files("ballot").joinpath(name).read_text(encoding="utf-8")
-
-
-style_sheet = partial(_file, "report/templates/style.css")
-"""Returns the style sheet of all pages."""
-live_script = partial(_file, "web/base/templates/live.js")
-"""Returns the script that keeps the pages of a site current."""
-vote_style = partial(_file, "web/voting/templates/vote.css")
-"""Returns the style sheet that only ballot pages have."""
-vote_script = partial(_file, "web/voting/templates/vote.js")
-"""Returns the script of ballot pages."""
-
-
-language_script = partial(_file, "web/base/templates/language.js")
-"""Returns the script of the links to other languages."""
-
-
-@cache
-def secret_script() -> str:
-    """Returns the scripts that only the pages of secret votes have."""
-    return "".join(
-        _file(f"web/voting/templates/{name}.js") for name in ("envelopes", "secret", "look")
-    )
-
-
-office_style = partial(_file, "web/office/templates/office.css")
-"""Returns the style sheet that only the pages of officers have."""
-office_script = partial(_file, "web/office/templates/office.js")
-"""Returns the script of the officers' pages."""
-count_script = partial(_file, "web/office/templates/count.js")
-"""Returns the script of the page that counts a file."""
+TEMPLATES = Templates("ballot.report", None, style=["style.css"])
+"""Results, minutes, and what all pages have in common."""
 
 
 @cache
-def environment() -> Environment:
-    """Returns the templates of results and of web sites. Values are escaped, except `Markup`."""
+def environment(of: Templates = TEMPLATES) -> Environment:
+    """Returns Jinja's view of some templates. Values are escaped, except `Markup`."""
     try:
         from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined
 
-        from ballot.report.exact_fields import FILTER, ExactFields, Unindented, exact
+        from ballot.report.template_compiler import COMPILED, FILTER, ExactFields, Unindented, exact
     except ImportError:
         raise PackageMissing from None
     templates = Environment(
-        loader=ChoiceLoader([PackageLoader("ballot", folder) for folder in FOLDERS]),
+        loader=ChoiceLoader([PackageLoader(package) for package in of.packages]),
         autoescape=True,
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
         finalize=shown,
         extensions=[ExactFields, Unindented],
+        bytecode_cache=COMPILED,
+        auto_reload=False,
     )
-    templates.filters[FILTER] = exact
-    templates.filters["join"] = _joined
-    templates.filters["long_words"] = _long_words
-    templates.globals["say"], templates.globals["say_count"] = _say, _say_count
-    templates.globals["language"], templates.globals["number"] = current, number
-    templates.globals["link_to"] = address
-    templates.globals["language_links"] = language_links
-    templates.globals["style"] = safe(style_sheet())
-    templates.globals["live_script"] = safe(live_script())
-    templates.globals["language_script"] = safe(language_script())
-    templates.globals["vote_style"] = safe(vote_style())
-    templates.globals["vote_script"] = safe(vote_script())
-    templates.globals["secret_script"] = safe(secret_script())
-    templates.globals["office_style"] = safe(office_style())
-    templates.globals["office_script"] = safe(office_script())
-    templates.globals["count_script"] = safe(count_script())
+    templates.filters |= {FILTER: exact, "join": _joined, "long_words": _long_words}
+    templates.globals |= {"say": _say, "say_count": _say_count, "number": number}
+    templates.globals |= {"language": current, "all_languages": languages, "link_to": address}
+    for name, text in {**of.inline(".css"), **of.inline(".js")}.items():
+        templates.globals[name] = safe(text)
     return templates
 
 
@@ -153,12 +138,6 @@ def _joined(values: Iterable[str], separator: str) -> str:
     return (current().comma if separator == ", " else separator).join(map(visible, values))
 
 
-@cache
-def language_links(code: str) -> Markup:
-    """Returns links to the same page in other languages."""
-    return safe(fill("languages.html", languages=languages()) if len(languages()) > 1 else "")
-
-
 LETTERS = (15, 18, 23, 27)
 """Of the longest word in a heading. The style sheet has a size for each but the first."""
 
@@ -177,11 +156,3 @@ def safe(html: str) -> Markup:
     except ImportError:
         raise PackageMissing from None
     return Markup(html)
-
-
-def fill(template: str, *, site: Site | None = None, **values: object) -> str:
-    """Returns a page, for example `fill("message.html", title="Not found", text="...")`.
-
-    Raises PackageMissing without Jinja2.
-    """
-    return environment().get_template(template).render(values, site=site)

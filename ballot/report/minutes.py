@@ -10,7 +10,7 @@ from ballot.election.counting.result import Result
 from ballot.election.messages import Definition
 from ballot.report import sentences
 from ballot.report.history import Line
-from ballot.report.html import fill
+from ballot.report.html import TEMPLATES
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.report.notes import note_texts
 from ballot.report.reason import headline_with_reason
@@ -70,7 +70,7 @@ def minutes(
 
     `eligible` says who could vote, and `proxies` who has voted for others.
     """
-    return fill(
+    return TEMPLATES.fill(
         "minutes.html",
         title=title,
         questions=questions,

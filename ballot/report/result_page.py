@@ -16,7 +16,7 @@ from ballot.report import sentences
 from ballot.report.bars import BARS_MAX, bars
 from ballot.report.conditions import conditions
 from ballot.report.history import Line
-from ballot.report.html import Site, fill, safe
+from ballot.report.html import TEMPLATES, Site, Templates, safe
 from ballot.report.names import candidate_names, visible, with_usual_answers
 from ballot.report.notes import note_texts
 from ballot.report.reason import headline_with_reason
@@ -110,16 +110,19 @@ def render_part(page: ResultPage) -> Markup:
     return safe(_document(page, safe(""), safe(""), frame="part.html"))
 
 
-def page_parts(page: ResultPage, mark: str) -> tuple[str, ...]:
+def page_parts(page: ResultPage, mark: str, templates: Templates, frame: str) -> tuple[str, ...]:
     """Returns the page of a site without what changes while its result stays.
 
     These are the texts around the links to other languages, `sites_part`, `history_part` and
-    `Site.after`. `mark` is a text that is nowhere on the page.
+    `Site.after`. `mark` is a text that is nowhere on the page. `frame` is the one of the site's
+    `templates` that surrounds the result.
     """
     assert page.site is not None
     site = msgspec.structs.replace(page.site, after=mark)
     marked = msgspec.structs.replace(page, site=site)
-    document = _document(marked, safe(mark), safe(mark), links=safe(mark))
+    document = _document(
+        marked, safe(mark), safe(mark), templates=templates, frame=frame, links=safe(mark)
+    )
     return tuple(document.split(mark))
 
 
@@ -136,12 +139,14 @@ def history_part(history: tuple[Line, ...]) -> Markup:
 @lru_cache(PARTS_KEPT_MAX)
 def _sites_part(query: str, sites: tuple[SiteCount, ...], source: str, key: str) -> Markup:
     title = _sites_title(sites)
-    return safe(fill("sites.html", key=key, sites=sites, sites_title=title, source=source))
+    return safe(
+        TEMPLATES.fill("sites.html", key=key, sites=sites, sites_title=title, source=source)
+    )
 
 
 @lru_cache(PARTS_KEPT_MAX)
 def _history_part(code: str, history: tuple[Line, ...]) -> Markup:
-    return safe(fill("history.html", history=history))
+    return safe(TEMPLATES.fill("history.html", history=history))
 
 
 def _document(
@@ -149,13 +154,14 @@ def _document(
     sites: Markup,
     history: Markup,
     *,
+    templates: Templates = TEMPLATES,
     frame: str = "base.html",
     links: Markup | None = None,
 ) -> str:
     definition = with_usual_answers(page.definition)
     result = continuing(in_votes(definition, page.result))
     if has_no_figures(definition, result):
-        return _without_figures(page, sites, history, frame=frame, links=links)
+        return _without_figures(page, sites, history, templates, frame, links)
     names = candidate_names(definition.contest)
     drawn = any(figures.transfers for figures in result.rounds)
     left_out = diagram(result).left_out if drawn else ()
@@ -171,7 +177,7 @@ def _document(
     if votes and len(votes.rows) > BARS_MAX + 1:  # else the bars have all candidates
         tables = (votes,)
     paper = definition.paper
-    return fill(
+    return templates.fill(
         "result.html",
         frame=frame,
         site=page.site,
@@ -212,14 +218,19 @@ def _document(
 
 
 def _without_figures(
-    page: ResultPage, sites: Markup, history: Markup, *, frame: str, links: Markup | None
+    page: ResultPage,
+    sites: Markup,
+    history: Markup,
+    templates: Templates,
+    frame: str,
+    links: Markup | None,
 ) -> str:
     """Returns the page of a vote by share, as everybody may see it."""
     definition, result = page.definition, page.result
     headline = headline_with_reason(definition, result, page.status, page.eligible)
     question, status = visible(definition.title), say(sentences.STATUS_WORDS[page.status])
     paper = definition.paper
-    return fill(
+    return templates.fill(
         "result.html",
         frame=frame,
         site=page.site,

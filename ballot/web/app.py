@@ -22,18 +22,7 @@ from litestar.status_codes import HTTP_400_BAD_REQUEST
 import otp
 from ballot.i18n.language import ENGLISH, language, languages, later, say, use
 from ballot.office.database import OfficeError
-from ballot.report.html import (
-    Site,
-    count_script,
-    language_script,
-    live_script,
-    office_script,
-    office_style,
-    secret_script,
-    style_sheet,
-    vote_script,
-    vote_style,
-)
+from ballot.report.html import Site
 from ballot.web.base.access import (
     NotAdmitted,
     NotSignedIn,
@@ -48,7 +37,9 @@ from ballot.web.base.lookup import SCHEMA, find
 from ballot.web.base.office_process import OfficeProcess
 from ballot.web.base.responses import html, message_page
 from ballot.web.base.signatures import Signer
+from ballot.web.map import TEMPLATES as MAP_TEMPLATES
 from ballot.web.map.watcher import Maps
+from ballot.web.office import TEMPLATES as OFFICE_TEMPLATES
 from ballot.web.office import (
     backup_page,
     count_page,
@@ -61,6 +52,7 @@ from ballot.web.office import (
     vote_page,
 )
 from ballot.web.office.context import Office
+from ballot.web.public import TEMPLATES as PUBLIC_TEMPLATES
 from ballot.web.public import api_routes, page_routes
 from ballot.web.public.api_routes import ABOUT_API
 from ballot.web.public.histories import Histories
@@ -69,6 +61,7 @@ from ballot.web.results.counts import Counts
 from ballot.web.results.exports import Exports
 from ballot.web.results.other_sites import OtherSites
 from ballot.web.secret.opener import Opener
+from ballot.web.voting import TEMPLATES as VOTING_TEMPLATES
 from ballot.web.voting import vote_routes
 from ballot.web.voting.ballot_page import WriterClient
 from otp.web.hosting import Application
@@ -88,6 +81,8 @@ OFFICE_ROUTES = (
     *(*mail_pages.ROUTES, *backup_page.ROUTES, *count_page.ROUTES, *paper_ballots_page.ROUTES),
     *downloads.ROUTES,
 )
+TEMPLATES = (MAP_TEMPLATES, OFFICE_TEMPLATES, PUBLIC_TEMPLATES, VOTING_TEMPLATES)
+"""Of all packages with pages. The guard allows their style sheets and scripts."""
 
 
 # ------------------------------------------------------------ the application
@@ -224,15 +219,7 @@ def application(
     )
     if isinstance(office, OfficeProcess):
         site = noting(reader, office.before(site))
-    return Guard(
-        site,
-        public_name=public_name,
-        styles=[style_sheet(), vote_style(), office_style()],
-        scripts=[
-            *(live_script(), vote_script(), office_script(), count_script()),
-            *(secret_script(), language_script()),
-        ],
-    )
+    return Guard(site, public_name=public_name, templates=TEMPLATES)
 
 
 def pages(

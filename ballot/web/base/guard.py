@@ -11,10 +11,11 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from urllib.parse import quote
 
 from ballot.office.ballot_size import BALLOT_BYTES_MAX
+from ballot.report.html import Templates
 from otp.web.hosting import (
     Application,
     Message,
@@ -65,7 +66,7 @@ _NUMBER_SIGN = re.compile(rb"%(?:25)*23")
 class Guard:
     """Passes good requests to `application`. `public_name` is one more host name of the site.
 
-    `styles` and `scripts` are those of its pages.
+    Pages may run only the style sheets and scripts of `templates`.
     """
 
     def __init__(
@@ -73,9 +74,12 @@ class Guard:
         application: Application,
         *,
         public_name: str = "",
-        styles: Iterable[str],
-        scripts: Iterable[str] = (),
+        templates: Collection[Templates],
     ) -> None:
+        styles, scripts = (
+            sorted({text for each in templates for text in each.inline(suffix).values()})
+            for suffix in (".css", ".js")
+        )
         self._application = application
         self._hosts = {*LOOPBACK, public_name.lower()} - {""}
         self._headers = security_headers(styles, scripts, referrer="same-origin")

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cache
 from typing import Any
 
 from litestar import MediaType, Response
 from litestar.response import Redirect
 
 from ballot.i18n.language import later
-from ballot.report.html import Site, fill
+from ballot.report.html import Site
+from ballot.web.base import TEMPLATES
 
 NO_CACHE = {"cache-control": "no-store"}
 """For pages that no browser and no proxy may keep, such as those with a code."""
@@ -34,7 +36,13 @@ NOT_CONNECTED = later("This site cannot reach its elections now. It tries again 
 
 def message_page(site: Site, title: str, text: str) -> str:
     """Returns a page that only says something, such as an error."""
-    return fill("message.html", site=site, title=title, text=text)
+    return TEMPLATES.fill("message.html", site=site, title=title, text=text)
+
+
+@cache
+def language_links(code: str) -> str:
+    """Returns links to the same page in other languages than the reader's, which has this code."""
+    return TEMPLATES.fill("languages.html")
 
 
 def go(path: str) -> Redirect:

@@ -14,8 +14,9 @@ import msgspec
 
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import number
-from ballot.report.html import Site, fill, safe
+from ballot.report.html import Site, safe
 from ballot.report.stages import stage_of
+from ballot.web.map import TEMPLATES
 from ballot.web.map.map_state import MapLine, MapNode, MapState
 
 WRITER = "writer"
@@ -84,7 +85,7 @@ def render_map(
     """Returns the HTML document. Raises `html.PackageMissing` without Jinja2."""
     communities = _communities(state)
     small = all(len(zone.places) == 1 for each in communities for zone in each.zones)
-    return fill(
+    return TEMPLATES.fill(
         "map.html",
         state=state,
         title=state.title,

@@ -1,1 +1,12 @@
 """The pages on which officers prepare votes and run them."""
+
+from ballot.report.html import Templates
+from ballot.web import voting
+
+TEMPLATES = Templates(
+    __name__,
+    voting.TEMPLATES,
+    office_style=["office.css"],
+    office_script=["office.js"],
+    count_script=["count.js"],
+)

@@ -22,9 +22,9 @@ from ballot.files.tables.roles import Reading
 from ballot.files.tables.table import first_ballots, reading_of
 from ballot.i18n.language import later, say
 from ballot.office.paper_ballots import Ballots, read_table
-from ballot.report.html import fill
 from ballot.report.result_page import ResultPage, render_part
 from ballot.web.base.in_job import JobError
+from ballot.web.office import TEMPLATES
 from ballot.web.voting.ballot_form import in_words
 
 BALLOTS_SHOWN = 3
@@ -79,12 +79,12 @@ def answer(name: str, content: bytes, method: str, seats: int | None, read: Sequ
         except (FileError, ValueError) as error:
             reason = str(error).replace(f"{path}", name)
             problem = say("The file was not counted. {reason}", reason=reason)
-            return fill("chosen_file.html", problem=problem, kept=read[:-1], read=read)
+            return TEMPLATES.fill("chosen_file.html", problem=problem, kept=read[:-1], read=read)
         columns, ballots = _columns(data, read), _first(data, how)
         result = None if doubt else _result(data, name)
     reading = reading_of(data)
     in_menus = {value for column in columns for value, _ in column.menu}
-    return fill(
+    return TEMPLATES.fill(
         "chosen_file.html",
         problem="",
         doubt=doubt,

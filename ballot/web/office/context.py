@@ -24,10 +24,11 @@ from ballot.office.mail.smtp import MailSender, MailServer
 from ballot.office.member_changes import MemberChanges
 from ballot.office.paper_ballots import EnteredBoxes
 from ballot.office.sealing import check_versions
-from ballot.report.html import Site, fill
+from ballot.report.html import Site
 from ballot.web.base.access import NotAdmitted, OfficeAccess, SignedInOfficer
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.responses import NO_CACHE, html
+from ballot.web.office import TEMPLATES
 from ballot.web.secret.key_file import has_all_keys
 
 
@@ -140,5 +141,5 @@ class Office(OfficeAccess):
 
     def page(self, template: str, *, status: int = 200, **values: object) -> Response[str]:
         """Returns a page that no browser and no proxy keeps."""
-        text = fill(template, site=Site(self.community), **values)
+        text = TEMPLATES.fill(template, site=Site(self.community), **values)
         return html(text, status, NO_CACHE)

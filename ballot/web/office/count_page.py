@@ -17,23 +17,14 @@ from litestar.di import NamedDependency, Provide
 from ballot.i18n.language import later, say
 from ballot.i18n.numbers import whole_number
 from ballot.office.draft.form import METHODS
-from ballot.report.html import (
-    Site,
-    count_script,
-    fill,
-    office_script,
-    office_style,
-    safe,
-    style_sheet,
-    vote_style,
-)
+from ballot.report.html import Site, safe
 from ballot.web.base import jobs
 from ballot.web.base.access import SignedInOfficer
 from ballot.web.base.forms import post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX, Guard
 from ballot.web.base.in_job import JobError
 from ballot.web.base.responses import NO_CACHE, html
-from ballot.web.office import chosen_file
+from ballot.web.office import TEMPLATES, chosen_file
 from otp.web.hosting import Application
 
 PATH = "/office/count"
@@ -67,7 +58,7 @@ def _page(
     method: str = "",
     seats: str = "",
 ) -> Response[Any]:
-    page = fill(
+    page = TEMPLATES.fill(
         "count.html",
         site=Site(community) if officer else None,
         officer=officer.name if officer else "",
@@ -126,7 +117,7 @@ async def _counted(
 
 
 def _problem(text: str) -> str:
-    return fill("chosen_file.html", problem=text, kept=(), read=())
+    return TEMPLATES.fill("chosen_file.html", problem=text, kept=(), read=())
 
 
 ROUTES = (count_page, count_file)
@@ -141,8 +132,4 @@ def own_page() -> Application:
         openapi_config=None,
         logging_config=None,
     )
-    return Guard(
-        cast(Application, site),
-        styles=[style_sheet(), vote_style(), office_style()],
-        scripts=[office_script(), count_script()],
-    )
+    return Guard(cast(Application, site), templates=[TEMPLATES])

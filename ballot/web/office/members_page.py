@@ -31,7 +31,7 @@ from ballot.office.member_changes import Click, MemberChanges
 from ballot.office.members.proxies import by_proxy, refreshed
 from ballot.office.members.share_column import one_share
 from ballot.office.members.share_column import total as total_of
-from ballot.report.html import fill, safe
+from ballot.report.html import safe
 from ballot.report.names import printable
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES
@@ -39,6 +39,7 @@ from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, Signe
 from ballot.web.base.forms import ButtonForm, Texts, post_form, read_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download, go
+from ballot.web.office import TEMPLATES
 from ballot.web.office.context import Office
 from ballot.web.office.home import steps
 from ballot.web.office.new_list import ListForm, ShareColumn, read_list
@@ -419,7 +420,7 @@ def _letters(
             closes = STAGES["open"].sentence(
                 vote.closes or first.closes or 0, first.time_zone or ""
             )
-            letter = fill(
+            letter = TEMPLATES.fill(
                 "office_letter.html",
                 vote=vote,
                 title=vote.paper.title,

@@ -12,11 +12,12 @@ from ballot.election.history import TURNOUT_STEP
 from ballot.i18n.language import address, later, say, say_count
 from ballot.i18n.numbers import clock
 from ballot.report.history import Line
-from ballot.report.html import Site, fill
+from ballot.report.html import Site
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.report.sentences import answer, rule_sentences
 from ballot.report.stages import Group, Stage
 from ballot.web.base.api_types import CopyInfo, ElectionDetails, ElectionInfo, Turnout
+from ballot.web.public import TEMPLATES
 
 NO_HISTORY = later("This site cannot read the history of this vote now.")
 
@@ -64,7 +65,7 @@ def elections_page(
             groups[name] = rows
     results = [answer(row.info.title, row.won) for row in groups.get("Results", ()) if row.won]
     numbers = ", ".join(f"{say(name)}: {len(rows)}" for name, rows in groups.items())
-    return fill(
+    return TEMPLATES.fill(
         "elections.html",
         site=site,
         title=title or say("Elections"),
@@ -92,7 +93,7 @@ def election_page(
     """
     election = details.election
     definition = with_usual_answers(present(details.definition, details.changes))
-    return fill(
+    return TEMPLATES.fill(
         "election.html",
         site=site,
         title=election.title,

@@ -17,16 +17,17 @@ from ballot.election.validation import KIND_OF_METHOD
 from ballot.i18n.language import address, current, say
 from ballot.report.bars import Bars
 from ballot.report.history import Line, history_lines
-from ballot.report.html import Site, fill, language_links
+from ballot.report.html import Site
 from ballot.report.result_page import history_part, sites_part
 from ballot.report.stages import STAGES, Group
 from ballot.web.audit.log_jobs import broken_text
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.guard import LOOPBACK
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE, SCHEMA, After, details_of, find, questions_of
-from ballot.web.base.responses import NOT_CONNECTED, html
+from ballot.web.base.responses import NOT_CONNECTED, html, language_links
 from ballot.web.map.drawing import render_map
 from ballot.web.map.watcher import Maps, state_of
+from ballot.web.public import TEMPLATES
 from ballot.web.public.election_pages import (
     NO_HISTORY,
     Listed,
@@ -192,7 +193,7 @@ async def frame(
     questions = await questions_of(reader, facility, id)
     shown = await asyncio.gather(*(_framed(reader, counts, key) for key in questions))
     url = address(f"/elections/{facility}/{id}")
-    return html(fill("frame.html", questions=shown, url=url, community=reader.community))
+    return html(TEMPLATES.fill("frame.html", questions=shown, url=url, community=reader.community))
 
 
 async def _framed(reader: ClusterReader, counts: Counts, key: str) -> Framed:
@@ -215,7 +216,7 @@ async def about_api(
     """Explains the API to people, with commands for this site and one of its elections."""
     elections = sorted(reader.elections(), key=lambda known: (not known.closed, _place(known)))
     example = next((k for k in elections if k.figures.status != "voided"), None)
-    page = fill(
+    page = TEMPLATES.fill(
         "api.html",
         site=Site(reader.community),
         schema=SCHEMA,

@@ -29,7 +29,7 @@ from ballot.report.sentences import difference, result_status
 from ballot.report.shares import without_figures
 from ballot.report.tables import result_csv
 from ballot.web.audit.audited_log import AuditedLog, CopyError
-from ballot.web.base import api_types
+from ballot.web.base import TEMPLATES, api_types
 from ballot.web.base.in_job import JobError
 from ballot.web.base.signatures import SignedCount, basis_of, hash_of
 
@@ -183,7 +183,7 @@ def _pages(
     names = candidate_names(definition.contest)
     return ResultPages(
         language=current().asked,
-        parts=page_parts(page, secrets.token_hex()),
+        parts=page_parts(page, secrets.token_hex(), TEMPLATES, "site.html"),
         headline=headline_with_reason(definition, result, page.status, eligible),
         bars=None if definition.by_share else bars(definition, continuing(result), names),
     )

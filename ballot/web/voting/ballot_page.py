@@ -40,7 +40,7 @@ from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.state import Status
 from ballot.i18n.language import Spoken, address, current, say
 from ballot.office.draft.form import texts_about
-from ballot.report.html import Site, fill
+from ballot.report.html import Site
 from ballot.report.names import with_usual_answers
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES, Stage
@@ -54,6 +54,7 @@ from ballot.web.base.cluster_reader import (
 from ballot.web.base.forms import Form
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, html
 from ballot.web.secret.opener import Opener
+from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import (
     FormError,
@@ -455,7 +456,7 @@ class BallotPage:
     def _page(self, step: str, *, preview: bool = False, **values: object) -> Response[str]:
         first = self.questions[0].sealed
         title = (first.paper.title if first.paper else "") or first.title
-        page = fill(
+        page = TEMPLATES.fill(
             "vote.html",
             site=Site(self._booth.community),
             t=Spoken(texts),

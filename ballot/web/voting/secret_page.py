@@ -23,11 +23,12 @@ from ballot.election.messages import COMMAND_ID_BYTES, CastEnvelope, Contest, St
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.i18n.language import Spoken, say
-from ballot.report.html import Site, fill
+from ballot.report.html import Site
 from ballot.report.names import candidate_names, visible
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import Form
 from ballot.web.base.responses import NO_CACHE, html
+from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import FormError, kind_of, most_marks
 from ballot.web.voting.ballot_page import (
@@ -173,7 +174,7 @@ class SecretBallotPage(BallotPage):
         The link has the marks, behind its `#`.
         """
         has_ended = all(each.stage.group == "Results" for each in self.questions)
-        page = fill(
+        page = TEMPLATES.fill(
             "look.html",
             site=Site(self._booth.community),
             t=Spoken(texts),

@@ -16,7 +16,7 @@ from ballot.election.messages import Step
 from ballot.election.opening import STEPS
 from ballot.i18n.language import say
 from ballot.office.mail.link_again import LinkRequests
-from ballot.report.html import Site, fill
+from ballot.report.html import Site
 from ballot.report.stages import STAGES
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.forms import Form, form_data
@@ -24,6 +24,7 @@ from ballot.web.base.responses import NOT_CONNECTED, html, message_page
 from ballot.web.results.counts import Counts
 from ballot.web.secret.key_file import KeyFileError
 from ballot.web.secret.opener import CANNOT_CHECK
+from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_page import BallotPage, WriterClient
 from ballot.web.voting.secret_page import SecretBallotPage
@@ -140,7 +141,7 @@ async def secrecy_page(writer_client: NamedDependency[WriterClient]) -> Response
     """Says how ballots stay secret: what is prevented, what is only noticed, and by whom."""
     is_one = writer_client.opener is not None and writer_client.opener.has_all_keys
     warning = say(texts.ONE_COMPUTER) if is_one else ""
-    return html(fill("secrecy.html", site=Site(writer_client.community), warning=warning))
+    return html(TEMPLATES.fill("secrecy.html", site=Site(writer_client.community), warning=warning))
 
 
 ROUTES = (ballot_page, look_page, secrecy_page)

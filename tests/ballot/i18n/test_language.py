@@ -68,7 +68,7 @@ def test_the_check_finds_each_kind_of_fault():
 
 OPENED_RULES = """
 import pathlib, sys
-from ballot.report.html import language_links
+from ballot.web.base.responses import language_links
 from ballot.i18n.language import language
 
 def opened(event, arguments):

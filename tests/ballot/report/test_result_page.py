@@ -12,7 +12,7 @@ import pytest
 
 from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Paper
-from ballot.report.html import PackageMissing, Site, environment, style_sheet
+from ballot.report.html import TEMPLATES, PackageMissing, Site, environment
 from ballot.report.names import candidate_names
 from ballot.report.result_page import Link, ResultPage, SiteCount, render
 from ballot.report.rounds import continuing
@@ -136,7 +136,7 @@ def test_each_of_many_candidates_has_a_colour_of_the_style_sheet(ids: str) -> No
     page = render(ResultPage(definition=definition, result=result, status="closed"))
     used = set(re.findall(r'<(?:path|rect) class="(c\w+)"', page))
     assert {"c0", "c7", "co"} <= used
-    assert used <= set(re.findall(r"\.(c\w) { fill", style_sheet()))
+    assert used <= set(re.findall(r"\.(c\w) { fill", TEMPLATES.inline(".css")["style"]))
 
 
 def test_the_title_and_the_preview_in_a_chat_have_the_question_and_the_date() -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from ballot.web.base import TEMPLATES
 from ballot.web.base.guard import BODY_BYTES_MAX, Guard
 from otp.web.hosting import Message, Receive, Send
 
@@ -39,7 +40,7 @@ def ask(
     async def send(message: Message) -> None:
         sent.append(message)
 
-    guard = Guard(site, public_name="Vote.example.org", styles=["a{}"])
+    guard = Guard(site, public_name="Vote.example.org", templates=[TEMPLATES])
     asyncio.run(guard(scope, receive, send))
     start, *rest = sent
     answer = {name.decode(): value.decode() for name, value in start["headers"]}

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from ballot.report.html import Site, fill
+from ballot.report.html import Site
+from ballot.web.base import TEMPLATES
 from tests.browser import chromium
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ class FakeSite:
         if "/api/events" not in url:
             site = Site("MI", after="run-1")
             text = f"{len(self.asked)} connections"
-            body = fill("message.html", site=site, title="A page", text=text)
+            body = TEMPLATES.fill("message.html", site=site, title="A page", text=text)
             status = self.page_statuses.pop(0) if self.page_statuses else 200
             route.fulfill(status=status, body=body, content_type="text/html")
             return

@@ -14,7 +14,7 @@ from ballot.i18n.language import Language, languages, say, speaking
 from ballot.office.draft.form import DraftForm, QuestionForm, definitions
 from ballot.report.action_words import WORDS_OF_KIND
 from ballot.report.history import SENTENCES, history_lines
-from ballot.report.html import Site, fill
+from ballot.report.html import Site
 from ballot.report.minutes import minutes, question
 from ballot.report.names import with_usual_answers
 from ballot.report.result_page import Link, ResultPage, SiteCount, render
@@ -26,7 +26,7 @@ from ballot.web.base.responses import NOT_CONNECTED
 from ballot.web.public.election_pages import Listed, copy_sentence, election_page, elections_page
 from ballot.web.results import other_sites
 from ballot.web.results.count_job import counted, translated_pages
-from ballot.web.voting import voter_texts
+from ballot.web.voting import TEMPLATES, voter_texts
 from tests.ballot.messages import messages
 from tests.ballot.report import results
 from tests.ballot.web.sites import StillReader, get, known, running
@@ -95,7 +95,7 @@ def pages():
     yield asyncio.run(vote(Writers("open", "open"), {"code": ["x"]}).answer("status")).content
     closed = Writers("closed", "closed")
     yield asyncio.run(vote(closed, {}, status="closed").answer("")).content
-    yield fill("secrecy.html", site=Site("MI"), warning=say(voter_texts.ONE_COMPUTER))
+    yield TEMPLATES.fill("secrecy.html", site=Site("MI"), warning=say(voter_texts.ONE_COMPUTER))
 
 
 def test_members_read_one_language_and_officers_texts():

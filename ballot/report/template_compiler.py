@@ -1,14 +1,12 @@
-"""Keeps the values of form fields and addresses in templates as they are.
-
-Templates show each value as `html.shown` returns it. But what a browser sends back must be what it
-got: else a page would change a text that nobody has edited.
-"""
+"""How Jinja compiles templates. Only this module needs Jinja2 to be imported."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from types import CodeType
 
+from jinja2.bccache import Bucket, BytecodeCache
 from jinja2.ext import Extension
 from jinja2.lexer import Token, TokenStream
 from markupsafe import escape
@@ -23,7 +21,11 @@ _FIELD = re.compile(
 
 
 class ExactFields(Extension):
-    """Adds the filter `exact` to each value of a field: `{{ x }}` is read as `{{ (x)|exact }}`."""
+    """Adds the filter `exact` to each value of a field: `{{ x }}` is read as `{{ (x)|exact }}`.
+
+    Templates show each value as `html.shown` returns it. But what a browser sends back must be what
+    it got: else a page would change a text that nobody has edited.
+    """
 
     def filter_stream(self, stream: TokenStream) -> Iterator[Token]:
         """Yields the tokens of a template."""
@@ -48,6 +50,21 @@ class Unindented(Extension):
         """Returns the source of a template without spaces at the start of its lines."""
         return re.sub(r"(?m)^ +", "", source)
 
+
+class _Compiled(BytecodeCache):
+    """Compiles a template once in a process, however many packages use it."""
+
+    def __init__(self) -> None:
+        self._code: dict[str, CodeType | None] = {}
+
+    def load_bytecode(self, bucket: Bucket) -> None:
+        bucket.code = self._code.get(bucket.key)
+
+    def dump_bytecode(self, bucket: Bucket) -> None:
+        self._code[bucket.key] = bucket.code
+
+
+COMPILED = _Compiled()
 
 exact = escape
 """HTML that the browser reads as exactly this text."""
