@@ -78,8 +78,11 @@ class FreshReads:
         async def answer(scope: Any, receive: Any, send: Any) -> None:
             parts, path = scope["path_params"], scope["path"]
             key = f"{parts['facility']}/{parts['id']}" if "facility" in parts else ""
+            is_office = path.startswith("/office")
+            if is_office and not key and scope["method"] == "POST":
+                self._reader.unknown_at = time.monotonic()  # a form can name any vote
             if path != "/health":
-                await self._wait(key, also_noted=not key or path.startswith("/office"))
+                await self._wait(key, also_noted=is_office or not key)
             await app(scope, receive, send)
 
         return noting(self._reader, answer)

@@ -25,6 +25,7 @@ from tests.browser import expect
 from tests.ports import ports_in_a_row
 from tests.system.elections.clusters import (
     IN_MEMORY,
+    in_thread,
 )
 from tests.system.elections.memory_cluster import MemoryCluster
 from tests.system.sites.officers import Browser, officer, seen
@@ -155,7 +156,7 @@ def test_each_member_votes_or_the_officers_know_why_not(
 
     with closing(OfficeStore(office_file(cluster.run_dir, SITE))) as store:
         sites = [cluster.sites.urls[name] for name in (SITE, OTHER_SITE)]
-        provider = asyncio.run(deliver(store, sites))
+        provider = in_thread(lambda: asyncio.run(deliver(store, sites)))
     assert len(provider.mails) == len(MEMBERS) - len(WITHOUT_MAIL) - len(UNKNOWN)
     letters = ann.send(f"{path}/links", {"who": "some", "form": "letters"}).text
     links = [

@@ -188,6 +188,15 @@ def test_a_list_asks_only_about_the_votes_of_which_officers_have_used_a_page(nod
     nodes.run(test)
 
 
+def test_a_form_of_officers_finds_a_vote_that_another_site_has_just_sealed(nodes):
+    async def test():
+        nodes.seal("lake/new")
+        await nodes.browser.post("/office/restore", headers={"origin": "http://127.0.0.1"})
+        assert nodes.reader.paper("lake/new") is not None
+
+    nodes.run(test)
+
+
 def test_concurrent_requests_share_a_question_but_not_one_from_before_them(nodes):
     async def test():
         early = asyncio.create_task(nodes.status())
