@@ -1,7 +1,8 @@
 """Results of votes by share: their figures as votes, and what everybody may see of them.
 
 Neighbours know the shares. In a small house, the exact votes for "yes" can reveal what each of them
-has chosen. So only officers get figures.
+has chosen. So only officers get figures. `has_public_figures` decides this, and `public_result`
+makes the only kind of result that public pages and the API get.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from msgspec import UNSET
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from ballot.election.counting.result import Result, Round, Transfer, Votes
 from ballot.election.messages import VOTE, Definition
@@ -60,17 +61,26 @@ def in_votes(definition: Definition, result: Result) -> Result:
     )
 
 
-def without_figures(definition: Definition, result: Result) -> Result:
-    """Returns what everybody may see of a result by share, and others as they are.
+class PublicResult(Result, frozen=True):
+    """What everybody may see of a result. `public_result` makes it."""
 
-    `ballots` and `votes` are the members who have voted. Winners are in the order of the ballot
-    paper: that of their votes is a figure, too.
+
+def has_public_figures(definition: Definition) -> bool:
+    """Returns whether everybody may see the exact figures and the ballots of an election."""
+    return not definition.by_share
+
+
+def public_result(definition: Definition, result: Result) -> PublicResult:
+    """Returns what everybody may see of a result.
+
+    Without public figures, `ballots` and `votes` are the members who have voted. Winners are in the
+    order of the ballot paper: that of their votes is a figure, too.
     """
-    if not definition.by_share or result.members is UNSET:
-        return result
+    if has_public_figures(definition):
+        return PublicResult(**asdict(result))
     members = result.members.ballots if result.members else 0
     order = [each.id for each in definition.contest.candidates]
-    return Result(
+    return PublicResult(
         definition=result.definition,
         method=result.method,
         rules=result.rules,
@@ -85,8 +95,8 @@ def without_figures(definition: Definition, result: Result) -> Result:
 
 
 def has_no_figures(definition: Definition, result: Result) -> bool:
-    """Returns whether this is a result of `without_figures`."""
-    return definition.by_share and result.members is UNSET
+    """Returns whether this is a public result whose figures were left out."""
+    return not has_public_figures(definition) and result.members is UNSET
 
 
 def members_sentence(voted: int, eligible: int | None) -> str:

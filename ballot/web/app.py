@@ -52,6 +52,7 @@ from ballot.web.office import (
     vote_page,
 )
 from ballot.web.office.context import Office
+from ballot.web.office.exact_results import ExactResults
 from ballot.web.public import TEMPLATES as PUBLIC_TEMPLATES
 from ballot.web.public import api_routes, page_routes
 from ballot.web.public.api_routes import ABOUT_API
@@ -236,7 +237,7 @@ def pages(
     signer = signer or Signer(reader.community)
     counts = Counts(reader, signer, language, opener)
     others = OtherSites(reader.community, sites)
-    exports = Exports(reader)
+    exports = Exports(reader, counts)
     maps, writer_client = Maps(reader), WriterClient(reader, sites, opener)
     histories = Histories(reader)
 
@@ -271,6 +272,7 @@ def pages(
             "office": Provide(lambda: office, sync_to_thread=False),
             "links": Provide(lambda: office.link_requests, sync_to_thread=False),
             "exports": Provide(lambda: exports, sync_to_thread=False),
+            "exact": Provide(ExactResults(reader, counts).for_officers),
             "signer": Provide(lambda: signer, sync_to_thread=False),
             "histories": Provide(lambda: histories, sync_to_thread=False),
             "maps": Provide(lambda: maps, sync_to_thread=False),

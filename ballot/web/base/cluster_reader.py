@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TypeVar
 
 import msgspec
-from litestar.exceptions import ServiceUnavailableException
+from litestar.exceptions import PermissionDeniedException, ServiceUnavailableException
 from msgspec import UNSET, UnsetType
 
 import otp
@@ -35,6 +35,7 @@ from ballot.i18n.numbers import listing
 from ballot.office.loops import Loops
 from ballot.replication.messages import Record
 from ballot.report.names import visible
+from ballot.report.shares import ONLY_OFFICERS, has_public_figures
 from ballot.report.stages import STAGES, Stage, stage_of
 from ballot.requests import HOST, CopyStatus, Outcome, Projected, question_key
 from ballot.web.base.api_types import Broken, CopyInfo, ElectionInfo, Turnout
@@ -130,6 +131,11 @@ class KnownElection(msgspec.Struct):
     def has_result(self) -> bool:
         """Whether its ballots count."""
         return self.closed and self.figures.status != "voided"
+
+    def check_figures(self) -> None:
+        """Raises PermissionDeniedException unless everybody may see its figures and ballots."""
+        if not has_public_figures(self.sealed):
+            raise PermissionDeniedException(ONLY_OFFICERS)
 
     def stage(self, *, is_counted: bool = True) -> Stage:
         """Returns what pages say of it. `is_counted`: whether the site has its result."""
@@ -453,7 +459,12 @@ class ClusterReader:
     async def project(
         self, known: KnownElection, name: str, *, bytes_max: int = 0, only_own: bool = False
     ) -> Projected | None:
-        """Returns a projection of the nearest copy that answers, or None."""
+        """Returns a projection of the nearest copy that answers, or None.
+
+        For that of a plug-in, it raises what `KnownElection.check_figures` raises.
+        """
+        if name not in ("", ENVELOPES):
+            known.check_figures()
         for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
             if only_own and not is_own(node, self.community):
                 break

@@ -20,19 +20,18 @@ from ballot.report.stages import AFTER_CLOSE
 from ballot.web.base.access import VOTE_PATH, CheckedVote
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download
 from ballot.web.office.context import Office
+from ballot.web.office.exact_results import ExactResults
 from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import vote_history
-from ballot.web.results.counts import Counts, result_of
-from ballot.web.results.exports import Exports, signed_counts
 from ballot.web.results.other_sites import OtherSites
 
 
 @get(f"{VOTE_PATH}/minutes", include_in_schema=False)
 async def minutes_file(
-    office: NamedDependency[Office], counts: NamedDependency[Counts], vote: CheckedVote
+    office: NamedDependency[Office], exact: NamedDependency[ExactResults], vote: CheckedVote
 ) -> Response[Any]:
     """Returns the result, rules and history of all questions as one HTML file."""
-    answers = await asyncio.gather(*(_question(office, counts, key) for key in vote.sealed))
+    answers = await asyncio.gather(*(_question(office, exact, key) for key in vote.sealed))
     if not answers:
         raise ServiceUnavailableException(AFTER_CLOSE)
     if (history := await vote_history(office.reader, vote.sealed)) is None:
@@ -51,8 +50,7 @@ async def minutes_file(
 @get(f"{VOTE_PATH}/export/{{number:int}}", include_in_schema=False)
 async def export_file(
     office: NamedDependency[Office],
-    counts: NamedDependency[Counts],
-    exports: NamedDependency[Exports],
+    exact: NamedDependency[ExactResults],
     vote: CheckedVote,
     number: FromPath[int],
 ) -> Response[Any]:
@@ -60,22 +58,18 @@ async def export_file(
     key = next(iter([*vote.sealed][number - 1 : number]), "") if number > 0 else ""
     if (known := await office.reader.election(key) if key else None) is None:
         raise NotFoundException(say("This vote has no such question."))
-    result = await result_of(counts, known)
     # This process can have no key, so it asks the own site, too.
-    everybody = OtherSites("", office.sites)
-    signed = signed_counts(key, result, await everybody.ask(key, again=True))
-    content = await exports.file(known, result, "export.zip", signed)
+    content = await exact.file(known, "export.zip", OtherSites("", office.sites))
     return download(content, f"{key}.zip", "application/zip", NO_CACHE)
 
 
-async def _question(office: Office, counts: Counts, key: str) -> tuple[MinutesQuestion, int]:
+async def _question(office: Office, exact: ExactResults, key: str) -> tuple[MinutesQuestion, int]:
     """Returns the result of a question, and how many members could vote."""
     known = await office.reader.election(key)
     if known is None or not known.closed or known.figures.status == "voided":
         raise ServiceUnavailableException(NOT_CONNECTED if known is None else AFTER_CLOSE)
-    counted = await result_of(counts, known)
-    eligible = counted.eligible
-    found = question(known.present, counted.result, result_status(known.figures.status), eligible)
+    result, eligible = await exact.result(known)
+    found = question(known.present, result, result_status(known.figures.status), eligible)
     return found, eligible or 0
 
 

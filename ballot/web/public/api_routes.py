@@ -12,17 +12,12 @@ from typing import Any
 import msgspec
 from litestar import MediaType, Request, Response, get
 from litestar.di import NamedDependency
-from litestar.exceptions import (
-    NotFoundException,
-    PermissionDeniedException,
-    ServiceUnavailableException,
-)
+from litestar.exceptions import NotFoundException, ServiceUnavailableException
 from litestar.openapi.datastructures import ResponseSpec
 from litestar.params import FromPath, FromQuery
 from msgspec.structs import replace
 
 from ballot.files.formats.writers import OtherFormat, ballots_blt
-from ballot.report.shares import ONLY_OFFICERS
 from ballot.web.audit.log_jobs import LogIsBroken
 from ballot.web.base.api_types import (
     Community,
@@ -43,8 +38,8 @@ from ballot.web.map.map_state import MapState
 from ballot.web.map.watcher import Maps, state_of
 from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import Histories
-from ballot.web.results.counts import Counts, all_figures_of, closed, result_of
-from ballot.web.results.exports import Exports, signed_counts
+from ballot.web.results.counts import Counts, closed, result_of
+from ballot.web.results.exports import Exports
 from ballot.web.results.other_sites import OtherSites
 
 ELECTION = "/api/elections/{facility:str}/{id:str}"
@@ -133,11 +128,10 @@ async def api_results(
     responses=problems(403, 404, 409, 503),
 )
 async def api_results_csv(
-    counts: NamedDependency[Counts], known: NamedDependency[KnownElection]
+    exports: NamedDependency[Exports], known: NamedDependency[KnownElection]
 ) -> Response[str]:
     """Returns a line for each candidate, and a column for each round."""
-    result = await all_figures_of(counts, known)
-    return download(result.table, f"{known.key}.csv", "text/csv")
+    return download(await exports.table(known), f"{known.key}.csv", "text/csv")
 
 
 @get(
@@ -147,15 +141,12 @@ async def api_results_csv(
     responses=problems(403, 404, 409, 503),
 )
 async def api_export(
-    counts: NamedDependency[Counts],
     others: NamedDependency[OtherSites],
     exports: NamedDependency[Exports],
     known: NamedDependency[KnownElection],
 ) -> Response[bytes]:
     """Returns a file for `ballot verify`, which counts again and checks the signatures."""
-    result = await all_figures_of(counts, known)
-    signed = signed_counts(known.key, result, await others.ask(known.key, again=True))
-    content = await exports.file(known, result, "export.zip", signed)
+    content = await exports.file(known, "export.zip", others)
     return download(content, f"{known.key}.zip", "application/zip")
 
 
@@ -169,12 +160,10 @@ async def api_export(
     responses=problems(403, 404, 409, 503),
 )
 async def api_ballots_csv(
-    counts: NamedDependency[Counts],
-    exports: NamedDependency[Exports],
-    known: NamedDependency[KnownElection],
+    exports: NamedDependency[Exports], known: NamedDependency[KnownElection]
 ) -> Response[str]:
     """Returns how many votes each choice has, without codes, order or time."""
-    content = await exports.file(known, await all_figures_of(counts, known), "ballots.csv")
+    content = await exports.file(known, "ballots.csv")
     return download(content, f"{known.key}-ballots.csv", "text/csv")
 
 
@@ -185,9 +174,7 @@ async def api_ballots_csv(
     responses=problems(403, 404, 409, 503),
 )
 async def api_ballots_blt(
-    counts: NamedDependency[Counts],
-    exports: NamedDependency[Exports],
-    known: NamedDependency[KnownElection],
+    exports: NamedDependency[Exports], known: NamedDependency[KnownElection]
 ) -> Response[str]:
     """Returns the common format of programs that count ranked ballots."""
     definition = closed(known).sealed
@@ -196,7 +183,7 @@ async def api_ballots_blt(
         ballots_blt(definition, (), names)  # says so before the site counts
     except OtherFormat as error:
         raise NotFoundException(f"{error}.") from None
-    content = await exports.file(known, await all_figures_of(counts, known), "ballots.blt")
+    content = await exports.file(known, "ballots.blt")
     return download(content, f"{known.key}-ballots.blt", "text/plain")
 
 
@@ -228,8 +215,7 @@ async def api_figure(
     name: FromPath[str],
 ) -> Figure:
     """Returns its value. If the plug-in has stopped, only the version and the kind of error."""
-    if known.sealed.by_share:
-        raise PermissionDeniedException(ONLY_OFFICERS)
+    known.check_figures()
     if name not in await _names(reader, closed(known)):
         raise NotFoundException(f"There is no figure {name[:80]!r}.")
     answer = await reader.project(known, name, bytes_max=FIGURE_BYTES_MAX)

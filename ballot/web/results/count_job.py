@@ -26,7 +26,7 @@ from ballot.report.reason import headline_with_reason
 from ballot.report.result_page import Link, ResultPage, page_parts
 from ballot.report.rounds import continuing
 from ballot.report.sentences import difference, result_status
-from ballot.report.shares import without_figures
+from ballot.report.shares import PublicResult, has_public_figures, public_result
 from ballot.report.tables import result_csv
 from ballot.web.audit.audited_log import AuditedLog, CopyError
 from ballot.web.base import TEMPLATES, api_types
@@ -58,13 +58,12 @@ class ResultPages(msgspec.Struct, frozen=True):
 
 
 class Counted(msgspec.Struct, frozen=True):
-    """A result, and how it was counted.
+    """The public result, and how it was counted. The site gets no other figures from a count.
 
     - result, digest: as JSON, and the hash of these bytes
     - table: the file results.csv. By share, there is none
-    - figures: the whole result, if only officers may see it
     - eligible: how many people could vote, if there is a list
-    - notes: those of the whole result, with the phrases that JSON lacks
+    - notes: those of the result, with the phrases that JSON lacks
     - status, opening: those of the election in the counted log
     """
 
@@ -76,11 +75,16 @@ class Counted(msgspec.Struct, frozen=True):
     basis: api_types.Basis | UnsetType = UNSET
     is_tied: bool = False
     table: bytes = b""
-    figures: bytes = b""
     eligible: int | None = None
     notes: tuple[str, ...] = ()
     status: Status = "closed"
     opening: Opening | None = None
+
+
+class PublicAnswer(SignedCount, frozen=True, kw_only=True):
+    """The `api_types.ElectionResult` of a site, which it has made from a `Counted`."""
+
+    result: PublicResult
 
 
 def result_of_log(log: AuditedLog) -> tuple[Result, str]:
@@ -127,7 +131,7 @@ def counted(
 
     Voting closed at `closed_at`, and `eligible` people could vote, if these are known.
     """
-    shown = without_figures(definition, result)
+    shown = public_result(definition, result)
     encoded = msgspec.json.encode(shown)
     return Counted(
         count=count,
@@ -135,11 +139,10 @@ def counted(
         result=encoded,
         digest=sha256(encoded).hexdigest(),
         pages=_pages(SignedCount(key, status, count), definition, shown, closed_at, eligible),
-        is_tied=bool(result.undecided),
-        table=b"" if definition.by_share else result_csv(definition, result).encode(),
-        figures=msgspec.json.encode(result) if definition.by_share else b"",
+        is_tied=bool(shown.undecided),
+        table=result_csv(definition, shown).encode() if has_public_figures(definition) else b"",
         eligible=eligible,
-        notes=result.notes,
+        notes=shown.notes,
         status=status,
     )
 
@@ -152,19 +155,19 @@ def translated_pages(
     eligible: int | None,
 ) -> ResultPages:
     """Returns the pages of the own `answer` of the API, in the language of the reader."""
-    own = msgspec.json.decode(answer, type=api_types.ElectionResult)
+    own = msgspec.json.decode(answer, type=PublicAnswer)
     return _pages(own, definition, with_phrases(own.result, notes), closed_at, eligible)
 
 
 def _pages(
-    of: SignedCount | api_types.ElectionResult,
+    of: SignedCount,
     definition: Definition,
-    result: Result,
+    result: PublicResult,
     closed_at: int,
     eligible: int | None,
 ) -> ResultPages:
     """Returns the pages of a public result, in the language of the reader."""
-    definition = with_usual_answers(definition)
+    definition, has_figures = with_usual_answers(definition), has_public_figures(definition)
     address = f"/api/elections/{of.key}"
     downloads = (
         Link(say("Table of all rounds"), f"{address}/results.csv", say("CSV, for spreadsheets")),
@@ -175,7 +178,7 @@ def _pages(
         definition=definition,
         result=result,
         status=result_status(of.status),
-        downloads=() if definition.by_share else downloads,
+        downloads=downloads if has_figures else (),
         site=Site(of.count.community, key=of.key),
         closed=closed_at,
         eligible=eligible,
@@ -185,15 +188,15 @@ def _pages(
         language=current().asked,
         parts=page_parts(page, secrets.token_hex(), TEMPLATES, "site.html"),
         headline=headline_with_reason(definition, result, page.status, eligible),
-        bars=None if definition.by_share else bars(definition, continuing(result), names),
+        bars=bars(definition, continuing(result), names) if has_figures else None,
     )
 
 
 def compare_results(definition: Definition, own: bytes, other: bytes) -> str:
     """Says in a few words what the answer of another site has, or nothing if it is the same."""
-    ours = msgspec.json.decode(own, type=api_types.ElectionResult).result
+    ours = msgspec.json.decode(own, type=PublicAnswer).result
     try:
-        theirs = msgspec.json.decode(other, type=api_types.ElectionResult).result
+        theirs = msgspec.json.decode(other, type=PublicAnswer).result
     except (msgspec.DecodeError, RecursionError) as error:
         raise JobError(str(error)) from None
     names = {id: name.short for id, name in candidate_names(definition.contest).items()}

@@ -9,27 +9,33 @@ from contextlib import suppress
 from math import inf
 
 import msgspec
-from litestar.exceptions import HTTPException, PermissionDeniedException
+from litestar.exceptions import HTTPException
 from msgspec import UNSET, UnsetType
 
-from ballot.election.counting.result import Result, with_phrases
+from ballot.election.counting.result import with_phrases
 from ballot.election.state import Status
 from ballot.i18n.language import current, language, say, use
 from ballot.office.communities import other_key
 from ballot.report.names import with_usual_answers
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import headline, result_status
-from ballot.report.shares import ONLY_OFFICERS
+from ballot.report.shares import PublicResult
 from ballot.report.stages import AFTER_CLOSE, STAGES
 from ballot.web.audit.findings import Audits
 from ballot.web.audit.log_jobs import run_nearest
 from ballot.web.base import jobs
-from ballot.web.base.api_types import Basis, Broken, Count, ElectionResult
+from ballot.web.base.api_types import Basis, Broken, Count
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
 from ballot.web.base.in_job import JobError
 from ballot.web.base.jobs import CountError, SharedWork
 from ballot.web.base.signatures import SignedCount, Signer
-from ballot.web.results.count_job import Counted, ResultPages, count_log, translated_pages
+from ballot.web.results.count_job import (
+    Counted,
+    PublicAnswer,
+    ResultPages,
+    count_log,
+    translated_pages,
+)
 from ballot.web.secret.key_file import KeyFileError
 from ballot.web.secret.opener import Opener
 
@@ -70,19 +76,14 @@ class Published(msgspec.Struct, frozen=True):
     pages: ResultPages
     basis: Basis | UnsetType = UNSET
     table: bytes = b""
-    figures: bytes = b""
-    """The whole result, if only officers may see it."""
     eligible: int | None = None
     notes: tuple[str, ...] = ()
-    """Those of the whole result, with the phrases that JSON lacks."""
+    """Those of the result, with the phrases that JSON lacks."""
 
     @property
-    def result(self) -> Result:
-        """The whole result, for officers. Reading a large one takes seconds."""
-        if self.figures:
-            return with_phrases(msgspec.json.decode(self.figures, type=Result), self.notes)
-        answer = msgspec.json.decode(self.answer, type=ElectionResult)
-        return with_phrases(answer.result, self.notes)
+    def result(self) -> PublicResult:
+        """The result in `answer`. Reading a large one takes seconds."""
+        return with_phrases(msgspec.json.decode(self.answer, type=PublicAnswer).result, self.notes)
 
 
 class _KeptResult(msgspec.Struct, frozen=True):
@@ -190,7 +191,7 @@ class Counts:
         shown, words = with_usual_answers(known.present), result_status(status)
         if not won.result:
             return headline(shown, winners, words, is_tied=won.is_tied)
-        result = msgspec.json.decode(won.result, type=Result)
+        result = msgspec.json.decode(won.result, type=PublicResult)
         return headline_with_reason(shown, result, words, won.eligible)
 
     def is_counted(self, known: KnownElection) -> bool:
@@ -292,7 +293,6 @@ class Counts:
             counted.pages,
             signed.basis,
             counted.table,
-            counted.figures,
             counted.eligible,
             counted.notes,
         )
@@ -331,14 +331,6 @@ def closed(known: KnownElection) -> KnownElection:
             STAGES["opening"].public if known.figures.status == "opening" else AFTER_CLOSE
         )
     return known
-
-
-async def all_figures_of(counts: Counts, known: KnownElection) -> Published:
-    """Returns a result with all its figures. Raises what `result_of` raises, and
-    PermissionDeniedException for a vote by share."""
-    if known.sealed.by_share:
-        raise PermissionDeniedException(ONLY_OFFICERS)
-    return await result_of(counts, known)
 
 
 async def result_of(counts: Counts, known: KnownElection) -> Published:

@@ -1,4 +1,7 @@
-"""Files with the ballots of an election, which another process makes."""
+"""Downloads with the exact figures or the ballots of an election.
+
+Public routes get them only from `Exports`, which refuses those of a vote by share.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +11,9 @@ from ballot.web.audit.log_jobs import run_nearest
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import SharedWork
 from ballot.web.base.signatures import SignedCount, signatures_fit
-from ballot.web.results.counts import Published
+from ballot.web.results.counts import Counts, Published, result_of
 from ballot.web.results.export_job import BallotFile, ballot_file
+from ballot.web.results.other_sites import OtherSites
 
 KEPT_MAX = 10
 KEPT_BYTES_MAX = 32 << 20
@@ -21,28 +25,39 @@ AT_ONCE_MAX = 1
 class Exports:
     """Makes a file when somebody asks for it, once for all who wait, and again after a change."""
 
-    def __init__(self, reader: ClusterReader) -> None:
-        self._reader = reader
+    def __init__(self, reader: ClusterReader, counts: Counts) -> None:
+        self._reader, self._counts = reader, counts
         self._files = SharedWork[bytes](
             at_once=AT_ONCE_MAX, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=len
         )
 
-    async def file(
-        self,
-        known: KnownElection,
-        result: Published,
-        file: BallotFile,
-        counts: Mapping[str, SignedCount | str] = {},
-    ) -> bytes:
-        """Returns a file with the ballots of this result. Raises CountError.
+    def admit(self, known: KnownElection) -> None:
+        """Raises PermissionDeniedException unless the reader may have exact figures."""
+        known.check_figures()
 
-        An export contains the `counts` of all communities: see `signed_counts`.
+    async def table(self, known: KnownElection) -> bytes:
+        """Returns the file results.csv. Raises what `admit` and `result_of` raise."""
+        return (await self._result(known)).table
+
+    async def file(
+        self, known: KnownElection, file: BallotFile, others: OtherSites | None = None
+    ) -> bytes:
+        """Returns a file with the ballots. Raises what `admit` and `result_of` raise.
+
+        An export contains the counts of this site and of the `others`.
         """
+        result, counts = await self._result(known), {}
+        if others is not None:
+            counts = signed_counts(known.key, result, await others.ask(known.key, again=True))
         wanted = known.key, file, result.count.log, tuple(counts.items())
-        asked = file, result.count.hash, dict(counts)
+        asked = file, result.count.hash, counts
         return await self._files.get(
             wanted, lambda: run_nearest(self._reader, known, ballot_file, *asked, kind="files")
         )
+
+    async def _result(self, known: KnownElection) -> Published:
+        self.admit(known)
+        return await result_of(self._counts, known)
 
 
 def signed_counts(

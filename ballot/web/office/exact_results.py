@@ -1,0 +1,40 @@
+"""Exact figures and ballots for officers, also those of a vote by share."""
+
+from __future__ import annotations
+
+from ballot.election.counting.result import Result
+from ballot.report.shares import has_public_figures
+from ballot.web.audit.log_jobs import run_nearest
+from ballot.web.base.access import CheckedVote
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
+from ballot.web.base.jobs import SharedWork
+from ballot.web.results.count_job import result_of_log
+from ballot.web.results.counts import Counts
+from ballot.web.results.exports import Exports
+
+
+class ExactResults(Exports):
+    """Refuses no election. A route gets it through `for_officers` only."""
+
+    def __init__(self, reader: ClusterReader, counts: Counts) -> None:
+        super().__init__(reader, counts)
+        self._whole = SharedWork[tuple[Result, str]](at_once=1, most=1, bytes_max=0, size=len)
+        """Keeps only the last result, whatever its size."""
+
+    def admit(self, known: KnownElection) -> None:
+        """Admits officers to everything."""
+
+    async def result(self, known: KnownElection) -> tuple[Result, int | None]:
+        """Returns the whole result, and how many could vote. Raises what `result_of` raises."""
+        public = await self._result(known)
+        if has_public_figures(known.sealed):
+            return public.result, public.eligible
+        # The site keeps only public results, so this one is counted again.
+        result, _ = await self._whole.get(
+            (known.key, public.count.log), lambda: run_nearest(self._reader, known, result_of_log)
+        )
+        return result, public.eligible
+
+    async def for_officers(self, vote: CheckedVote) -> ExactResults:
+        """The dependency `exact`. It needs `vote`, which only an officer of this vote gets."""
+        return self
