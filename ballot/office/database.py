@@ -609,7 +609,8 @@ class OfficeStore:
             try:
                 yield id, msgspec.json.decode(content, type=kind)
             except msgspec.MsgspecError as error:
-                self.problems[f"{kind.__name__} {id}"] = f"cannot be read: {error}"
+                name = "Vote" if kind is StoredVote else kind.__name__
+                self.problems[f"{name} {id}"] = f"cannot be read: {error}"
 
     # ------------------------------------------------------------ the end
 

@@ -27,7 +27,7 @@ def with_shares(
 
     `column` is the heading that an officer has written. `decimal` is "." or "," if an officer has
     said which one stands before decimals. What looks like the total has no share. Raises
-    OfficeError with all wrong lines, and Unclear.
+    OfficeError with all wrong lines, and AmbiguousNumber.
     """
     heading, no_members = _column(people, column), {each.number for each in totals(members)}
     rows = [

@@ -101,7 +101,7 @@ def read_list(
     shares: ShareColumn | None = None,
     present: Sequence[Member] = (),
 ) -> NewList:
-    """Reads a list. Raises OfficeError with a line for each wrong one, and Unclear.
+    """Reads a list. Raises OfficeError with a line for each wrong one, and AmbiguousNumber.
 
     `notes` gets sentences about the file. `proxies_max` is for `with_proxies`. With `shares`,
     members have different numbers of votes. `present` are those who are members already: the
