@@ -10,7 +10,7 @@ import signal
 import subprocess
 import warnings
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -182,11 +182,6 @@ def in_node(script: str, expression: str) -> Any:
     )
     assert done.returncode == 0, done.stderr[-1000:]
     return json.loads(done.stdout)
-
-
-def without_page_errors() -> suppress:
-    """Suppresses what Playwright raises if a page, or a part of it, does not come."""
-    return suppress(import_module("playwright.sync_api").Error)
 
 
 def check_page(page: Page) -> None:

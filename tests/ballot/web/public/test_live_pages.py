@@ -5,14 +5,13 @@ Skipped without Chromium or Playwright.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import pytest
 
 from ballot.report.html import Site
 from ballot.web.base import TEMPLATES
-from tests.browser import chromium
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page, Route
@@ -59,12 +58,6 @@ class FakeSite:
         else:  # the browser itself reconnects after `retry`
             event = "retry: 99999999\nid: run-7\nevent: restart\ndata: {}\n\n"
             route.fulfill(body=event, content_type="text/event-stream")
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as browser:
-        yield browser
 
 
 def test_a_page_reconnects_after_each_error_with_a_growing_delay(browser: Browser) -> None:
