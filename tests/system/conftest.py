@@ -69,8 +69,16 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Puts the tests of each cluster into one worker, and next to each other."""
-    items.sort(key=lambda item: _kind(item) or "")
+    """Puts the tests of each cluster into one worker, and next to each other.
+
+    Those of sites come first, since sites keep reading each election that a test leaves behind.
+    """
+
+    def place(item: pytest.Item) -> tuple[str, bool]:
+        kind = _kind(item)
+        return (kind, item.path.parent.name != "sites") if kind else ("", False)
+
+    items.sort(key=place)
     for item in items:
         if kind := _kind(item):
             item.add_marker(pytest.mark.xdist_group(kind.replace(" ", "-")))

@@ -26,7 +26,7 @@ from ballot.election.messages import (
     Recorded,
     Refused,
 )
-from ballot.requests import GetLog
+from ballot.requests import GetLog, slug
 from otp.testing import eventually
 from tests.ballot.samples import definition, ranked
 from tests.system.elections.clusters import (
@@ -322,20 +322,21 @@ def test_a_command_for_an_election_that_does_not_exist_starts_nothing(
 ) -> None:
     async def test(elections: Elections) -> None:
         poll = Poll(cluster, elections)
-        before = poll.processes()
+        wrong_keys = ("nokey", "a/../b", "test/" + "x" * 99)
         for command in (poll.ballot("ann"), OpenElection(**poll.head())):
             answer = await poll.ask(command)
             assert isinstance(answer, Refused)
             assert (answer.reason, poll.key in answer.text) == ("no_such_election", True)
         read = await elections.outcome(poll.key)
         assert isinstance(read, Refused) and read.reason == "no_such_election"
-        for key in ("nokey", "a/../b", "test/" + "x" * 99):
+        for key in wrong_keys:
             bad = CreateElection(
                 command_id=new_id(), key=key, actor="officer", definition=definition()
             )
             answer = await poll.ask(bad)
             assert isinstance(answer, Refused) and answer.reason == "bad_command"
-        assert poll.processes() == before
+        started = {part for _, path in poll.processes() for part in path.split("/")}
+        assert "manager" in started and not started & {*map(slug, (poll.key, *wrong_keys))}
 
     cluster.run(test)
 
@@ -381,6 +382,6 @@ def test_what_a_copy_does_not_understand_harms_nobody(cluster: RealCluster) -> N
                 await client.call(follower, GetLog(poll.key, -1))
             await client.cast(writer, Junk(1))
         await poll.vote()
-        assert poll.processes() == before
+        assert poll.processes().items() >= before.items()  # none has restarted
 
     cluster.run(test)

@@ -74,10 +74,9 @@ def test_a_click_kills_the_writer_and_another_node_takes_over(
         expect(page.locator(f"#node-{writer}.down")).to_be_visible()
         told = page.locator("#lines")
         expect(told.get_by_text(f"{writer} was killed; it was the writer")).to_be_visible()
-        expect(
-            told.get_by_text(re.compile(r"took over after \d.*; no ballot lost"))
-        ).to_be_visible()
-        (second,) = nodes(page, "writer")
+        took_over = told.get_by_text(re.compile(r"took over after \d.*; no ballot lost")).last
+        expect(took_over).to_be_visible()
+        second = took_over.inner_text().partition(" took over")[0][-len(writer) :]
         assert second != writer
         eventually(lambda: ballots(page) > before, within=SECONDS_MAX, what="more ballots")
         expect(told.get_by_text(f"{writer} runs again")).to_be_visible()
@@ -85,9 +84,9 @@ def test_a_click_kills_the_writer_and_another_node_takes_over(
 
         page.set_viewport_size({"width": PHONE, "height": 800})
         check_page(page)
-        page.locator(f"#node-{second}").focus()
+        page.locator(f"#node-{second}").focus()  # the election may have moved back meanwhile
         page.keyboard.press("Enter")
-        expect(told.get_by_text(f"{second} was killed; it was the writer")).to_be_visible()
+        expect(told.get_by_text(f"{second} was killed")).to_be_visible()
         expect(told.get_by_text(f"{second} runs again")).to_be_visible()
         assert page.evaluate("document.activeElement.value") == second
         assert problems == []

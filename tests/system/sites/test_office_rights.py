@@ -12,7 +12,6 @@ from ballot.office import backup
 from tests.system.elections.clusters import (
     IN_MEMORY,
 )
-from tests.system.sites import waits
 from tests.system.sites.officers import PHRASE, Board, Browser, officer, seen
 
 pytestmark = IN_MEMORY
@@ -130,8 +129,8 @@ def test_a_request_waits_on_after_another_one_was_agreed(board: Board) -> None:
     asks = "Mia asks for this: open voting now. There is 1 more request."
     assert asks in moe.send("/office").text
 
-    wanted = ("requests”: open voting", "requests”: close voting")
-    outbox = waits.in_background(lambda: moe.send(f"/office/outbox?key={path[8:]}"), *wanted).text
+    board.cluster.settle()
+    outbox = moe.send(f"/office/outbox?key={path[8:]}").text
     mails = re.findall(r"@\S+ ?: Mia asks for this in “Two requests”: (open|close) voting", outbox)
     assert sorted(mails) == ["close", "open"]
     page = moe.send(path)

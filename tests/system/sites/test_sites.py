@@ -8,7 +8,7 @@ import random
 import threading
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -89,9 +89,17 @@ async def seven_votes_and_close(poll: Poll) -> None:
     await close(poll)
 
 
-@IN_MEMORY
+@pytest.fixture
+def empty_cluster(tmp_path: Path) -> Iterator[MemoryCluster]:
+    """No election of another test changes the lists of its sites."""
+    with closing(MemoryCluster(tmp_path)) as cluster:
+        yield cluster
+
+
 @pytest.mark.long
-def test_before_the_close_nothing_shows_a_single_ballot(cluster: AnyCluster) -> None:
+def test_before_the_close_nothing_shows_a_single_ballot(empty_cluster: MemoryCluster) -> None:
+    cluster = empty_cluster
+
     def shown(key: str) -> list[Answer]:
         """All answers about an election, with their headers."""
         api = f"/api/elections/{key}"

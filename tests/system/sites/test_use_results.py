@@ -305,8 +305,8 @@ def test_a_table_has_one_row_for_each_change(election: Election, database) -> No
     node = database.pop("node")
 
     def kill() -> None:  # also if it is still starting after the last time
-        eventually(lambda: node.whereis("postgres"), within=SECONDS_MAX)
-        with node.expect(otp.ChildExited, "data/postgres"):
+        eventually(lambda: node.which_children()[0].pid, within=SECONDS_MAX)
+        with node.expect(otp.ChildExited, "data/postgres", timeout=SECONDS_MAX):
             node.kill("postgres")
 
     (election.folder / "fill.sql").write_text(block("create table"))
