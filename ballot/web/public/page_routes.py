@@ -53,7 +53,7 @@ async def home(
     shown = order[start : start + ELECTIONS_ON_PAGE]
     page = elections_page(
         site,
-        _listed(counts, shown, {reader.community, *others.addresses}),
+        await _listed(counts, shown, {reader.community, *others.addresses}),
         next=shown[-1].key if len(order) > start + len(shown) else None,
         problem="" if reader.connected else say(NOT_CONNECTED),
     )
@@ -67,14 +67,14 @@ def _place(known: KnownElection) -> tuple[int, float, str]:
     return group, time, known.key
 
 
-def _listed(
+async def _listed(
     counts: Counts, shown: Sequence[KnownElection], communities: Collection[str] = ()
 ) -> list[Listed]:
-    """Returns elections as a list shows them. Those without a result are counted soon.
+    """Returns elections as a list shows them. Those without a result are counted now.
 
     A list of all elections says which of the `communities` holds a vote, and when.
     """
-    counts.count_ahead(known for known in shown if known.has_result)
+    await counts.count_for_list([known for known in shown if known.has_result])
     found = []
     for known in shown:
         won = counts.headline(known) if known.has_result else ""
@@ -118,7 +118,7 @@ async def election(
         questions = [known for known in reader.elections() if known.key in paper.questions]
         page = elections_page(
             Site(reader.community, last_event),
-            _listed(counts, questions),
+            await _listed(counts, questions),
             next=None,
             problem="",
             title=paper.title or paper.key,

@@ -26,6 +26,7 @@ from ballot.web.audit.log_jobs import run_nearest
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Basis, Broken, Count
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
+from ballot.web.base.fresh import page_timeout
 from ballot.web.base.in_job import JobError
 from ballot.web.base.jobs import CountError, SharedWork
 from ballot.web.base.signatures import SignedCount, Signer
@@ -143,10 +144,12 @@ class Counts:
         kept = self._counts.result(_round(known))
         if kept is not None and known.broken is None and await self._is_current(known, kept):
             return kept.result
-        running = self._start(known)
         try:
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
-                return (await asyncio.shield(running)).result
+                new = await asyncio.shield(self._start(known))
+                if (new.status, new.ballots) != (known.figures.status, _ballots(known)):
+                    new = await asyncio.shield(self._start(known))  # it began before a change
+                return new.result
         except TimeoutError:
             if kept is not None:
                 return kept.result  # such as that before an officer declared it final
@@ -210,6 +213,16 @@ class Counts:
             self.count_ahead([known])
             return known.broken
         return await self._audits.broken(known)
+
+    async def count_for_list(self, elections: Sequence[KnownElection]) -> None:
+        """Counts ahead, and waits a moment for a few new results: their pages would have them."""
+        self.count_ahead(elections)
+        tried = {(key, won.ballots) for key, won in self._won.items()}
+        new = sum((known.key, _ballots(known)) not in tried for known in elections)
+        if self._ahead is not None and 0 < new <= AHEAD_MAX:
+            with suppress(TimeoutError):
+                async with page_timeout():
+                    await asyncio.shield(self._ahead)
 
     def count_ahead(self, elections: Iterable[KnownElection]) -> None:
         """Counts closed elections without winners in the background, one after the other.

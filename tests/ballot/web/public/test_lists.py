@@ -20,7 +20,6 @@ from ballot.web.base.lookup import ELECTIONS_ON_PAGE
 from ballot.web.base.signatures import Signer
 from ballot.web.results.count_job import Counted, counted
 from ballot.web.results.counts import AHEAD_MAX, Counts
-from otp.testing import eventually
 from tests.ballot.report.results import motion, runoff
 
 if TYPE_CHECKING:
@@ -90,10 +89,9 @@ def test_open_elections_come_first_and_results_have_their_winners(
     first = client.get("/").text
     assert keys(first) == ["d/soon", "c/late", "e/newest", "b/final", "f/void", "a/sealed"]
     assert re.findall(r"<h2 .*?>(.*?)</h2>", first) == ["Open", "Results", "Not yet open"]
-    eventually(lambda: client.get("/").text.count("<strong>B ") == 2)
-    page = client.get("/").text
-    assert re.findall(r"<strong>(.*?)</strong>", page) == ["B has won the count", "B wins"]
-    assert 'og:description" content="Mayor of Alderbay: B has won the count. Mayor' in page
+    assert re.findall(r"<strong>(.*?)</strong>", first) == ["B has won the count", "B wins"]
+    assert 'og:description" content="Mayor of Alderbay: B has won the count. Mayor' in first
+    client.get("/")
     assert site.counted == ["e/newest", "b/final"]  # once, whoever looks at the list
 
 
@@ -139,6 +137,29 @@ def test_a_repeated_vote_never_has_the_result_of_the_void_one(site: Site) -> Non
         vote.figures, site.broken = Figures("closed", round=2), {vote.key}
         with pytest.raises(CountError):
             await counts.result(vote)
+
+    asyncio.run(look())
+
+
+def test_after_a_change_nobody_gets_a_count_that_began_before_it(site: Site, monkeypatch) -> None:
+    vote, counts = known("lake/boat", "closed"), Counts(site.reader, Signer("MI"))
+
+    async def look() -> None:
+        begun, go_on, count = asyncio.Event(), asyncio.Event(), counts._count
+
+        async def slow_count(election):
+            found = await count(election)
+            begun.set()
+            await go_on.wait()
+            return found
+
+        monkeypatch.setattr(counts, "_count", slow_count)
+        counts.count_ahead([vote])
+        await begun.wait()
+        vote.figures = Figures("certified")
+        asyncio.get_running_loop().call_soon(go_on.set)
+        await counts.result(vote)
+        assert site.counted == [vote.key, vote.key]
 
     asyncio.run(look())
 
