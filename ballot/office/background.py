@@ -171,7 +171,7 @@ def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
     open_until = [each.closes for each in view.questions.values() if each.status in NOT_CLOSED]
     has_ended = all(each.status in FINAL for each in view.questions.values())
     closes = min(filter(None, open_until), default=vote.closes)
-    opened = next(iter(vote.sealed.values())).opens or now
+    opened = vote.whole.opens or now
     done_until = vote.reminded_until or (opened if view.status == "open" else 0)
     reminds = view.status == "open" and is_due(
         hours_of(vote.paper.reminders), closes, done_until, now
@@ -231,7 +231,7 @@ def _tell_members(store: OfficeStore, before: StoredVote, after: StoredVote, now
     if after.is_void:
         kinds += [] if before.is_void else ["void"]
     elif not after.closed_at:
-        known = before.closes or next(iter(before.sealed.values())).closes or 0
+        known = before.closes or before.whole.closes
         kinds += ["new time"] if after.closes != known else []
         kinds += ["candidates"] if after.candidates != before.candidates else []
     for kind in kinds:

@@ -89,7 +89,7 @@ def _content_hash(request: Request) -> str:
 def _mail(
     vote: StoredVote, id: str, request: Request, name: str, address: str, site: str, now: int
 ) -> Mail:
-    action, zone = request.gist, vote.sealed[min(request.actions)].time_zone or ""
+    action, zone = request.gist, vote.whole.time_zone
     asks = say(
         "{name} asks for this in “{vote}”: {request}",
         name=_one_line(action.actor),

@@ -12,6 +12,7 @@ from litestar.di import NamedDependency
 
 from ballot.election.messages import UNCHANGED, Paper
 from ballot.election.projections import Figures
+from ballot.election.vote import Vote
 from ballot.i18n.language import language, languages, say, use
 from ballot.i18n.machine_zone import machine_zone
 from ballot.office.database import OfficeError, StoredVote
@@ -148,8 +149,8 @@ class _Preview(BallotPage):
     def _page(self, step: str, *, preview: bool = True, **values: object) -> Response[str]:
         return super()._page(step, preview=preview, **values)
 
-    def _secrecy(self) -> str:
-        found = super()._secrecy()
+    def _secrecy(self, vote: Vote) -> str:
+        found = super()._secrecy(vote)
         return texts.ONE_COMPUTER if found == texts.SECRET and self.has_all_keys else found
 
 

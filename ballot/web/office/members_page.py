@@ -197,7 +197,7 @@ async def _members_page(
         by_share=bool(vote.paper.shares),
         proxies=any(member.proxy for member in members),
         open=view.status in ("sealed", "open"),
-        has_paper_ballots=any(question.slips.out for question in view.questions.values()),
+        has_paper_ballots=view.members_on_paper > 0,
         can_judge=view.status == "closed" and vote.secrecy == "named",
         problem=problem,
         typed=form or MembersForm(),
@@ -413,13 +413,11 @@ def _letters(
         )
         for number, links in urls.items()
     }
-    first = next(iter(vote.sealed.values()))
+    whole = vote.whole
     letters = []
     for member in members:
         with speaking(language_for(member, vote, link=True)):
-            closes = STAGES["open"].sentence(
-                vote.closes or first.closes or 0, first.time_zone or ""
-            )
+            closes = STAGES["open"].sentence(vote.closes or whole.closes, whole.time_zone)
             letter = TEMPLATES.fill(
                 "office_letter.html",
                 vote=vote,

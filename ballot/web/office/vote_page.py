@@ -15,6 +15,7 @@ from litestar.params import FromQuery
 from ballot.client import Elections, new_id
 from ballot.cluster.topology import parse_node
 from ballot.election.candidates import present, with_names
+from ballot.election.combinations import conflict
 from ballot.election.messages import CountSlips, SkipCommunity
 from ballot.election.quorum import quorum_number
 from ballot.i18n.language import say, say_count
@@ -114,6 +115,7 @@ async def _sealed(
         box=_entered_box(office, officer, vote, view),
         invited=office.store.has_mail(vote.key, "invitation"),
         candidates=_candidates(vote, view),
+        can_use_paper=not conflict({"shares": vote.whole.by_share, "paper ballots": True}),
         has_paper_ballots=view.members_on_paper > 0,
         is_over=view.awaits_paper_ballots(now_ms()),
         ties=await _ties(office, counts, vote, view),

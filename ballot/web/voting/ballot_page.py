@@ -38,6 +38,7 @@ from ballot.election.messages import (
 from ballot.election.opening import STEPS, keys_of, waits_for_key
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.state import Status
+from ballot.election.vote import Vote
 from ballot.i18n.language import Spoken, address, current, say
 from ballot.office.draft.form import texts_about
 from ballot.report.html import Site
@@ -454,14 +455,13 @@ class BallotPage:
     # ------------------------------------------------------------ pages
 
     def _page(self, step: str, *, preview: bool = False, **values: object) -> Response[str]:
-        first = self.questions[0].sealed
-        title = (first.paper.title if first.paper else "") or first.title
+        vote = Vote(each.sealed for each in self.questions)
         page = TEMPLATES.fill(
             "vote.html",
             site=Site(self._booth.community),
             t=Spoken(texts),
             step=step,
-            title=title or self.key,
+            title=vote.title or self.key,
             code=self._code,
             seed=self._seed,
             news=self._news(),
@@ -474,7 +474,7 @@ class BallotPage:
             preview=preview,
             can_send_link=self.can_send_link,
             secret=self.secret,
-            secrecy=say(self._secrecy()),
+            secrecy=say(self._secrecy(vote)),
             share=self._share,
             numbers=self._numbers,
             has_several=len(self.questions) > 1,
@@ -482,11 +482,11 @@ class BallotPage:
         )
         return html(page, headers=NO_CACHE)
 
-    def _secrecy(self) -> str:
+    def _secrecy(self, vote: Vote) -> str:
         """Returns who can read the ballots, for the question that hides them least."""
-        if any(each.sealed.by_share for each in self.questions):
+        if vote.by_share:
             return texts.BY_SHARE
-        if any(each.sealed.secrecy == "named" for each in self.questions):
+        if not vote.is_secret:
             return texts.NOT_SECRET
         opener = self._booth.opener
         return texts.ONE_COMPUTER if opener is not None and opener.has_all_keys else texts.SECRET
