@@ -23,13 +23,7 @@ import otp
 from ballot.i18n.language import ENGLISH, language, languages, later, say, use
 from ballot.office.database import OfficeError
 from ballot.report.html import Site
-from ballot.web.base.access import (
-    NotAdmitted,
-    NotSignedIn,
-    check_access,
-    checked_officer,
-    checked_vote,
-)
+from ballot.web.base.access import NotAdmitted, NotSignedIn, check_access, checked_officer
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.fresh import FreshReads, noting
 from ballot.web.base.guard import BODY_BYTES_MAX, Guard
@@ -51,7 +45,7 @@ from ballot.web.office import (
     paper_ballots_page,
     vote_page,
 )
-from ballot.web.office.context import Office
+from ballot.web.office.context import Office, checked_visit
 from ballot.web.office.exact_results import ExactResults
 from ballot.web.public import TEMPLATES as PUBLIC_TEMPLATES
 from ballot.web.public import api_routes, page_routes
@@ -206,18 +200,10 @@ def application(
     own = (*PUBLIC_ROUTES, *routes)
     if isinstance(office, Office):
         own = (*own, *OFFICE_ROUTES)
-    site = cast(
-        Application,
-        pages(
-            reader,
-            own,
-            sites=sites,
-            office=office,
-            signer=signer,
-            opener=opener,
-            language=language,
-        ),
+    app = pages(
+        reader, own, sites=sites, office=office, signer=signer, opener=opener, language=language
     )
+    site = cast(Application, app)
     if isinstance(office, OfficeProcess):
         site = noting(reader, office.before(site))
     return Guard(site, public_name=public_name, templates=TEMPLATES)
@@ -278,7 +264,7 @@ def pages(
             "maps": Provide(lambda: maps, sync_to_thread=False),
             "known": Provide(find),
             "officer": Provide(checked_officer),
-            "vote": Provide(checked_vote),
+            "visit": Provide(checked_visit),
         },
         middleware=[FreshReads(reader).waiting],
         before_request=_before,

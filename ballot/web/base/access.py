@@ -2,8 +2,8 @@
 
 `check_access` runs before every route of the site. Below `/office`, it lets only officers through,
 and to the path of a vote only the officers of this vote. So a new route needs no check of its own.
-It gets `officer: CheckedOfficer` and `vote: CheckedVote`. A route that everybody may open says so
-with the option `needs_officer=False`.
+It gets the dependency `officer`, and with the path of a vote also `visit`. A route that everybody
+may open says so with the option `needs_officer=False`.
 """
 
 from __future__ import annotations
@@ -63,7 +63,6 @@ class SignedInOfficer(msgspec.Struct, frozen=True):
 
 
 CheckedOfficer: TypeAlias = NamedDependency[SignedInOfficer]
-CheckedVote: TypeAlias = NamedDependency[StoredVote]
 
 
 class NotSignedIn(HTTPException):
@@ -168,11 +167,6 @@ async def check_access(request: Request[Any, Any, Any]) -> None:
 async def checked_officer(request: Request[SignedInOfficer, Any, Any]) -> SignedInOfficer:
     """The dependency `officer`: whom `check_access` has let through."""
     return request.user
-
-
-async def checked_vote(request: Request[Any, StoredVote, Any]) -> StoredVote:
-    """The dependency `vote`: what `check_access` has given to this officer."""
-    return request.auth
 
 
 async def signed_in(request: Request[Any, Any, Any], office: OfficeAccess) -> SignedInOfficer:

@@ -264,7 +264,7 @@ class ClusterReader:
             if known.is_unread and (each == key or each.startswith(f"{key}-"))
         ]
 
-    async def election(self, key: str) -> KnownElection | None:
+    def election(self, key: str) -> KnownElection | None:
         """Returns an election that a copy has described, or None."""
         known = self._known.get(key)
         return known if known and known.definition else None

@@ -5,10 +5,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from litestar.di import NamedDependency
-from litestar.exceptions import (
-    NotFoundException,
-    ServiceUnavailableException,
-)
+from litestar.exceptions import NotFoundException, ServiceUnavailableException
 from litestar.params import FromPath, QueryParameter
 
 from ballot.i18n.language import later, say
@@ -28,7 +25,7 @@ async def find(
 ) -> KnownElection:
     """Returns the election of a path. Raises NotFoundException, and ServiceUnavailableException."""
     key = f"{facility}/{id}"
-    known = await reader.election(key)
+    known = reader.election(key)
     if known is None and not reader.connected:
         raise ServiceUnavailableException(NOT_CONNECTED)
     if known is None and (found := reader.known(key)) is not None and found.unreadable:

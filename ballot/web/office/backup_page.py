@@ -26,11 +26,11 @@ from ballot.office.database import OfficeError, StoredVote
 from ballot.office.draft.form import form_of
 from ballot.office.member_changes import settle
 from ballot.requests import OfficeStatus
-from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer, sign_in
+from ballot.web.base.access import VOTE_PATH, sign_in
 from ballot.web.base.forms import post_form, read_form
 from ballot.web.base.guard import RESTORE_BYTES_MAX
 from ballot.web.base.responses import NO_CACHE, download
-from ballot.web.office.context import Office
+from ballot.web.office.context import Office, Visit
 
 PATH = f"{VOTE_PATH}/backup"
 LINK_BYTES_MAX = 10_000
@@ -56,50 +56,39 @@ class RestoreForm(msgspec.Struct, frozen=True):
 
 
 @get(PATH, include_in_schema=False)
-async def backup_page(
-    office: NamedDependency[Office], officer: CheckedOfficer, vote: CheckedVote
-) -> Response[Any]:
+async def backup_page(visit: NamedDependency[Visit]) -> Response[Any]:
     """Asks for a passphrase, and says what to keep."""
-    return _page(office, officer, vote)
+    return _page(visit)
 
 
-def _page(
-    office: Office, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
-) -> Response[Any]:
+def _page(visit: Visit, problem: str = "") -> Response[Any]:
+    office = visit.office
     others = {name: url for name, url in office.sites.items() if name != office.community}
-    return office.vote_page(
-        "office_backup.html",
-        officer,
-        vote,
-        problem=problem,
-        restore=[f"{url.rstrip('/')}/office/restore" for _, url in sorted(others.items())],
-    )
+    restore = [f"{url.rstrip('/')}/office/restore" for _, url in sorted(others.items())]
+    return visit.page("office_backup.html", problem=problem, restore=restore)
 
 
 @post_form(PATH, BackupForm)
 async def backup_file(
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
-    form: NamedDependency[BackupForm],
+    visit: NamedDependency[Visit], form: NamedDependency[BackupForm]
 ) -> Response[Any]:
     """Returns the locked file."""
-    store = office.store
-    vote = office.vote(vote.key)  # as it is after the wait: it may be sealed now
+    visit = visit.renewed()  # after the wait for the form, the vote may be sealed
+    store, vote = visit.store, visit.vote
     members = store.members(vote.key)
     backup = backup_of(vote, members, store.mails(vote.key))
     if form.again not in (None, form.passphrase):
         problem = say("The two passphrases differ. Type both once more.")
-        return _page(office, officer, vote, problem)
+        return _page(visit, problem)
     try:
-        async with office.passphrases:
+        async with visit.office.passphrases:
             file = await asyncio.to_thread(locked, backup, form.passphrase)
         if vote.sealed:  # whoever knows the passphrase has the links
             valid = sum(bool(member.code) for member in members)
-            await office.report_download(officer, vote, valid, locked=True)
+            await visit.report_download(valid, locked=True)
             store.update(vote.key, backup_at=now_ms())
     except OfficeError as error:
-        return _page(office, officer, vote, str(error))
+        return _page(visit, str(error))
     name = f"{vote.key}.ballot-backup"
     return download(file, name, "application/octet-stream", NO_CACHE)
 
@@ -213,7 +202,7 @@ async def _sealed(office: Office, key: str) -> dict[str, Definition]:
     """Returns the questions of a vote, as the cluster has them. Raises OfficeError."""
     paper = office.reader.paper(key)
     questions: Sequence[str] = paper.questions if paper is not None else ()
-    found = [await office.reader.election(each) for each in questions]
+    found = map(office.reader.election, questions)
     sealed = {known.key: known.sealed for known in found if known is not None}
     if not sealed or len(sealed) < len(questions):
         text = later(

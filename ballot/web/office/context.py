@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
 from functools import cached_property
 from typing import Any
 
-from litestar import Response
+from litestar import Request, Response
+from litestar.response import Redirect
 
 from ballot.client import Elections, new_id
 from ballot.cluster.node import link_sites
 from ballot.election.messages import BackupMade, ReportDownload
 from ballot.i18n.language import language
-from ballot.office.actions import (
-    NoOfficer,
-    OfficerActions,
-)
+from ballot.office.actions import NoOfficer, OfficerActions, VoteState
 from ballot.office.background import VoteWatcher, run_office
-from ballot.office.database import OfficeError, OfficeStore, StoredVote
+from ballot.office.database import Member, OfficeError, OfficeStore, StoredVote
 from ballot.office.mail.link_again import link_requests
 from ballot.office.mail.smtp import MailSender, MailServer
 from ballot.office.member_changes import MemberChanges
@@ -27,7 +26,7 @@ from ballot.office.sealing import check_versions
 from ballot.report.html import Site
 from ballot.web.base.access import NotAdmitted, OfficeAccess, SignedInOfficer
 from ballot.web.base.cluster_reader import ClusterReader
-from ballot.web.base.responses import NO_CACHE, html
+from ballot.web.base.responses import NO_CACHE, go, html
 from ballot.web.office import TEMPLATES
 from ballot.web.secret.key_file import has_all_keys
 
@@ -85,10 +84,6 @@ class Office(OfficeAccess):
                 await self.watcher.catch_up(cluster, key, [k.figures.version for k in questions])
         return self.vote(key)
 
-    def changes(self, elections: Elections, vote: StoredVote) -> MemberChanges:
-        """Returns what changes the members of a sealed vote, for the officer of `elections`."""
-        return MemberChanges(self.store, OfficerActions(elections, vote, self.can_read), vote)
-
     async def can_read(self, kind: str) -> bool:
         """Returns whether all nodes and sites that answer know a kind of event."""
         async with self.elections(self.token) as cluster:
@@ -98,41 +93,11 @@ class Office(OfficeAccess):
                 return False
         return True
 
-    async def report_download(
-        self, officer: SignedInOfficer, vote: StoredVote, members: int, *, locked: bool = False
-    ) -> None:
-        """Records that an officer gets the links of members. Raises OfficeError.
-
-        `locked`: in a backup with a passphrase.
-        """
-        fields: dict[str, Any] = {"members": members}
-        if locked and await self.can_read(BackupMade.kind):
-            fields["locked"] = True
-        async with self.elections(officer.token) as elections:
-            actions = OfficerActions(elections, vote)
-            seen = (await actions.look()).seen
-            await actions.act(ReportDownload, new_id().hex(), seen, **fields)
-
-    def vote_page(
-        self,
-        template: str,
-        officer: SignedInOfficer,
-        vote: StoredVote,
-        *,
-        status: int = 200,
-        **values: object,
-    ) -> Response[str]:
-        """Returns a page about one vote."""
-        values = {"title": vote.paper.title or vote.key, **values}
-        return self.page(template, status=status, officer=officer.name, vote=vote, **values)
-
     def refusal(self, error: NotAdmitted) -> Response[str]:
         """Returns the page that says why an officer does not get a vote."""
         is_out = isinstance(error.reason, NoOfficer)
-        return self.vote_page(
+        return Visit(self, error.officer, error.vote).page(
             "office_message.html",
-            error.officer,
-            error.vote,
             status=403 if is_out else 503,
             text=str(error.reason),
             is_missing=False,
@@ -143,3 +108,52 @@ class Office(OfficeAccess):
         """Returns a page that no browser and no proxy keeps."""
         text = TEMPLATES.fill(template, site=Site(self.community), **values)
         return html(text, status, NO_CACHE)
+
+
+class Visit:
+    """An officer on a page about one vote. Routes get it as the dependency `visit`."""
+
+    def __init__(self, office: Office, officer: SignedInOfficer, vote: StoredVote) -> None:
+        self.office, self.store, self.officer, self.vote = office, office.store, officer, vote
+
+    def renewed(self) -> Visit:
+        """Returns the same with the vote as it is now. Raises NotFoundException."""
+        return Visit(self.office, self.officer, self.office.vote(self.vote.key))
+
+    @asynccontextmanager
+    async def actions(self) -> AsyncIterator[OfficerActions]:
+        """Connects to the writers of a sealed vote, with the token of this officer."""
+        async with self.office.elections(self.officer.token) as elections:
+            yield OfficerActions(elections, self.vote, self.office.can_read)
+
+    async def look(self) -> tuple[VoteState, Sequence[Member]]:
+        """Returns what the writers say, and the members as they are now. Raises OfficeError."""
+        async with self.actions() as actions:
+            return await MemberChanges(self.store, actions, self.vote).look()
+
+    async def report_download(self, members: int, *, locked: bool = False) -> None:
+        """Records that the officer gets the links of members. Raises OfficeError.
+
+        `locked`: in a backup with a passphrase.
+        """
+        fields: dict[str, Any] = {"members": members}
+        if locked and await self.office.can_read(BackupMade.kind):
+            fields["locked"] = True
+        async with self.actions() as actions:
+            seen = (await actions.look()).seen
+            await actions.act(ReportDownload, new_id().hex(), seen, **fields)
+
+    def page(self, template: str, *, status: int = 200, **values: object) -> Response[str]:
+        """Returns a page about the vote."""
+        vote, name = self.vote, self.officer.name
+        values = {"title": vote.paper.title or vote.key, **values}
+        return self.office.page(template, status=status, officer=name, vote=vote, **values)
+
+    def go(self, page: str = "") -> Redirect:
+        """Sends the browser to the page of the vote, or to one below it, such as `/members`."""
+        return go(f"/office/{self.vote.key}{page}")
+
+
+async def checked_visit(request: Request[SignedInOfficer, StoredVote, Any]) -> Visit:
+    """The dependency `visit`: whom `check_access` has let through, and to which vote."""
+    return Visit(request.app.state.access, request.user, request.auth)

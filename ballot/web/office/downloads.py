@@ -17,9 +17,9 @@ from ballot.report.minutes import MinutesQuestion, minutes, question
 from ballot.report.names import question_titles
 from ballot.report.sentences import answer, result_status
 from ballot.report.stages import AFTER_CLOSE
-from ballot.web.base.access import VOTE_PATH, CheckedVote
+from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download
-from ballot.web.office.context import Office
+from ballot.web.office.context import Office, Visit
 from ballot.web.office.exact_results import ExactResults
 from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import vote_history
@@ -28,9 +28,10 @@ from ballot.web.results.other_sites import OtherSites
 
 @get(f"{VOTE_PATH}/minutes", include_in_schema=False)
 async def minutes_file(
-    office: NamedDependency[Office], exact: NamedDependency[ExactResults], vote: CheckedVote
+    visit: NamedDependency[Visit], exact: NamedDependency[ExactResults]
 ) -> Response[Any]:
     """Returns the result, rules and history of all questions as one HTML file."""
+    office, vote = visit.office, visit.vote
     answers = await asyncio.gather(*(_question(office, exact, key) for key in vote.sealed))
     if not answers:
         raise ServiceUnavailableException(AFTER_CLOSE)
@@ -49,23 +50,20 @@ async def minutes_file(
 
 @get(f"{VOTE_PATH}/export/{{number:int}}", include_in_schema=False)
 async def export_file(
-    office: NamedDependency[Office],
-    exact: NamedDependency[ExactResults],
-    vote: CheckedVote,
-    number: FromPath[int],
+    visit: NamedDependency[Visit], exact: NamedDependency[ExactResults], number: FromPath[int]
 ) -> Response[Any]:
     """Returns a question for `ballot verify`, also of a vote by share, where others get none."""
-    key = next(iter([*vote.sealed][number - 1 : number]), "") if number > 0 else ""
-    if (known := await office.reader.election(key) if key else None) is None:
+    key = next(iter([*visit.vote.sealed][number - 1 : number]), "") if number > 0 else ""
+    if (known := visit.office.reader.election(key)) is None:
         raise NotFoundException(say("This vote has no such question."))
     # This process can have no key, so it asks the own site, too.
-    content = await exact.file(known, "export.zip", OtherSites("", office.sites))
+    content = await exact.file(known, "export.zip", OtherSites("", visit.office.sites))
     return download(content, f"{key}.zip", "application/zip", NO_CACHE)
 
 
 async def _question(office: Office, exact: ExactResults, key: str) -> tuple[MinutesQuestion, int]:
     """Returns the result of a question, and how many members could vote."""
-    known = await office.reader.election(key)
+    known = office.reader.election(key)
     if known is None or not known.closed or known.figures.status == "voided":
         raise ServiceUnavailableException(NOT_CONNECTED if known is None else AFTER_CLOSE)
     result, eligible = await exact.result(known)

@@ -15,7 +15,7 @@ from ballot.election.projections import Figures
 from ballot.election.vote import Vote
 from ballot.i18n.language import language, languages, say, use
 from ballot.i18n.machine_zone import machine_zone
-from ballot.office.database import OfficeError, StoredVote
+from ballot.office.database import OfficeError
 from ballot.office.draft.election_file import QUESTIONS_MAX
 from ballot.office.draft.form import (
     METHODS,
@@ -32,12 +32,11 @@ from ballot.office.draft.form import (
 from ballot.replication.messages import Record
 from ballot.report.names import ANSWERS, NOBODY
 from ballot.requests import VoterStatus
-from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
+from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import NO_NUMBER, Texts, as_struct, form_data, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
-from ballot.web.base.responses import go
-from ballot.web.office.context import Office
+from ballot.web.office.context import Visit
 from ballot.web.office.home import steps
 from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_page import BallotPage, WriterClient
@@ -60,15 +59,11 @@ def _zones() -> list[str]:
     return sorted(available_timezones())
 
 
-def _page(
-    office: Office, officer: SignedInOfficer, vote: StoredVote, draft: DraftForm, problem: str = ""
-) -> Response[Any]:
-    is_full = len(draft.questions) >= QUESTIONS_MAX
-    return office.vote_page(
+def _page(visit: Visit, draft: DraftForm, problem: str = "") -> Response[Any]:
+    office, is_full = visit.office, len(draft.questions) >= QUESTIONS_MAX
+    return visit.page(
         "office_draft_form.html",
-        officer,
-        vote,
-        title=draft.title or vote.key,
+        title=draft.title or visit.vote.key,
         steps=steps(0),
         draft=draft,
         methods={value: say(text) for value, text in METHODS.items()},
@@ -86,21 +81,17 @@ def _page(
 
 
 @get(f"{VOTE_PATH}/paper", include_in_schema=False)
-async def draft_page(
-    office: NamedDependency[Office], officer: CheckedOfficer, vote: CheckedVote
-) -> Response[Any]:
+async def draft_page(visit: NamedDependency[Visit]) -> Response[Any]:
     """The form of the ballot paper."""
-    return go(f"/office/{vote.key}") if vote.sealed else _page(office, officer, vote, vote.paper)
+    return visit.go() if visit.vote.sealed else _page(visit, visit.vote.paper)
 
 
 @post_form(f"{VOTE_PATH}/paper", SentDraft, UPLOAD_BYTES_MAX)
 async def draft_form(
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
-    form: NamedDependency[SentDraft],
+    visit: NamedDependency[Visit], form: NamedDependency[SentDraft]
 ) -> Response[Any]:
     """Saves the ballot paper, also an incomplete one, and adds, changes or removes questions."""
+    vote, author = visit.vote, visit.officer.name
     draft, action, changed = draft_of(form.texts), form.action, ""
     is_full = len(draft.questions) >= QUESTIONS_MAX
     if action == "add" and not is_full:
@@ -118,24 +109,19 @@ async def draft_form(
                 draft, changed = with_motions(draft, number), f"#question{number}"
     try:
         check_size(draft)
-        vote = office.store.edit(
-            vote.key,
-            form.revision,
-            paper=draft,
-            contact=draft.contact,
-            paper_by=officer.name,
+        visit.vote = visit.store.edit(
+            vote.key, form.revision, paper=draft, contact=draft.contact, paper_by=author
         )
         if action == "add" and is_full:
             raise BadDraft(say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX))
         if action not in ("save", "preview"):  # so the back button finds the page, not the form
-            return go(f"/office/{vote.key}/paper{changed}")
+            return visit.go(f"/paper{changed}")
         definitions(draft, vote.key)
     except (BadDraft, OfficeError) as error:
-        return _page(office, officer, vote, draft, str(error))
+        return _page(visit, draft, str(error))
     if action == "preview":
-        return go(f"/office/{vote.key}/preview")
-    has_members = bool(office.store.members(vote.key))
-    return go(f"/office/{vote.key}" if has_members else f"/office/{vote.key}/members")
+        return visit.go("/preview")
+    return visit.go("" if visit.store.members(vote.key) else "/members")
 
 
 class _Preview(BallotPage):
@@ -159,17 +145,16 @@ class _Preview(BallotPage):
 )
 async def preview_page(
     request: Request[Any, Any, Any],
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
+    visit: NamedDependency[Visit],
     writer_client: NamedDependency[WriterClient],
-    vote: CheckedVote,
 ) -> Response[Any]:
     """The ballot as members will see it, and its second step, "Is this your ballot?"."""
+    vote = visit.vote
     form = await form_data(request) if request.method == "POST" else {}
     try:
         found = vote.sealed or definitions(vote.paper, vote.key)
     except BadDraft as error:
-        return _page(office, officer, vote, vote.paper, str(error))
+        return _page(visit, vote.paper, str(error))
     wanted = request.query_params.get("lang", "")
     use(languages().get(wanted) or language(vote.paper.language))
     paper = Paper(vote.key, tuple(found), 0, b"", vote.paper.title)
@@ -187,7 +172,7 @@ async def preview_page(
         for key, definition in found.items()
     ]
     preview = _Preview(vote.key, questions, writer_client, form)
-    preview.has_all_keys = office.has_all_keys
+    preview.has_all_keys = visit.office.has_all_keys
     return await preview.answer("check" if as_struct(SentDraft, form).action == "check" else "")
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from litestar.di import NamedDependency
+
 from ballot.election.counting.result import Result
 from ballot.report.shares import has_public_figures
 from ballot.web.audit.log_jobs import run_nearest
-from ballot.web.base.access import CheckedVote
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import SharedWork
+from ballot.web.office.context import Visit
 from ballot.web.results.count_job import result_of_log
 from ballot.web.results.counts import Counts
 from ballot.web.results.exports import Exports
@@ -35,6 +37,6 @@ class ExactResults(Exports):
         )
         return result, public.eligible
 
-    async def for_officers(self, vote: CheckedVote) -> ExactResults:
-        """The dependency `exact`. It needs `vote`, which only an officer of this vote gets."""
+    async def for_officers(self, visit: NamedDependency[Visit]) -> ExactResults:
+        """The dependency `exact`. It needs `visit`, which only an officer of this vote gets."""
         return self

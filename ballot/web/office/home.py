@@ -231,7 +231,7 @@ async def _run_off(office: Office, counts: Counts, vote: StoredVote) -> tuple[Qu
     """Returns the questions in which candidates were tied for a seat, with only these."""
     found = []
     for key in vote.sealed:
-        known = await office.reader.election(key)
+        known = office.reader.election(key)
         if known is not None and known.has_result:
             found.append(run_off(known.present, (await counts.result(known)).result))
     return tuple(filter(None, found))

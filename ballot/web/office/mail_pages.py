@@ -16,7 +16,7 @@ from litestar.params import FromQuery
 from ballot.client import new_id
 from ballot.election.messages import MailsSent, SendMails
 from ballot.i18n.language import language, languages, later, say, say_count
-from ballot.office.actions import OfficerActions, VoteState
+from ballot.office.actions import VoteState
 from ballot.office.clock import now_ms
 from ballot.office.database import Mail, MailState, Member, OfficeError, StoredVote
 from ballot.office.mail import mailings
@@ -38,11 +38,10 @@ from ballot.office.mail.smtp import members_of
 from ballot.office.members.member_list import mail_address
 from ballot.office.sealing import check_versions
 from ballot.report.stages import stage_of
-from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
+from ballot.web.base.access import VOTE_PATH, CheckedOfficer, SignedInOfficer
 from ballot.web.base.forms import ButtonForm, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
-from ballot.web.base.responses import go
-from ballot.web.office.context import Office
+from ballot.web.office.context import Office, Visit
 
 PATH = f"{VOTE_PATH}/mail"
 SHOWN_MAX = 300
@@ -76,19 +75,17 @@ def _kinds(view: VoteState) -> dict[Kind, str]:
     return {kind: say(text) for kind, text in KINDS.items() if kind in stage_of(view.status).mails}
 
 
-def _kind(office: Office, vote: StoredVote, view: VoteState, wanted: str) -> Kind:
+def _kind(visit: Visit, view: VoteState, wanted: str) -> Kind:
     """Returns what an officer wants to send, or else probably wants to send now."""
     for kind in KINDS:
         if wanted == kind:
             return kind
     kinds = [*_kinds(view)] or ["result"]
-    return kinds[-1] if office.store.has_mail(vote.key, "invitation") else kinds[0]
+    return kinds[-1] if visit.store.has_mail(visit.vote.key, "invitation") else kinds[0]
 
 
 def _page(
-    office: Office,
-    officer: SignedInOfficer,
-    vote: StoredVote,
+    visit: Visit,
     view: VoteState,
     kind: Kind,
     template: Template,
@@ -96,16 +93,14 @@ def _page(
     problem: str = "",
     done: str = "",
 ) -> Response[Any]:
-    store = office.store
+    office, store, vote = visit.office, visit.store, visit.vote
     members, mails = store.members(vote.key), store.mails(vote.key)
     readers = mailings.readers(kind, vote, members, to)
     chosen = mailings.receivers(kind, readers, mails, now_ms())
     number = len(new_mails(kind, vote, chosen, 0))
     tried = [mail for mail in mails if mail.state == "waiting" and mail.answer]
-    return office.vote_page(
+    return visit.page(
         "office_mail.html",
-        officer,
-        vote,
         kind=kind,
         kinds=_kinds(view),
         stage=stage_of(view.status),
@@ -153,56 +148,42 @@ def _needed(office: Office, more: int = 0) -> str:
 
 @get(PATH, include_in_schema=False)
 async def mail_page(
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
-    kind: FromQuery[str] = "",
-    to: FromQuery[str] = "",
+    visit: NamedDependency[Visit], kind: FromQuery[str] = "", to: FromQuery[str] = ""
 ) -> Response[Any]:
     """The text of a mail, and who gets it: all members, or those who read one language."""
-    if not vote.sealed:
-        return go(f"/office/{vote.key}")
-    view = await office.ask(officer, vote)
-    chosen = _kind(office, vote, view, kind)
+    if not visit.vote.sealed:
+        return visit.go()
+    view = await visit.office.ask(visit.officer, visit.vote)
+    chosen = _kind(visit, view, kind)
     to = _known(to)
-    text = usual_text(chosen, language(to or vote.paper.language))
-    return _page(office, officer, vote, view, chosen, text, to)
+    text = usual_text(chosen, language(to or visit.vote.paper.language))
+    return _page(visit, view, chosen, text, to)
 
 
 @post_form(PATH, MailForm, UPLOAD_BYTES_MAX)
 async def mail_form(
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
-    form: NamedDependency[MailForm],
+    visit: NamedDependency[Visit], form: NamedDependency[MailForm]
 ) -> Response[Any]:
     """Sends a sample to the officer, or the mail to everybody who should get it."""
-    if not vote.sealed:
-        return go(f"/office/{vote.key}")
-    view = await office.ask(officer, vote)
-    kind = _kind(office, vote, view, form.kind)
+    if not visit.vote.sealed:
+        return visit.go()
+    view = await visit.office.ask(visit.officer, visit.vote)
+    kind = _kind(visit, view, form.kind)
     template = Template(form.subject, form.text.replace("\r\n", "\n") + "\n")
     to = _known(form.to)
     problem = done = ""
     try:
-        done = await _send(office, officer, vote, view, kind, template, to, form)
+        done = await _send(visit, view, kind, template, to, form)
     except OfficeError as error:
         problem = str(error)
-    return _page(office, officer, vote, view, kind, template, to, problem=problem, done=done)
+    return _page(visit, view, kind, template, to, problem=problem, done=done)
 
 
 async def _send(
-    office: Office,
-    officer: SignedInOfficer,
-    vote: StoredVote,
-    view: VoteState,
-    kind: Kind,
-    template: Template,
-    to: str,
-    form: MailForm,
+    visit: Visit, view: VoteState, kind: Kind, template: Template, to: str, form: MailForm
 ) -> str:
     """Adds the mails to the queue, or asks for them. Says so. Raises OfficeError."""
-    store = office.store
+    office, store, vote = visit.office, visit.store, visit.vote
     if fault := template_fault(kind, template):
         raise OfficeError(fault)
     is_own = not is_usual(kind, template)
@@ -235,8 +216,7 @@ async def _send(
         is_request = is_risky and view.needs_two
         if not is_request:
             mailings.begin(store, vote.key, mailing)
-        async with office.elections(officer.token) as elections:
-            actions = OfficerActions(elections, vote, office.can_read)
+        async with visit.actions() as actions:
             await actions.act(
                 SendMails,
                 mailing.id,
@@ -365,7 +345,7 @@ async def outbox_with_links(
     """The mails of one vote with their links. Its history says who has got them."""
     vote = await office.admitted(officer, form.key)
     members = {n for mail in office.store.mails(vote.key) for n in (mail.member, *mail.also) if n}
-    await office.report_download(officer, vote, len(members))
+    await Visit(office, officer, vote).report_download(len(members))
     return await _outbox(office, officer, vote.key, shows_codes=True)
 
 

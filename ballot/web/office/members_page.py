@@ -35,12 +35,12 @@ from ballot.report.html import safe
 from ballot.report.names import printable
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES
-from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
+from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.forms import ButtonForm, Texts, post_form, read_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
-from ballot.web.base.responses import NO_CACHE, download, go
+from ballot.web.base.responses import NO_CACHE, download
 from ballot.web.office import TEMPLATES
-from ballot.web.office.context import Office
+from ballot.web.office.context import Office, Visit
 from ballot.web.office.home import steps
 from ballot.web.office.new_list import ListForm, ShareColumn, read_list
 
@@ -104,9 +104,7 @@ class Pagination(msgspec.Struct, frozen=True):
 
 
 def _list_page(
-    office: Office,
-    officer: SignedInOfficer,
-    vote: StoredVote,
+    visit: Visit,
     problem: str = "",
     notes: Sequence[str] = (),
     new: Sequence[Member] = (),
@@ -118,12 +116,11 @@ def _list_page(
 
     `text` has pasted lines that the officer can correct.
     """
-    members = new or office.store.members(vote.key)
+    vote = visit.vote
+    members = new or visit.store.members(vote.key)
     pages = Pagination.of(len(members), page)
-    return office.vote_page(
+    return visit.page(
         "office_list.html",
-        officer,
-        vote,
         steps=steps(1),
         total=len(members),
         rows=members[pages.rows],
@@ -151,18 +148,12 @@ def _name(language: str) -> str:
 
 
 async def _members_page(
-    office: Office,
-    officer: SignedInOfficer,
-    vote: StoredVote,
-    find: str = "",
-    problem: str = "",
-    form: MembersForm | None = None,
-    page: int = 1,
+    visit: Visit, find: str = "", problem: str = "", form: MembersForm | None = None, page: int = 1
 ) -> Response[Any]:
     """The list after sealing. A refused `form` is there again, apart from the chosen members."""
-    async with office.elections(officer.token) as elections:
-        view, members = await office.changes(elections, vote).look()
-    answers = {(m.member, m.address): m.answer for m in office.store.refused_mails(vote.key)}
+    vote = visit.vote
+    view, members = await visit.look()
+    answers = {(m.member, m.address): m.answer for m in visit.store.refused_mails(vote.key)}
     wanted, wrong = find.casefold(), say("Marked as wrong")
     found = [
         (member, wrong if member.wrong else answers.get((member.number, member.email)))
@@ -183,10 +174,8 @@ async def _members_page(
         )
         for member, problem in found[pages.rows]
     ]
-    return office.vote_page(
+    return visit.page(
         "office_members.html",
-        officer,
-        vote,
         seen=view.seen,
         id=new_id().hex(),
         rows=rows,
@@ -224,45 +213,38 @@ def search_text(member: Member) -> str:
 
 @get(f"{VOTE_PATH}/members", include_in_schema=False)
 async def members_page(
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
-    page: FromQuery[int] = 1,
-    read: FromQuery[str] = "",
+    visit: NamedDependency[Visit], page: FromQuery[int] = 1, read: FromQuery[str] = ""
 ) -> Response[Any]:
     """The list of members, or the place to add it. `read` is the revision of the page before."""
-    if vote.sealed:
-        return await _members_page(office, officer, vote, page=page)
-    if read and whole_number(read) != vote.revision:
-        return _list_page(office, officer, vote, say(LOOK_AGAIN))
-    return _list_page(office, officer, vote, page=page)
+    if visit.vote.sealed:
+        return await _members_page(visit, page=page)
+    if read and whole_number(read) != visit.vote.revision:
+        return _list_page(visit, say(LOOK_AGAIN))
+    return _list_page(visit, page=page)
 
 
 @post_form(f"{VOTE_PATH}/members", None, UPLOAD_BYTES_MAX)
 async def members_form(
-    request: Request[Any, Any, Any],
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
+    request: Request[Any, Any, Any], visit: NamedDependency[Visit]
 ) -> Response[Any]:
     """Takes a new list before sealing; after it, changes single members."""
-    if vote.sealed:
+    if visit.vote.sealed:
         form = await read_form(request, MembersForm)
         if form.action == "find":  # names do not belong into an address
-            return await _members_page(office, officer, vote, form.find)
+            return await _members_page(visit, form.find)
         try:
-            async with office.elections(officer.token) as elections:
-                await _change(office.store, office.changes(elections, vote), vote, form)
+            async with visit.actions() as actions:
+                changes = MemberChanges(visit.store, actions, visit.vote)
+                await _change(visit.store, changes, visit.vote, form)
         except OfficeError as error:
-            return await _members_page(office, officer, vote, form.find, str(error), form)
-        return go(f"/office/{vote.key}/members")
-    return await _new_list(office, officer, vote, await read_form(request, ListForm))
+            return await _members_page(visit, form.find, str(error), form)
+        return visit.go("/members")
+    return await _new_list(visit, await read_form(request, ListForm))
 
 
-async def _new_list(
-    office: Office, officer: SignedInOfficer, vote: StoredVote, form: ListForm
-) -> Response[Any]:
+async def _new_list(visit: Visit, form: ListForm) -> Response[Any]:
     """Saves the list of a vote that is not sealed, or asks about it first."""
+    vote = visit.vote
     content, name, notes = form.answered_text().encode(), "list.csv", [*form.note]
     if form.list is not None:
         content, name = await form.list.read(), form.list.filename
@@ -274,10 +256,8 @@ async def _new_list(
         new = await asyncio.to_thread(read_list, content, name, notes, most, shares)
         notes = [*dict.fromkeys([*notes, *new.shared])]  # an answer brings those of the question
         if doubt := new.doubt(form.asked or ""):
-            return office.vote_page(
+            return visit.page(
                 "office_doubt.html",
-                officer,
-                vote,
                 steps=steps(1),
                 doubt=doubt,
                 text=new.text(),
@@ -287,18 +267,19 @@ async def _new_list(
         if vote.paper.shares and (without := [m for m in new.members if not m.share]):
             text = later("{name} has no share. Write one into the list.")
             raise OfficeError(say(text, name=without[0].name))
-        with office.store.change():
-            changed = office.store.edit(vote.key, form.revision, members_by=officer.name)
-            office.store.replace_members(vote.key, new.members)
+        with visit.store.change():
+            changed = visit.store.edit(vote.key, form.revision, members_by=visit.officer.name)
+            visit.store.replace_members(vote.key, new.members)
     except (OfficeError, AmbiguousNumber) as error:
         pasted = form.text if form.asked is None else ""
         problem = str(error)
         if isinstance(error, AmbiguousNumber):
             text = later("{reason} Or choose below which sign stands before decimals.")
             problem = say(text, reason=problem)
-        return _list_page(office, officer, vote, problem, text=pasted)
+        return _list_page(visit, problem, text=pasted)
     notes += new.notes
-    return _list_page(office, officer, changed, notes=notes, new=new.members, lines=new.lines)
+    visit.vote = changed
+    return _list_page(visit, notes=notes, new=new.members, lines=new.lines)
 
 
 async def _change(
@@ -351,29 +332,24 @@ async def _change(
 
 
 @post_form(f"{VOTE_PATH}/links", LinksForm)
-async def links(
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
-    form: NamedDependency[LinksForm],
-) -> Response[Any]:
+async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm]) -> Response[Any]:
     """The links as a table or as letters. The history says who has got them."""
-    everybody = form.who == "all"
+    office, vote, everybody = visit.office, visit.vote, form.who == "all"
     members = [
         member
-        for member in office.store.members(vote.key)
+        for member in visit.store.members(vote.key)
         if member.code and (everybody or not can_get("invitation", member))
     ]
     try:
         if not vote.sealed:
             problem = say("Links exist when the vote is sealed.")
-            return _list_page(office, officer, vote, problem)
+            return _list_page(visit, problem)
         if not members:
             problem = say("Everybody has a mail address. Choose all members instead.")
             raise OfficeError(problem)
-        await office.report_download(officer, vote, len(members))
+        await visit.report_download(len(members))
     except OfficeError as error:
-        return await _members_page(office, officer, vote, problem=str(error))
+        return await _members_page(visit, problem=str(error))
     urls = {}
     for member in members:
         query = language_for(member, vote, link=True).query

@@ -9,14 +9,14 @@ import msgspec
 from litestar import Response, get
 from litestar.di import NamedDependency
 
-from ballot.client import Elections, new_id
+from ballot.client import new_id
 from ballot.election.candidates import present
 from ballot.election.messages import CountSlips
 from ballot.election.paper_ballots import Kind, are_missing, needed
 from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing, whole_number
-from ballot.office.actions import OfficerActions, VoteState, mark
+from ballot.office.actions import VoteState, mark
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.member_changes import Click, MemberChanges
@@ -30,13 +30,12 @@ from ballot.office.paper_ballots import (
 )
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.web.base import jobs
-from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
+from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.forms import ButtonForm, Files, Texts, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.in_job import JobError
-from ballot.web.base.responses import go
 from ballot.web.office.chosen_file import paper_table
-from ballot.web.office.context import Office
+from ballot.web.office.context import Visit
 from ballot.web.office.members_page import search_text
 
 PATH = f"{VOTE_PATH}/slips"
@@ -152,9 +151,7 @@ def advice(vote: StoredVote, view: VoteState, members: Sequence[Member]) -> str:
 
 
 async def _page(
-    office: Office,
-    officer: SignedInOfficer,
-    vote: StoredVote,
+    visit: Visit,
     *,
     find: str = "",
     problem: str = "",
@@ -162,14 +159,12 @@ async def _page(
     again: str = "",
     typed: Mapping[str, str] | None = None,
 ) -> Response[Any]:
-    async with office.elections(officer.token) as elections:
-        view, members = await office.changes(elections, vote).look()
+    vote = visit.vote
+    view, members = await visit.look()
     rows = _rows(view, members, find, again)
     out = view.members_on_paper
-    return office.vote_page(
+    return visit.page(
         "office_paper_ballots.html",
-        officer,
-        vote,
         find=find,
         rows=rows[:ROWS_MAX] if find or len(rows) <= ROWS_MAX else [],
         total=len(rows),
@@ -191,60 +186,47 @@ async def _page(
 
 
 @get(PATH, include_in_schema=False)
-async def paper_ballots_page(
-    office: NamedDependency[Office], officer: CheckedOfficer, vote: CheckedVote
-) -> Response[Any]:
+async def paper_ballots_page(visit: NamedDependency[Visit]) -> Response[Any]:
     """Shows who votes on paper, and the place to enter the box."""
-    if not vote.sealed:
-        return go(f"/office/{vote.key}")
-    return await _page(office, officer, vote)
+    if not visit.vote.sealed:
+        return visit.go()
+    return await _page(visit)
 
 
 @post_form(PATH, PaperBallotsForm, UPLOAD_BYTES_MAX)
 async def paper_ballots_form(
-    office: NamedDependency[Office],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
-    form: NamedDependency[PaperBallotsForm],
+    visit: NamedDependency[Visit], form: NamedDependency[PaperBallotsForm]
 ) -> Response[Any]:
     """Marks a member who votes on paper, or enters what was in the box."""
     problem = again = ""
-    if not vote.sealed:
-        return go(f"/office/{vote.key}")
+    if not visit.vote.sealed:
+        return visit.go()
     try:
-        async with office.elections(officer.token) as elections:
-            if form.member is not None:
-                handed = await _mark(office.changes(elections, vote), form.member, form.seen)
-                return await _page(office, officer, vote, handed=handed)
-            if form.action == "count":
-                await _count(office, officer, elections, vote, form)
-                return go(f"/office/{vote.key}")
+        if form.member is not None:
+            return await _page(visit, handed=await _mark(visit, form.member, form.seen))
+        if form.action == "count":
+            await _count(visit, form)
+            return visit.go()
     except OfficeError as error:
         problem, again = str(error), (form.member or "").rpartition(" ")[2]
-    return await _page(
-        office, officer, vote, find=form.find, problem=problem, again=again, typed=form.texts
-    )
+    return await _page(visit, find=form.find, problem=problem, again=again, typed=form.texts)
 
 
-async def _mark(changes: MemberChanges, value: str, seen: str) -> str:
+async def _mark(visit: Visit, value: str, seen: str) -> str:
     """Marks the member with this `PaperVoterRow.value`. Returns the name. Raises OfficeError."""
     written, shown, id = (*value.split(), "", "", "")[:3]
     if (number := whole_number(written, DIGITS_MAX)) is None:
         raise OfficeError(say("Choose a member."))
     click = Click(id, seen, marks={number: shown})
-    (member,) = await changes.give_paper_ballots(click)
+    async with visit.actions() as actions:
+        (member,) = await MemberChanges(visit.store, actions, visit.vote).give_paper_ballots(click)
     return member.name
 
 
-async def _count(
-    office: Office,
-    officer: SignedInOfficer,
-    elections: Elections,
-    vote: StoredVote,
-    form: PaperBallotsForm,
-) -> None:
+async def _count(visit: Visit, form: PaperBallotsForm) -> None:
     """Enters the ballots of all questions. Raises OfficeError."""
-    view, members = await office.changes(elections, vote).look()
+    office, officer, vote = visit.office, visit.officer, visit.vote
+    view, members = await visit.look()
     if half := [m.name for m in members if m.code and len(view.on_paper(m.code)) > 1]:
         text = later(
             "Only some questions know that these members vote on paper: {names}. Mark them again, "
@@ -289,15 +271,16 @@ async def _count(
                 raise OfficeError(f"{say(NEEDS[kind])} {more}")
     if not view.waits(CountSlips):  # a writer can record the box, and never answer
         office.boxes.enter(vote.key, officer.name, ballots)
-    await OfficerActions(elections, vote, office.can_read).act(
-        CountSlips,
-        form.id,
-        form.seen,
-        lambda key: {"ballots": ballots[key], "given": given[keys.index(key)]},
-        only=ballots,
-        box=box,
-        reason=form.reason,
-    )
+    async with visit.actions() as actions:
+        await actions.act(
+            CountSlips,
+            form.id,
+            form.seen,
+            lambda key: {"ballots": ballots[key], "given": given[keys.index(key)]},
+            only=ballots,
+            box=box,
+            reason=form.reason,
+        )
     office.boxes.enter(vote.key, officer.name, ballots)
 
 

@@ -12,7 +12,6 @@ from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import when
 from ballot.office.clock import now_ms
 from ballot.office.communities import holders
-from ballot.office.database import StoredVote
 from ballot.office.draft.form import BadDraft, definitions, motion_buttons
 from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
 from ballot.office.members.share_column import total
@@ -20,16 +19,14 @@ from ballot.office.sealing import check_draft, create, freeze, may_seal
 from ballot.report.conditions import conditions
 from ballot.report.names import with_usual_answers
 from ballot.report.sentences import method_sentences
-from ballot.web.base.access import SignedInOfficer
-from ballot.web.office.context import Office
+from ballot.web.office.context import Visit
 from ballot.web.office.home import steps
 from ballot.web.voting import voter_texts as texts
 
 
-async def seal_page(
-    office: Office, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
-) -> Response[Any]:
+async def seal_page(visit: Visit, problem: str = "") -> Response[Any]:
     """Returns the page on which an officer checks a draft, and seals it."""
+    office, vote = visit.office, visit.vote
     members, officers = office.store.members(vote.key), office.store.officers()
     plain = say_count(len(members), "{n} member", "{n} members")
     found, missing, warnings = list[Definition](), "", list[str]()
@@ -39,12 +36,10 @@ async def seal_page(
         missing = str(error)
     if found:
         warnings = doubts(found, len(members), now_ms())
-        warnings.append(namesake_sentence(await _namesakes(office, officer, vote)))
+        warnings.append(namesake_sentence(await _namesakes(visit)))
     whole = Vote(found)
-    return office.vote_page(
+    return visit.page(
         "office_draft.html",
-        officer,
-        vote,
         steps=steps(0 if missing else 1 if not members else 2),
         questions=[
             (
@@ -69,13 +64,14 @@ async def seal_page(
     )
 
 
-async def _namesakes(office: Office, officer: SignedInOfficer, vote: StoredVote) -> list[Namesake]:
+async def _namesakes(visit: Visit) -> list[Namesake]:
     """Returns the other votes of this community with the same title. Void ones are repeated."""
+    office, vote = visit.office, visit.vote
     title, community = vote.paper.title, vote.key.partition("/")[0]
     found = [
         Namesake()
         for each in office.store.votes()
-        if not each.sealed and each.key != vote.key and officer.sees(each)
+        if not each.sealed and each.key != vote.key and visit.officer.sees(each)
         if same_title(title, each.paper.title)
     ]
     for known in office.reader.elections():
@@ -91,8 +87,9 @@ async def _namesakes(office: Office, officer: SignedInOfficer, vote: StoredVote)
     return found
 
 
-async def seal(office: Office, officer: SignedInOfficer, vote: StoredVote, revision: int) -> None:
+async def seal(visit: Visit, revision: int) -> None:
     """Seals a vote, or continues after an interruption. Raises OfficeError."""
+    office, officer, vote = visit.office, visit.officer, visit.vote
     async with office.elections(office.token) as cluster, office.elections(officer.token) as own:
         if not vote.sealed:
             await check_draft(cluster, vote)

@@ -12,7 +12,7 @@ from litestar import Request, Response, get
 from litestar.di import NamedDependency
 from litestar.params import FromQuery
 
-from ballot.client import Elections, new_id
+from ballot.client import new_id
 from ballot.cluster.topology import parse_node
 from ballot.election.candidates import present, with_names
 from ballot.election.combinations import conflict
@@ -25,7 +25,6 @@ from ballot.office.actions import (
     NOT_CLOSED,
     Missing,
     NoOfficer,
-    OfficerActions,
     VoteState,
 )
 from ballot.office.clock import now_ms
@@ -35,13 +34,13 @@ from ballot.report.action_words import ACTION_WORDS
 from ballot.report.names import candidate_names, visible
 from ballot.report.sentences import answer
 from ballot.report.shares import members_sentence
-from ballot.web.base.access import VOTE_PATH, CheckedOfficer, CheckedVote, SignedInOfficer
+from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import NO_NUMBER, ButtonForm, as_struct, form_data, post_form
 from ballot.web.base.jobs import CountError
 from ballot.web.base.responses import go
 from ballot.web.office.buttons import COMMAND_OF_BUTTON, action_form
-from ballot.web.office.context import Office
+from ballot.web.office.context import Office, Visit
 from ballot.web.office.home import steps
 from ballot.web.office.seal_page import seal, seal_page
 from ballot.web.office.vote_trouble import broken_rules, changed_key, envelope_news
@@ -71,25 +70,21 @@ class VoteForm(ButtonForm, frozen=True):
     shown: str = ""
 
 
-async def _sealed(
-    office: Office, counts: Counts, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
-) -> Response[Any]:
-    async with office.elections(officer.token) as elections:
-        view, members = await office.changes(elections, vote).look()
+async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[Any]:
+    office, vote = visit.office, visit.vote
+    view, members = await visit.look()
     valid = [member for member in members if member.code]
     voted = sum(view.has_voted(member.code) for member in valid)
     zone = vote.whole.time_zone
     officers = {each.name for each in view.any_officers}
-    waiting = _waiting(office, officer, vote, view, members)
+    waiting = _waiting(visit, view, members)
     history, broken, key_problem = await asyncio.gather(
         vote_history(office.reader, vote.sealed),
         broken_rules(office, counts, vote),
         changed_key(office, vote, view),
     )
-    return office.vote_page(
+    return visit.page(
         "office_vote.html",
-        officer,
-        vote,
         state=view.status if view.complete else "incomplete",
         steps=steps(STEP_OF[view.status] if view.complete else 2),
         seen=view.seen,
@@ -104,7 +99,7 @@ async def _sealed(
         waiting=waiting,
         asked=[action for action, kind in ASKED_WITH.items() if view.waits(kind)],
         buttons=BUTTONS,
-        told=_told(office, vote, view, officer) if any(each.own for each in waiting) else "",
+        told=_told(visit, view) if any(each.own for each in waiting) else "",
         two=view.needs_two,
         officers=officers,
         of_some=sorted(officers - {*view.officers}),
@@ -112,7 +107,7 @@ async def _sealed(
         away=await _away(office, vote),
         history=history,
         no_history=say(NO_HISTORY) if history is None else "",
-        box=_entered_box(office, officer, vote, view),
+        box=_entered_box(visit, view),
         invited=office.store.has_mail(vote.key, "invitation"),
         candidates=_candidates(vote, view),
         can_use_paper=not conflict({"shares": vote.whole.by_share, "paper ballots": True}),
@@ -127,46 +122,37 @@ async def _sealed(
     )
 
 
-def _waiting(
-    office: Office,
-    officer: SignedInOfficer,
-    vote: StoredVote,
-    view: VoteState,
-    members: Sequence[Member],
-) -> list[Waiting]:
+def _waiting(visit: Visit, view: VoteState, members: Sequence[Member]) -> list[Waiting]:
     """Returns the requests as the page shows them. `_answer` compares forms with the same."""
+    vote = visit.vote
     named = {k: with_names(each, view.questions[k].candidates) for k, each in vote.sealed.items()}
     return waiting_requests(
         view,
         members,
-        officer,
+        visit.officer,
         vote.whole.time_zone,
         now_ms(),
         vote.hashes,
         named,
-        officers=office.store.officers(),
+        officers=visit.store.officers(),
         mailings=vote.mailings,
     )
 
 
-def _entered_box(
-    office: Office, officer: SignedInOfficer, vote: StoredVote, view: VoteState
-) -> list[str]:
+def _entered_box(visit: Visit, view: VoteState) -> list[str]:
     """Returns the numbers of the box that this officer has entered, unless it was declined."""
-    waits = any(
-        isinstance(each.gist, CountSlips) and each.gist.actor == officer.name
-        for each in view.requests
-    )
+    vote, name = visit.vote, visit.officer.name
+    waits = any(isinstance(r.gist, CountSlips) and r.gist.actor == name for r in view.requests)
     if not waits and not any(each.slips.counted_at for each in view.questions.values()):
         return []
-    numbers = office.boxes.numbers(vote.key, officer.name)
+    numbers = visit.office.boxes.numbers(vote.key, name)
     return [box_line(key, number, vote.sealed) for key, number in numbers.items()]
 
 
-def _told(office: Office, vote: StoredVote, view: VoteState, officer: SignedInOfficer) -> str:
+def _told(visit: Visit, view: VoteState) -> str:
     """Says which other officers learn of a request, and whom this one must tell."""
-    found, said = told(office.store, vote, view, officer.name), []
-    if office.mail is None and (others := sorted(found.by_mail + found.not_yet)):
+    found, said = told(visit.store, visit.vote, view, visit.officer.name), []
+    if visit.office.mail is None and (others := sorted(found.by_mail + found.not_yet)):
         names = listing(map(visible, others))
         return say("This site sends no mails. Tell {names} that you have asked.", names=names)
     if found.by_mail:
@@ -209,7 +195,7 @@ async def _ties(office: Office, counts: Counts, vote: StoredVote, view: VoteStat
     for key, sealed in vote.sealed.items():
         if sealed.contest.rules.tie != "officers" or view.questions[key].status != "closed":
             continue
-        known = await office.reader.election(key)
+        known = office.reader.election(key)
         if known is None or not known.has_result:
             continue
         title = "" if sealed.title == vote.paper.title else sealed.title
@@ -269,20 +255,16 @@ async def _away(office: Office, vote: StoredVote) -> list[str]:
 # ------------------------------------------------------------ the page
 
 
-async def _show(
-    office: Office, counts: Counts, officer: SignedInOfficer, vote: StoredVote, problem: str = ""
-) -> Response[Any]:
+async def _show(visit: Visit, counts: Counts, problem: str = "") -> Response[Any]:
     """Returns the page of a vote, with a problem if there is one."""
-    if not vote.sealed:
-        return await seal_page(office, officer, vote, problem)
+    if not visit.vote.sealed:
+        return await seal_page(visit, problem)
     try:
-        return await _sealed(office, counts, officer, vote, problem)
+        return await _sealed(visit, counts, problem)
     except OfficeError as error:
-        has_ballots = any(member.voted_at for member in office.store.members(vote.key))
-        return office.vote_page(
+        has_ballots = any(member.voted_at for member in visit.store.members(visit.vote.key))
+        return visit.page(
             "office_message.html",
-            officer,
-            vote,
             status=503,
             text=str(error),
             problem=problem,
@@ -293,66 +275,55 @@ async def _show(
 
 @get(VOTE_PATH, include_in_schema=False)
 async def vote_page(
-    office: NamedDependency[Office],
-    counts: NamedDependency[Counts],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
-    read: FromQuery[str] = "",
+    visit: NamedDependency[Visit], counts: NamedDependency[Counts], read: FromQuery[str] = ""
 ) -> Response[Any]:
     """The state of the vote, and the next step. `read`: the revision of the list just checked."""
-    if read and (vote.sealed or whole_number(read) == vote.revision):
-        return go(f"/office/{vote.key}")
-    return await _show(office, counts, officer, vote, say(LOOK_AGAIN) if read else "")
+    if read and (visit.vote.sealed or whole_number(read) == visit.vote.revision):
+        return visit.go()
+    return await _show(visit, counts, say(LOOK_AGAIN) if read else "")
 
 
 @post_form(VOTE_PATH, None)
 async def vote_form(
-    request: Request[Any, Any, Any],
-    office: NamedDependency[Office],
-    counts: NamedDependency[Counts],
-    officer: CheckedOfficer,
-    vote: CheckedVote,
+    request: Request[Any, Any, Any], visit: NamedDependency[Visit], counts: NamedDependency[Counts]
 ) -> Response[Any]:
     """Carries out what a button says."""
     sent = await form_data(request)
-    vote, form = office.vote(vote.key), as_struct(VoteForm, sent)  # as it is after the wait
+    visit = visit.renewed()  # after the wait for the form
+    vote, form = visit.vote, as_struct(VoteForm, sent)
     try:
         if form.action == "seal":
-            await seal(office, officer, vote, form.revision)
+            await seal(visit, form.revision)
         elif form.action == "delete" and not vote.sealed:
-            office.store.delete(vote.key)
+            visit.store.delete(vote.key)
             return go("/office")
         elif not vote.sealed:
             raise OfficeError(say("This vote is not sealed yet."))
+        elif form.action in ("confirm", "decline"):
+            await _answer(visit, form)
         else:
-            async with office.elections(officer.token) as elections:
-                if form.action in ("confirm", "decline"):
-                    await _answer(office, officer, elections, vote, form)
-                else:
-                    actions = OfficerActions(elections, vote, office.can_read)
-                    await action_form(sent).send(actions, vote, office.store.officers())
+            async with visit.actions() as actions:
+                await action_form(sent).send(actions, vote, visit.store.officers())
     except OfficeError as error:
-        return await _show(office, counts, officer, office.vote(vote.key), str(error))
-    return go(f"/office/{vote.key}")
+        return await _show(visit.renewed(), counts, str(error))
+    return visit.go()
 
 
-async def _answer(
-    office: Office, officer: SignedInOfficer, elections: Elections, vote: StoredVote, form: VoteForm
-) -> None:
+async def _answer(visit: Visit, form: VoteForm) -> None:
     """Agrees to what the page has shown of a request, or declines it. Raises OfficeError."""
-    view, members = await office.changes(elections, vote).look()
-    waiting = _waiting(office, officer, office.vote(vote.key), view, members)
+    view, members = await visit.look()
+    waiting = _waiting(visit.renewed(), view, members)
     agrees = form.action == "confirm"
     found = as_shown(waiting, form.id, form.shown, agrees=agrees)
     if not found:
         raise OfficeError(say(LOOK_AGAIN))
-    actions = OfficerActions(elections, vote)
-    if not agrees:
-        await actions.decline([each.request for each in found], form.seen)
-    elif found[0].problem:
+    if agrees and found[0].problem:
         raise OfficeError(found[0].problem)
-    else:
-        await actions.confirm(found[0].request, form.seen)
+    async with visit.actions() as actions:
+        if agrees:
+            await actions.confirm(found[0].request, form.seen)
+        else:
+            await actions.decline([each.request for each in found], form.seen)
 
 
 ROUTES = (vote_page, vote_form)

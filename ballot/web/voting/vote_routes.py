@@ -40,7 +40,7 @@ async def find_vote(
     """Returns the questions of a paper, or why nobody can vote on them now."""
     paper = reader.paper(key)
     keys = paper.questions if paper is not None else (key,)
-    found = [known for each in keys if (known := await reader.election(each)) is not None]
+    found = [*filter(None, map(reader.election, keys))]
     unread = len(found) < len(keys) and any(map(reader.has_unread, keys))
     if unread or reader.may_be_contested(key) or not (found or reader.connected):
         raise ServiceUnavailableException(NOT_CONNECTED)  # browsers send the ballot again

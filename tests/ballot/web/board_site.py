@@ -172,7 +172,7 @@ def board_site(folder, officers=("Ann", "Bob", "Cat"), questions=QUESTIONS, *, c
         figures = ledger.projections.figures()
         return KnownElection(key, RECORD, ledger.election.definition, figures, read_at=math.inf)
 
-    async def election(reader, key):
+    def election(reader, key):
         return known(reader, key)
 
     async def result(counts, known):

@@ -44,7 +44,7 @@ class StillReader(ClusterReader):
     async def run(self) -> None:
         await asyncio.Event().wait()
 
-    async def election(self, key: str) -> KnownElection | None:
+    def election(self, key: str) -> KnownElection | None:
         return self._known.get(key)
 
     async def history(self, key: str) -> list[Change]:

@@ -75,16 +75,13 @@ def let_it_fail(status: str, patch: pytest.MonkeyPatch) -> None:
             raise cause
         return cause
 
-    async def find_later(*_: object) -> Any:
-        return find()
-
     patch.setattr(Feed, "subscribe", find)
     if status != "503":
         patch.setattr(
             ClusterReader, "connected", property(lambda _: True, lambda *_: None), raising=False
         )
         patch.setattr(ClusterReader, "elections", find)
-        patch.setattr(ClusterReader, "election", find_later)
+        patch.setattr(ClusterReader, "election", find)
         patch.setattr(ClusterReader, "paper", lambda *_: None)
 
 

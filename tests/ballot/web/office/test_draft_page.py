@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -32,6 +31,7 @@ pytest.importorskip("litestar")
 
 from litestar.testing import TestClient
 
+from ballot.office.member_changes import MemberChanges
 from ballot.web.app import application
 from ballot.web.office.buttons import ActionForm, ClosingTimeForm
 from ballot.web.office.context import Office
@@ -204,7 +204,7 @@ def test_the_page_of_a_sealed_vote_offers_what_is_possible(site, monkeypatch, st
         return []
 
     monkeypatch.setattr(office, "ask", lambda *_: look())
-    monkeypatch.setattr(office, "changes", lambda *_: SimpleNamespace(look=look))
+    monkeypatch.setattr(MemberChanges, "look", lambda _: look())
     monkeypatch.setattr(office.reader, "history", history)
     page = client.get(f"/office/{KEY}").text
     is_open = status == "open"

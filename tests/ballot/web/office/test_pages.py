@@ -40,10 +40,11 @@ pytest.importorskip("litestar")
 
 from litestar.testing import TestClient
 
+from ballot.office.member_changes import MemberChanges
 from ballot.web.app import application
-from ballot.web.office import backup_page, mail_pages, members_page
+from ballot.web.office import backup_page, context, mail_pages, members_page
 from ballot.web.office.buttons import OfficersForm
-from ballot.web.office.context import Office
+from ballot.web.office.context import Office, Visit
 
 TOKEN = "Ann's token"
 
@@ -78,11 +79,11 @@ def test_a_backup_is_reported_if_the_vote_is_sealed_while_the_form_arrives(site,
         office.store.save(sample_vote())
         return {"passphrase": ["a long passphrase"]}
 
-    async def report(officer, vote, members, *, locked):
-        reported.append((officer.name, members, locked))
+    async def report(visit, members, *, locked):
+        reported.append((visit.officer.name, members, locked))
 
     monkeypatch.setattr(forms, "form_data", form_data)
-    monkeypatch.setattr(office, "report_download", report)
+    monkeypatch.setattr(Visit, "report_download", report)
     assert client.post(f"/office/{KEY}/backup").status_code == 200
     assert reported == [("Ann", 2, True)]
 
@@ -196,7 +197,7 @@ def test_lines_that_are_refused_can_be_corrected(site, monkeypatch):
     async def look():
         return view, office.store.members(KEY)
 
-    monkeypatch.setattr(office, "changes", lambda *_: SimpleNamespace(look=look))
+    monkeypatch.setattr(MemberChanges, "look", lambda _: look())
     form = {"action": "add", "text": text, "reason": "She is new", "id": "01" * 16}
     page = client.post(path, data=form).text
     assert "Line 2" in page and f"\n{html.escape(text)}</textarea>" in page
@@ -258,10 +259,10 @@ def test_the_table_of_links_is_a_workbook(site, monkeypatch, tmp_path):
     """Excel shows a CSV file as one column in countries that write semicolons."""
     client, office = site
 
-    async def report(officer, vote, members):
+    async def report(visit, members):
         pass
 
-    monkeypatch.setattr(office, "report_download", report)
+    monkeypatch.setattr(Visit, "report_download", report)
     office.store.save(sample_vote())
     office.store.save_members(KEY, [member(1, "Zoë <&> \u202e"), member(2, "=1+1")])
     answer = client.post(f"/office/{KEY}/links", data={"who": "all", "form": "workbook"})
@@ -280,10 +281,10 @@ def test_the_table_of_links_is_a_workbook(site, monkeypatch, tmp_path):
 def test_each_letter_is_a_sheet_of_its_own(site, monkeypatch):
     client, office = site
 
-    async def report(officer, vote, members):
+    async def report(visit, members):
         pass
 
-    monkeypatch.setattr(office, "report_download", report)
+    monkeypatch.setattr(Visit, "report_download", report)
     office.store.save(sample_vote())
     office.store.save_members(KEY, [member(number, f"Zoe {number}") for number in range(1, 6)])
     answer = client.post(f"/office/{KEY}/links", data={"who": "all", "form": "letters"})
@@ -427,7 +428,7 @@ def test_a_run_off_has_only_the_tied_candidates(site, monkeypatch):
     known = KnownElection(KEY, None, sealed[KEY], Figures("closed"))
     ballots = {chosen("v", "a"): 3, chosen("v", "b"): 2, chosen("v", "c"): 2, chosen("v", "d"): 1}
 
-    async def election(reader, key):
+    def election(reader, key):
         return known
 
     async def result(counts, known):
@@ -510,7 +511,7 @@ def mail_page(site, monkeypatch):
 
     monkeypatch.setattr(office, "ask", cluster.ask)
     monkeypatch.setattr(mail_pages, "_can_record", can_record)
-    monkeypatch.setattr(mail_pages, "OfficerActions", lambda *_: cluster)
+    monkeypatch.setattr(context, "OfficerActions", lambda *_: cluster)
 
     def send(text):
         subject = TEMPLATES["reminder"].subject
@@ -572,10 +573,10 @@ def test_the_history_counts_all_members_whose_links_the_mails_show(site, monkeyp
     office.store.add_mails([sample])
     reported = []
 
-    async def report(officer, vote, members):
+    async def report(visit, members):
         reported.append(members)
 
-    monkeypatch.setattr(office, "report_download", report)
+    monkeypatch.setattr(Visit, "report_download", report)
     page = client.post("/office/outbox", data={"key": KEY}).text
     assert all(each.code in page for each in family) and reported == [3]
 
@@ -598,7 +599,7 @@ def test_officers_learn_who_can_vote_beside_those_on_paper(site, monkeypatch, cl
     async def look():
         return VoteState({KEY: status}, {}), []
 
-    monkeypatch.setattr(office, "changes", lambda *_: SimpleNamespace(look=look))
+    monkeypatch.setattr(MemberChanges, "look", lambda _: look())
     page = client.get(f"/office/{KEY}/slips").text
     assert "1 member votes on paper." in page
     assert ("All others can vote with their link" in page) is can_vote

@@ -43,7 +43,7 @@ def test_all_pages_refuse_an_address_that_two_votes_claim(key):
 
 def test_a_site_that_has_not_read_the_real_vote_shows_no_other():
     class Late(StillReader):
-        async def election(self, key):
+        def election(self, key):
             return found if (found := self.known(key)) and found.definition else None
 
     with running(
