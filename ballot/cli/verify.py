@@ -28,8 +28,7 @@ from ballot.report.names import candidate_names, printable
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import STATUS_WORDS, Status, difference
 from ballot.report.shares import in_votes
-from ballot.web.base.api_types import Basis
-from ballot.web.base.signatures import (
+from ballot.web.audit.signatures import (
     SignedCount,
     SignedCounts,
     basis_of,
@@ -37,6 +36,7 @@ from ballot.web.base.signatures import (
     hash_of,
     signatures_fit,
 )
+from ballot.web.base.api_types import Basis
 
 SIGNATURES_MIN = 3
 """Communities that must have signed the same result. One of the four may be missing."""

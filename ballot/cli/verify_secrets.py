@@ -16,7 +16,7 @@ from ballot.files.dataset import Dataset
 from ballot.files.export.opening_proof import OpeningProof, ProofError, check_proof
 from ballot.files.export.voter_lines import VoterLine, decode_voters, voters_fault
 from ballot.i18n.numbers import count, listing
-from ballot.web.base.signatures import SignedCount, SignedCounts
+from ballot.web.audit.signatures import SignedCount, SignedCounts
 
 UNSIGNED = "Nobody has signed these changes: compare them with the history of the vote."
 

@@ -18,9 +18,9 @@ from ballot.cluster.sites import installed
 from ballot.cluster.topology import parse_node
 
 if TYPE_CHECKING:
+    from ballot.web.audit.signatures import Signer
     from ballot.web.base.cluster_reader import ClusterReader
     from ballot.web.base.office_process import OfficeProcess
-    from ballot.web.base.signatures import Signer
     from ballot.web.secret.opener import Opener
 
 CONNECTIONS_WAITING_MAX = 128
@@ -118,7 +118,7 @@ def _office(file: NodeFile, community: str) -> OfficeProcess:
 
 def _signer(file: NodeFile, community: str) -> Signer:
     """Returns the key of this community. Without a writable folder, the site signs nothing."""
-    from ballot.web.base.signatures import KeyProblem, Signer, load_signer
+    from ballot.web.audit.signatures import KeyProblem, Signer, load_signer
 
     try:
         return load_signer(Path(file.disk_dir), community)

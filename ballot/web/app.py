@@ -23,6 +23,7 @@ import otp
 from ballot.i18n.language import ENGLISH, language, languages, later, say, use
 from ballot.office.database import OfficeError
 from ballot.report.html import Site
+from ballot.web.audit.signatures import Signer
 from ballot.web.base.access import NotAdmitted, NotSignedIn, check_access, checked_officer
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.fresh import FreshReads, noting
@@ -30,7 +31,6 @@ from ballot.web.base.guard import BODY_BYTES_MAX, Guard
 from ballot.web.base.lookup import SCHEMA, find
 from ballot.web.base.office_process import OfficeProcess
 from ballot.web.base.responses import html, message_page
-from ballot.web.base.signatures import Signer
 from ballot.web.map import TEMPLATES as MAP_TEMPLATES
 from ballot.web.map.watcher import Maps
 from ballot.web.office import TEMPLATES as OFFICE_TEMPLATES

@@ -101,7 +101,7 @@ class Count(msgspec.Struct, frozen=True):
     - hash: of the result, as canonical JSON. Equal results have equal hashes
     - at: the time, in seconds since 1970
     - signature: by the key of the community (Ed25519), over these fields and the key and status of
-      the election: see `ballot.web.base.signatures`. Without a key, both are missing
+      the election: see `ballot.web.audit.signatures`. Without a key, both are missing
 
     Other sites send counts, so all fields have limits.
     """

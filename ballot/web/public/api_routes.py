@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from ballot.files.formats.writers import OtherFormat, ballots_blt
 from ballot.web.audit.log_jobs import LogIsBroken
+from ballot.web.audit.signatures import Signer
 from ballot.web.base.api_types import (
     Community,
     ElectionDetails,
@@ -32,7 +33,6 @@ from ballot.web.base.api_types import (
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE, After, details_of, questions_of
 from ballot.web.base.responses import NOT_CONNECTED, download
-from ballot.web.base.signatures import Signer
 from ballot.web.base.streams import EventStream, client_address
 from ballot.web.map.map_state import MapState
 from ballot.web.map.watcher import Maps, state_of

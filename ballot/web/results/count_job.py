@@ -29,9 +29,9 @@ from ballot.report.sentences import difference, result_status
 from ballot.report.shares import PublicResult, has_public_figures, public_result
 from ballot.report.tables import result_csv
 from ballot.web.audit.audited_log import AuditedLog, CopyError
+from ballot.web.audit.signatures import SignedCount, basis_of, hash_of
 from ballot.web.base import TEMPLATES, api_types
 from ballot.web.base.in_job import JobError
-from ballot.web.base.signatures import SignedCount, basis_of, hash_of
 
 DIFFERENT_MAX = 100_000
 """Different ballots that a site passes on. More need `ballot export`."""

@@ -23,13 +23,13 @@ from ballot.report.shares import PublicResult
 from ballot.report.stages import AFTER_CLOSE, STAGES
 from ballot.web.audit.findings import Audits
 from ballot.web.audit.log_jobs import run_nearest
+from ballot.web.audit.signatures import SignedCount, Signer
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Basis, Broken, Count
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
 from ballot.web.base.fresh import page_timeout
 from ballot.web.base.in_job import JobError
 from ballot.web.base.jobs import CountError, SharedWork
-from ballot.web.base.signatures import SignedCount, Signer
 from ballot.web.results.count_job import (
     Counted,
     PublicAnswer,

@@ -19,8 +19,8 @@ from ballot.files.export.voter_lines import encode_voters, voter_lines
 from ballot.files.formats.writers import ballots_blt, ballots_csv
 from ballot.report.names import candidate_names, printable
 from ballot.web.audit.audited_log import AuditedLog
+from ballot.web.audit.signatures import SignedCount, SignedCounts
 from ballot.web.base.in_job import JobError
-from ballot.web.base.signatures import SignedCount, SignedCounts
 from ballot.web.results.count_job import DIFFERENT_MAX, result_of_log
 
 BallotFile: TypeAlias = Literal["ballots.csv", "ballots.blt", "export.zip"]

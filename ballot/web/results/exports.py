@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ballot.web.audit.log_jobs import run_nearest
+from ballot.web.audit.signatures import SignedCount, signatures_fit
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import SharedWork
-from ballot.web.base.signatures import SignedCount, signatures_fit
 from ballot.web.results.counts import Counts, Published, result_of
 from ballot.web.results.export_job import BallotFile, ballot_file
 from ballot.web.results.other_sites import OtherSites

@@ -22,11 +22,11 @@ from ballot.i18n.local_time import time_of_day
 from ballot.i18n.numbers import listing
 from ballot.report.result_page import SiteCount
 from ballot.web.audit.log_jobs import LogIsBroken
+from ballot.web.audit.signatures import SignedCount, signatures_fit
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
 from ballot.web.base.in_job import JobError
 from ballot.web.base.jobs import CountError, SharedWork
-from ballot.web.base.signatures import SignedCount, signatures_fit
 from ballot.web.results.count_job import compare_results
 from ballot.web.results.counts import Published
 

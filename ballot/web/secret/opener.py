@@ -57,9 +57,9 @@ from ballot.i18n.language import later, say
 from ballot.office.communities import other_key
 from ballot.web.audit.audited_log import Audited
 from ballot.web.audit.log_jobs import LogIsBroken, audited, broken_text, run_nearest
+from ballot.web.audit.signatures import Signer
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own, opening_of
 from ballot.web.base.jobs import CountError
-from ballot.web.base.signatures import Signer
 from ballot.web.secret.key_file import (
     DEFINITION,
     KeyFile,

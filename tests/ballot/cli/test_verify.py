@@ -30,8 +30,7 @@ from ballot.election.state import Status
 from ballot.files.dataset import exported
 from ballot.files.export.folder import encoded
 from ballot.i18n.numbers import listing
-from ballot.web.base.api_types import Count
-from ballot.web.base.signatures import (
+from ballot.web.audit.signatures import (
     SignedCount,
     SignedCounts,
     Signer,
@@ -39,6 +38,7 @@ from ballot.web.base.signatures import (
     hash_of,
     load_signer,
 )
+from ballot.web.base.api_types import Count
 from ballot.web.results.export_job import zipped
 from tests.ballot.samples import contest, definition, ranked
 

@@ -19,8 +19,8 @@ from ballot.files.dataset import exported
 from ballot.files.export.folder import encoded
 from ballot.files.export.opening_proof import opening_proof
 from ballot.files.export.voter_lines import encode_voters, voter_lines
+from ballot.web.audit.signatures import SignedCount, SignedCounts, Signer, basis_of, hash_of
 from ballot.web.base.api_types import Count
-from ballot.web.base.signatures import SignedCount, SignedCounts, Signer, basis_of, hash_of
 from ballot.web.results.export_job import zipped
 from tests.ballot.samples import KEY, ranked
 from tests.ballot.secret import CODES, NAMES, Vote, signer

@@ -15,7 +15,7 @@ pytest.importorskip("litestar")
 
 from ballot.election import messages as m
 from ballot.election.envelopes import short_number
-from ballot.web.base.signatures import SignedCount
+from ballot.web.audit.signatures import SignedCount
 from ballot.web.results.export_job import ballot_file
 from ballot.web.secret import open_job
 from tests.ballot.cli.test_verify_secrets import verify

@@ -20,10 +20,10 @@ from ballot.election.projections import Figures
 from ballot.replication.messages import batch, entry_after
 from ballot.web.audit import audited_log, log_jobs
 from ballot.web.audit.log_jobs import LogIsBroken
+from ballot.web.audit.signatures import Signer
 from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.jobs import CountError
-from ballot.web.base.signatures import Signer
 from ballot.web.results.count_job import Counted
 from ballot.web.results.counts import Counts
 from ballot.web.secret import opener

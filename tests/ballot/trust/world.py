@@ -35,10 +35,10 @@ from ballot.report.history import history_lines
 from ballot.requests import Projected
 from ballot.web.audit import audited_log
 from ballot.web.audit.log_jobs import run_nearest
+from ballot.web.audit.signatures import Signer
 from ballot.web.base import jobs
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.in_job import JobEnded, JobError
-from ballot.web.base.signatures import Signer
 from ballot.web.results import count_job
 from ballot.web.secret import key_file, open_job, opener
 from ballot.web.secret.key_file import TABLE, KeyFile

@@ -22,9 +22,9 @@ from ballot.cluster.embedded import READY, Cluster
 from ballot.cluster.sites import Sites
 from ballot.office.database import OfficeStore, office_file
 from ballot.web.app import application
+from ballot.web.audit.signatures import load_signer
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.server import serving
-from ballot.web.base.signatures import load_signer
 from ballot.web.base.site_node import NODE
 from ballot.web.office.context import Office
 from ballot.web.secret.key_file import KeyFile, keys_file

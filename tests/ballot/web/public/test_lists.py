@@ -12,12 +12,12 @@ import pytest
 from ballot.election.projections import Figures
 from ballot.replication.messages import Record
 from ballot.web.audit.audited_log import CopyError, LogCopy
+from ballot.web.audit.signatures import Signer
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import CountError
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE
-from ballot.web.base.signatures import Signer
 from ballot.web.results.count_job import Counted, counted
 from ballot.web.results.counts import AHEAD_MAX, Counts
 from tests.ballot.report.results import motion, runoff

@@ -27,8 +27,8 @@ from ballot.election.messages import (
 from ballot.election.state import Election
 from ballot.report.minutes import question
 from ballot.report.shares import ONLY_OFFICERS
+from ballot.web.audit.signatures import basis_of, hash_of
 from ballot.web.base import api_types
-from ballot.web.base.signatures import basis_of, hash_of
 from ballot.web.results.count_job import counted
 from tests.ballot.samples import KEY, accept, chosen, command, definition
 

@@ -19,9 +19,9 @@ pytest.importorskip("litestar")
 from typing import Any
 
 from ballot.web.audit.audited_log import LogCopy
+from ballot.web.audit.signatures import hash_of
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
-from ballot.web.base.signatures import hash_of
 from ballot.web.results.count_job import Counted, counted
 from ballot.web.results.export_job import ballot_file
 from tests.ballot.report import results

@@ -24,9 +24,9 @@ from ballot.report.result_page import SiteCount
 from ballot.report.sentences import difference
 from ballot.web.audit import findings
 from ballot.web.audit.audited_log import BrokenLog, with_log
+from ballot.web.audit.signatures import SignedCount, Signer, hash_of, load_signer
 from ballot.web.base import api_types, jobs
 from ballot.web.base.api_types import Basis
-from ballot.web.base.signatures import SignedCount, Signer, hash_of, load_signer
 from ballot.web.results import other_sites as marks
 from ballot.web.results.count_job import counted
 from ballot.web.results.counts import Published

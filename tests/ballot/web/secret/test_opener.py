@@ -32,10 +32,10 @@ from ballot.office.clock import now_ms
 from ballot.replication.messages import START, Record, batch, entry_after
 from ballot.requests import LogPart, Projected
 from ballot.web.audit import audited_log
+from ballot.web.audit.signatures import Signer
 from ballot.web.base import jobs
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.in_job import JobError
-from ballot.web.base.signatures import Signer
 from ballot.web.secret import open_job, opener
 from ballot.web.secret.key_file import KeyFile, keys_file
 from ballot.web.secret.open_job import Opened

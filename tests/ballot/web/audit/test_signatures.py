@@ -19,8 +19,7 @@ from ballot.election.messages import Choice
 from ballot.election.validation import KIND_OF_METHOD, NOT_TALLIED, choice_fault
 from ballot.files.dataset import exported
 from ballot.files.export.folder import load, save
-from ballot.web.base.api_types import Basis, Count
-from ballot.web.base.signatures import (
+from ballot.web.audit.signatures import (
     KeyProblem,
     SignedCount,
     basis_of,
@@ -30,6 +29,7 @@ from ballot.web.base.signatures import (
     load_signer,
     signatures_fit,
 )
+from ballot.web.base.api_types import Basis, Count
 from ballot.web.results.counts import Published
 from ballot.web.results.exports import signed_counts
 from tests.ballot.samples import chosen, contest, definition, ranked
