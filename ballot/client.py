@@ -14,8 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from types import TracebackType
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -97,6 +96,7 @@ class CommandTimeout(otp.OtpError, TimeoutError):
         )
 
 
+T = TypeVar("T")
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -154,12 +154,7 @@ class Elections:
     async def __aenter__(self) -> Elections:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        tb: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -287,6 +282,10 @@ class Elections:
     async def _ask(self, to: otp.Via | str, request: Any, node: int, seconds: float) -> Any:
         return await self._client(node).call(to, request, timeout=seconds)
 
+    async def _ask_once(self, to: str, request: otp.Request[T]) -> T:
+        """Makes one attempt, through the next node."""
+        return await self._client(self._next_node()).call(to, request, timeout=ATTEMPT_SECONDS)
+
     async def _retry(
         self, key: str, attempt: Callable[[int, float], Awaitable[Any]], timeout: float
     ) -> Any:
@@ -368,9 +367,7 @@ class Elections:
 
     async def copy(self, key: str, node: str) -> CopyStatus:
         """The status of one copy. Makes one attempt and raises like `otp.AsyncClient.call`."""
-        address = copy_address(key, node)
-        client = self._client(self._next_node())
-        return await client.call(address, GetCopy(key), timeout=ATTEMPT_SECONDS)
+        return await self._ask_once(copy_address(key, node), GetCopy(key))
 
     async def read_copy(
         self, key: str, node: str, name: str = SUMMARY, bytes_max: int = 0
@@ -379,9 +376,8 @@ class Elections:
 
         It names no position that it has seen: a copy that lacks it would ask the writer.
         """
-        client = self._client(self._next_node())
         request = GetProjection(key, name, 0, bytes_max)
-        answer = await client.call(copy_address(key, node), request, timeout=ATTEMPT_SECONDS)
+        answer = await self._ask_once(copy_address(key, node), request)
         return answer if isinstance(answer, Projected) else None
 
     async def figures(self, key: str, node: str) -> Figures | None:
@@ -394,32 +390,24 @@ class Elections:
 
         It is empty without a ballot, and None if the copy does not have the whole log now.
         """
-        client = self._client(self._next_node())
-        request = GetPresent(key, voter)
-        answer = await client.call(copy_address(key, node), request, timeout=ATTEMPT_SECONDS)
+        answer = await self._ask_once(copy_address(key, node), GetPresent(key, voter))
         return answer.value if isinstance(answer, Projected) else None
 
     async def log_part(self, key: str, node: str, after: int) -> LogPart:
         """Committed log entries after a position, from one follower. Raises like `copy`."""
-        address = copy_address(key, node)
-        client = self._client(self._next_node())
-        return await client.call(address, GetLog(key, after), timeout=ATTEMPT_SECONDS)
+        return await self._ask_once(copy_address(key, node), GetLog(key, after))
 
     async def changes(self, since: int, *, noticed: bool = True) -> Changes:
         """The records that changed after a version. Raises like `copy`.
 
         With `noticed`, only those that a node has noticed, which spares the record store.
         """
-        client = self._client(self._next_node())
-        request = GetChanges(since, noticed)
-        return await client.call(COORDINATION, request, timeout=ATTEMPT_SECONDS)
+        return await self._ask_once(COORDINATION, GetChanges(since, noticed))
 
     async def node_info(self, node: str) -> NodeInfo | None:
         """The abilities of a node, or None for an older version. Raises like `copy`."""
-        client = self._client(self._next_node())
         try:
-            request = GetNodeInfo()
-            info = await client.call(f"{MANAGER}@{node}", request, timeout=ATTEMPT_SECONDS)
+            info = await self._ask_once(f"{MANAGER}@{node}", GetNodeInfo())
             assert isinstance(info, NodeInfo)
             return info
         except otp.Undecodable:

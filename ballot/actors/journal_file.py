@@ -115,15 +115,9 @@ class JournalFile:
     @contextmanager
     def transaction(self) -> Iterator[None]:
         """Makes all changes in a `with` block together."""
-        with self._convert_errors():
+        with self._convert_errors(), self._db:  # it commits, or rolls back
             self._db.execute("BEGIN IMMEDIATE")
-            try:
-                yield
-                self._db.execute("COMMIT")
-            except BaseException:
-                if self._db.in_transaction:  # SQLite itself rolls back when the disk is full
-                    self._db.execute("ROLLBACK")
-                raise
+            yield
 
     def add(self, key: str, first: int, entries: Sequence[bytes]) -> None:
         """Adds encoded entries after the last one. `first` is their first position."""

@@ -63,9 +63,6 @@ class CommandIndex:
         self._places: dict[bytes, int] = {}  # command id -> place of the first event with it
         self._others: dict[tuple[str, bytes], int] = {}  # the same id, used by another actor
 
-    def __len__(self) -> int:
-        return len(self._places) + len(self._others)
-
     def __contains__(self, command_id: bytes) -> bool:
         """Returns whether any actor has used this command id."""
         return command_id in self._places

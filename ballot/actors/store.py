@@ -12,6 +12,7 @@ import os
 import shutil
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from hashlib import sha256
 from typing import Final, NoReturn
 
@@ -126,22 +127,19 @@ class Store:
         map_bytes: int = MAP_BYTES,
     ) -> None:
         self.path = os.path.abspath(directory)
-        if not os.path.exists(self._data):
-            _check_free_bytes(self.path, free_bytes_min)
+        if not os.path.exists(self._data) and (free := _free_bytes(self.path)) < free_bytes_min:
+            problem = f"{free} bytes are free, {free_bytes_min} are needed"
+            raise StoreError(self.path, problem, f"enlarge it: {_REMEDY}")
         self._lock = self._acquire_lock()
-        try:
+        with ExitStack() as on_error:
+            on_error.callback(os.close, self._lock)
             self._map_bytes = max(map_bytes, _file_bytes(self._data))
             self._env = self._open()
-            try:
-                self._state = self._load(key)
-                if self._truncated:
-                    self.verify()
-            except BaseException:
-                self._env.close()
-                raise
-        except BaseException:
-            os.close(self._lock)
-            raise
+            on_error.callback(self._env.close)
+            self._state = self._load(key)
+            if self._truncated:
+                self.verify()
+            on_error.pop_all()
 
     @property
     def _data(self) -> str:
@@ -475,13 +473,4 @@ def _free_bytes(path: str) -> int:
     """Free bytes on the file system of `path`, which may not exist yet."""
     while not os.path.exists(path):
         path = os.path.dirname(path)
-    status = os.statvfs(path)
-    return status.f_bavail * status.f_frsize
-
-
-def _check_free_bytes(path: str, free_bytes_min: int) -> None:
-    free = _free_bytes(path)
-    if free < free_bytes_min:
-        raise StoreError(
-            path, f"{free} bytes are free, {free_bytes_min} are needed", f"enlarge it: {_REMEDY}"
-        )
+    return shutil.disk_usage(path).free

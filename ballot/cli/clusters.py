@@ -16,8 +16,8 @@ from typing import Any
 import msgspec
 
 from ballot.cli import console
+from ballot.cli.command_line import positive_number
 from ballot.cluster import embedded, sites
-from ballot.cluster.certificates import expiry_warning
 from ballot.cluster.coordination import open_records
 from ballot.cluster.embedded import Cluster, running_clusters
 from ballot.cluster.node import (
@@ -25,6 +25,7 @@ from ballot.cluster.node import (
     ClusterError,
     certificate_expires_at,
     check_files,
+    expiry_warning,
     load_node,
     run_node,
     save_node,
@@ -113,8 +114,8 @@ def _add_demo_options(demo: argparse.ArgumentParser) -> None:
     )
     add("--election", type=Path, default=SAMPLE, metavar="DIR", help=text)
     text = "concurrent clients (default 64)"
-    add("--clients", type=_count, default=64, metavar="N", help=text)
-    add("--ballots", type=_count, metavar="N", help="cast only N ballots (default: all)")
+    add("--clients", type=positive_number, default=64, metavar="N", help=text)
+    add("--ballots", type=positive_number, metavar="N", help="cast only N ballots (default: all)")
     text = f"what to kill, in order: any of {', '.join(KILLS)}, or none (default: each once)"
     add("--kills", type=_kills, default=KILLS, metavar="a,b,..", help=text)
     text = "cast ballots slowly until Ctrl-C, while you kill nodes on a map in your browser"
@@ -127,7 +128,7 @@ def _add_demo_options(demo: argparse.ArgumentParser) -> None:
 def _add_cluster_options(parser: argparse.ArgumentParser) -> None:
     add, port = parser.add_argument, embedded.BASE_PORT
     text = f"number of nodes, {EMBEDDED_MIN} to {EMBEDDED_MAX} (default {EMBEDDED_MIN})"
-    add("--nodes", type=_count, default=EMBEDDED_MIN, metavar="N", help=text)
+    add("--nodes", type=positive_number, default=EMBEDDED_MIN, metavar="N", help=text)
     text = (
         "first port on 127.0.0.1; each node has one, and one is for the host "
         f"(default {port}, or the next free ones)"
@@ -144,20 +145,8 @@ def _add_cluster_options(parser: argparse.ArgumentParser) -> None:
 class _FixedPort(argparse.Action):
     """Notes that somebody has chosen the port, so the cluster may not."""
 
-    def __call__(
-        self,
-        parser: argparse.ArgumentParser,
-        namespace: argparse.Namespace,
-        values: Any,
-        option_string: str | None = None,
-    ) -> None:
-        namespace.base_port, namespace.other_ports = values, False
-
-
-def _count(text: str) -> int:
-    if not text.isdecimal() or int(text) < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is not a positive whole number")
-    return int(text)
+    def __call__(self, parser: Any, namespace: Any, port: Any, option: Any = None) -> None:
+        namespace.base_port, namespace.other_ports = port, False
 
 
 def _port(text: str) -> int:

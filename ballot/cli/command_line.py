@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from io import TextIOWrapper
 from typing import NoReturn
 
-EXIT_OK, EXIT_FAILURE, EXIT_USAGE = 0, 1, 2
+EXIT_FAILURE, EXIT_USAGE = 1, 2
 
 COMMANDS = {
     "count": ("count", "count an election from files"),
@@ -124,6 +124,13 @@ def _fail(error: object, code: int) -> int:
     text = "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in str(error))
     print(f"ballot: {text}", file=sys.stderr)
     return code
+
+
+def positive_number(text: str) -> int:
+    """The type of an argument such as `--seats`."""
+    if not text.isdecimal() or len(text) > len("1000000000") or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive whole number")
+    return int(text)
 
 
 class _Parser(argparse.ArgumentParser):

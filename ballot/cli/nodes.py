@@ -223,13 +223,15 @@ async def _remove(session: ConsoleSession, arguments: argparse.Namespace) -> Non
 
 async def _drain(session: ConsoleSession, arguments: argparse.Namespace) -> None:
     node = arguments.node or (load_node(arguments.config).name if arguments.config else "")
+
+    def changed(nodes: ClusterNodes) -> ClusterNodes:
+        drained = {*nodes.drained} - {node} if arguments.undo else {*nodes.drained, node}
+        return replace(nodes, drained=tuple(sorted(drained)))
+
+    await change_nodes(session, node, changed)
     if arguments.undo:
-        await change_nodes(
-            session, node, lambda nodes: _with_drained(nodes, {*nodes.drained} - {node})
-        )
         session.show({}, f"{node} may write elections again")
         return
-    await change_nodes(session, node, lambda nodes: _with_drained(nodes, {*nodes.drained, node}))
     deadline = time.monotonic() + arguments.timeout
     while unsafe := await _unsafe_elections(session, node):
         if time.monotonic() >= deadline:
@@ -239,10 +241,6 @@ async def _drain(session: ConsoleSession, arguments: argparse.Namespace) -> None
             )
         await asyncio.sleep(POLL_SECONDS)
     session.show({"unsafe": {}}, f"{node} may be switched off")
-
-
-def _with_drained(nodes: ClusterNodes, drained: set[str]) -> ClusterNodes:
-    return replace(nodes, drained=tuple(sorted(drained)))
 
 
 async def _unsafe_elections(session: ConsoleSession, node: str) -> dict[str, str]:

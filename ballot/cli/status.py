@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import time
 from collections.abc import Collection, Container, Iterable, Mapping
 from itertools import count, takewhile
 from typing import Any
@@ -19,17 +20,13 @@ from ballot.cli.console import (
     ConsoleSession,
     connects,
 )
-from ballot.cli.nodes import (
-    ELECTIONS_AT_ONCE,
-    ask_copies,
-    node_states,
-    wrong_clocks,
-)
-from ballot.cli.versions import certificate_warnings, site_versions
+from ballot.cli.nodes import ELECTIONS_AT_ONCE, NodeAnswer, ask_copies, node_states, wrong_clocks
 from ballot.cli.web import node_file
 from ballot.client import CommandTimeout
+from ballot.cluster.node import expiry_warning
 from ballot.cluster.records import CoordinationError
 from ballot.cluster.recovery import COPIES_NEEDED
+from ballot.cluster.versions import site_version
 from ballot.election.messages import Refused
 from ballot.replication.messages import Record
 from ballot.requests import (
@@ -125,7 +122,7 @@ async def _show_all(
 ) -> None:
     """Shows nodes, sites and elections. Raises ConsoleError if an election cannot go on."""
     (nodes, node_table, asked), (site_answer, site_table) = await asyncio.gather(
-        node_states(session, changes), site_versions(sites)
+        node_states(session, changes), _site_versions(sites)
     )
     clocks = wrong_clocks(asked)
     for name, seconds in clocks.items():
@@ -170,6 +167,26 @@ async def _show_all(
         problems.append(store_problem)
     if problems:
         raise ConsoleError("\n".join(problems))
+
+
+async def _site_versions(sites: Mapping[str, str]) -> tuple[dict[str, Any], list[Table | str]]:
+    """Returns the version of each community's site, None without an answer; also as a table."""
+    urls = list(sites.values())
+    found = await asyncio.gather(*map(site_version, urls))
+    table = Table("site", "address", "version", box=None, pad_edge=False)
+    answer = {}
+    for (name, url), version in zip(sites.items(), found, strict=True):
+        number = version.number if version else None
+        answer[name] = {"address": url, "version": number}
+        table.add_row(escape(name), escape(url), number or "[red]does not answer[/]")
+    return answer, ["", table] if sites else []
+
+
+def certificate_warnings(nodes: Mapping[str, NodeAnswer | None]) -> list[str]:
+    """Returns a line for each node whose certificate expires within 30 days."""
+    now = time.time()
+    lines = (expiry_warning(name, node.expires_at, now) for name, node in nodes.items() if node)
+    return [line for line in lines if line]
 
 
 async def _election(

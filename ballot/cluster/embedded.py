@@ -542,9 +542,7 @@ def _check_free_bytes(ram: Path, free_bytes_min: int) -> None:
     path = ram
     while not path.exists():
         path = path.parent
-    status = os.statvfs(path)
-    free = status.f_bavail * status.f_frsize
-    if free < free_bytes_min:
+    if (free := shutil.disk_usage(path).free) < free_bytes_min:
         raise ClusterError(
             f"{path} has {free >> 20} MiB free, but the copies need {free_bytes_min >> 20} MiB; "
             f"{_ENLARGE}"

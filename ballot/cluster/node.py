@@ -45,6 +45,7 @@ RETRY_SECONDS: Final = 1.0
 """Interval in which a node that starts looks for the record store."""
 REPORT_SECONDS: Final = 60.0
 """Interval in which it reports that it still waits."""
+EXPIRY_WARNING_SECONDS: Final = 30 * 86_400.0
 
 
 class SiteOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -261,6 +262,19 @@ def node_tree(file: NodeFile, id: str = "") -> otp.Supervisor:
 def certificate_expires_at(file: NodeFile) -> float:
     """Returns when the certificate of a node expires, in seconds since 1970; 0 without one."""
     return 0 if file.tls is None else otp.certificate_expires_at(file.tls)
+
+
+def expiry_warning(node: str, expires_at: float, now: float) -> str:
+    """Returns what people should know, or an empty text. `expires_at` is 0 without a certificate.
+
+    Both times are in seconds since 1970.
+    """
+    if not expires_at or expires_at - now > EXPIRY_WARNING_SECONDS:
+        return ""
+    at = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(expires_at))
+    if expires_at <= now:
+        return f"the certificate of {node} or its authority has expired on {at}: renew it now"
+    return f"the certificate of {node} or its authority expires on {at}: renew it before"
 
 
 def check_owner(folder: Path) -> None:

@@ -443,16 +443,10 @@ class SqliteRecords(Records):
     @contextmanager
     def _transaction(self) -> Iterator[None]:
         """Runs an atomic transaction that locks the file for writing from the start."""
-        with self._convert_errors():
+        with self._convert_errors(), self._db:  # it commits, or rolls back
             self._db.execute("BEGIN IMMEDIATE")
-            try:
-                self._refuse_replaced()
-                yield
-                self._db.execute("COMMIT")
-            except BaseException:
-                if self._db.in_transaction:  # SQLite itself rolls back when the disk is full
-                    self._db.execute("ROLLBACK")
-                raise
+            self._refuse_replaced()
+            yield
 
     @contextmanager
     def _convert_errors(self) -> Iterator[None]:

@@ -97,15 +97,13 @@ def opened(path: Path, key: str) -> Iterator[StateFile]:
         lock = os.open(name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:
         raise StateError(f"{path}: {error.strerror}") from None
-    try:
+    with open(lock, "rb"):
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             text = "another `ballot follow` uses this file; give each its own --state"
             raise StateError(f"{path}: {text}") from None
         yield StateFile(path, key)
-    finally:
-        os.close(lock)
 
 
 Act = Callable[[HistoryChange], str]

@@ -6,7 +6,7 @@ import json
 import re
 import time
 from collections.abc import Callable, Container, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from typing import Any, TypeVar
 from urllib.parse import quote, urlsplit
@@ -123,31 +123,25 @@ class SiteClient:
         problem = ""
         for _ in self._bases:
             try:
-                connection, answer = self._open(path)
-                try:
+                with self._open(path) as answer:
                     return read(answer)
-                finally:
-                    connection.close()
             except (OSError, HTTPException, msgspec.DecodeError, Unavailable) as error:
                 problem = f"{self._bases[0]}: {error or type(error).__name__}"
                 self._bases.append(self._bases.pop(0))
         raise Unavailable(problem)
 
-    def _open(self, path: str, **headers: str) -> tuple[HTTPConnection, HTTPResponse]:
+    @contextmanager
+    def _open(self, path: str, last_event: str = "") -> Iterator[HTTPResponse]:
         """Sends a request to the first site. Raises Unavailable if it has no such answer."""
         parts = urlsplit(self._bases[0])
         kind = HTTPSConnection if parts.scheme == "https" else HTTPConnection
-        connection = kind(parts.netloc, timeout=ANSWER_SECONDS_MAX)
-        fields = {name.replace("_", "-"): value for name, value in headers.items() if value}
-        try:
-            connection.request("GET", f"{parts.path}{path}", headers=fields)
+        headers = {"last-event-id": quote(last_event, safe=".-")} if last_event else {}
+        with closing(kind(parts.netloc, timeout=ANSWER_SECONDS_MAX)) as connection:
+            connection.request("GET", f"{parts.path}{path}", headers=headers)
             answer = connection.getresponse()
             if answer.status != 200:
                 raise Unavailable(_problem(answer))
-        except BaseException:
-            connection.close()
-            raise
-        return connection, answer
+            yield answer
 
     # ------------------------------------------------------------ the stream
 
@@ -180,9 +174,7 @@ class SiteClient:
             pause = min(pause * 2, PAUSE_SECONDS_MAX)
 
     def _events(self, last: str) -> Iterator[tuple[str, HistoryChange | None]]:
-        path = f"/api/elections/{self.key}/events"
-        connection, answer = self._open(path, last_event_id=quote(last, safe=".-"))
-        try:
+        with self._open(f"/api/elections/{self.key}/events", last) as answer:
             fields = dict[str, str]()
             while line := answer.readline(LINE_BYTES_MAX):
                 if text := line.decode().rstrip("\r\n"):
@@ -196,8 +188,6 @@ class SiteClient:
                 else:  # such as a heartbeat
                     yield last, None
                 fields = {}
-        finally:
-            connection.close()
 
     def _say(self, text: str) -> None:
         """Reports a problem, but the same one only once."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import UTC, datetime
 
 from ballot.election.counting.result import Votes
 from ballot.i18n.language import current
@@ -47,8 +46,3 @@ def count(n: Votes, singular: str, plural: str | None = None) -> str:
 def when(at: int, zone: str) -> str:
     """Returns a time in ms since 1970 in words, or nothing for 0."""
     return current().when(at, zone) if at else ""
-
-
-def clock(seconds: int) -> str:
-    """Returns a time of day, such as "21:14 UTC"."""
-    return datetime.fromtimestamp(seconds, UTC).strftime("%H:%M UTC")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import groupby
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -158,14 +158,36 @@ def _document(
     frame: str = "base.html",
     links: Markup | None = None,
 ) -> str:
+    paper, is_hidden = page.definition.paper, has_no_figures(page.definition, page.result)
+    question, status = visible(page.definition.title), say(sentences.STATUS_WORDS[page.status])
+    zone = page.definition.time_zone or ""
+    return templates.fill(
+        "result.html",
+        frame=frame,
+        site=page.site,
+        other_languages=links,
+        paper=paper.title if paper else "",
+        paper_key=paper.key if paper and len(paper.questions) > 1 else "",
+        question=question,
+        status=status,
+        final=page.status == "certified",
+        closed=STAGES["counted"].sentence(page.closed, zone) if page.closed else "",
+        sites=sites,
+        rules=sentences.method_sentences(page.definition),
+        downloads=page.downloads,
+        history=history,
+        definition=page.result.definition,
+        **(_without_figures if is_hidden else _with_figures)(page, question, status),
+    )
+
+
+def _with_figures(page: ResultPage, question: str, status: str) -> dict[str, Any]:
+    """Returns the texts, charts and tables of a result."""
     definition = with_usual_answers(page.definition)
     result = continuing(in_votes(definition, page.result))
-    if has_no_figures(definition, result):
-        return _without_figures(page, sites, history, templates, frame, links)
     names = candidate_names(definition.contest)
     drawn = any(figures.transfers for figures in result.rounds)
     left_out = diagram(result).left_out if drawn else ()
-    question, status = visible(definition.title), say(sentences.STATUS_WORDS[page.status])
     headline = headline_with_reason(definition, result, page.status, page.eligible)
     outcome = sentences.outcome(definition, result)
     day = current().day(page.closed, definition.time_zone or "") if page.closed else ""
@@ -176,29 +198,17 @@ def _document(
     votes = tally_table(result, names)
     if votes and len(votes.rows) > BARS_MAX + 1:  # else the bars have all candidates
         tables = (votes,)
-    paper = definition.paper
-    return templates.fill(
-        "result.html",
-        frame=frame,
-        site=page.site,
-        other_languages=links,
+    return dict(
         title=trial_headline(trial) if trial else sentences.answer(question, headline),
         description=outcome if trial else f"{status}{', ' if day else ''}{day}. {outcome}",
-        paper=paper.title if paper else "",
-        paper_key=paper.key if paper and len(paper.questions) > 1 else "",
         trial=trial,
         trial_text=trial_sentence(trial) if trial else "",
         time_line=time_line(trial) if trial else (),
-        question=question,
-        status=status,
-        final=page.status == "certified",
         headline=headline,
         outcome=outcome,
-        closed=_closed(page),
         ballots=sentences.ballots_sentence(result, page.eligible),
         conditions=conditions(definition, page.eligible),
         bars=bars(definition, result, names),
-        sites=sites,
         steps=_steps(definition, result, left_out) if len(result.rounds) > 1 else (),
         wide=safe(sankey(result, names, WIDE)) if drawn else "",
         narrow=safe(sankey(result, names, NARROW)) if drawn else "",
@@ -209,59 +219,25 @@ def _document(
         pairs=pairwise_table(result, names),
         precincts=precinct_table(result, page.precincts, names),
         ties=sentences.tie_sentences(definition, result),
-        rules=sentences.method_sentences(definition),
         notes=note_texts(result),
-        downloads=page.downloads,
-        history=history,
-        definition=result.definition,
     )
 
 
-def _without_figures(
-    page: ResultPage,
-    sites: Markup,
-    history: Markup,
-    templates: Templates,
-    frame: str,
-    links: Markup | None,
-) -> str:
-    """Returns the page of a vote by share, as everybody may see it."""
+def _without_figures(page: ResultPage, question: str, status: str) -> dict[str, Any]:
+    """Returns what everybody may see of a vote by share."""
     definition, result = page.definition, page.result
     headline = headline_with_reason(definition, result, page.status, page.eligible)
-    question, status = visible(definition.title), say(sentences.STATUS_WORDS[page.status])
-    paper = definition.paper
-    return templates.fill(
-        "result.html",
-        frame=frame,
-        site=page.site,
-        other_languages=links,
+    return dict(
         title=sentences.answer(question, headline),
         description=f"{status}. {headline}",
-        paper=paper.title if paper else "",
-        paper_key=paper.key if paper and len(paper.questions) > 1 else "",
-        question=question,
-        status=status,
-        final=page.status == "certified",
         headline=headline,
         outcome="",
-        closed=_closed(page),
         ballots=members_sentence(result.ballots, page.eligible),
         conditions=conditions(definition, page.eligible),
-        sites=sites,
-        rules=sentences.method_sentences(definition),
         notes=(say(ONLY_OFFICERS),),
-        downloads=page.downloads,
-        history=history,
-        definition=result.definition,
         **dict.fromkeys(("trial", "bars", "steps", "tables", "summary", "pairs"), None),
         **dict.fromkeys(("precincts", "ties"), None),
     )
-
-
-def _closed(page: ResultPage) -> str:
-    """Says when voting closed, if that is known."""
-    zone = page.definition.time_zone or ""
-    return STAGES["counted"].sentence(page.closed, zone) if page.closed else ""
 
 
 def _steps(definition: Definition, result: Result, left_out: tuple[int, ...]) -> tuple[Step, ...]:

@@ -10,7 +10,7 @@ import msgspec
 from ballot.election.candidates import present, sentences
 from ballot.election.history import TURNOUT_STEP
 from ballot.i18n.language import address, later, say, say_count
-from ballot.i18n.numbers import clock
+from ballot.i18n.local_time import time_of_day
 from ballot.report.history import Line
 from ballot.report.html import Site
 from ballot.report.names import candidate_names, with_usual_answers
@@ -133,7 +133,8 @@ def _turnout_note(election: ElectionInfo) -> str:
     turnout = election.turnout
     if turnout is None or turnout.exact:
         return ""
-    return say("at {time}. An exact number would show who votes when.", time=clock(turnout.at))
+    time = time_of_day(turnout.at * 1000, "")
+    return say("at {time}. An exact number would show who votes when.", time=time)
 
 
 def copy_sentence(community: str, copy: CopyInfo | None) -> str:

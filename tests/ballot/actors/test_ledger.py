@@ -47,7 +47,6 @@ def test_actors_may_use_the_same_id() -> None:
     index.add("bob", b"id", 2, 0)
     assert (2, 0) in [*index.find("bob", b"id")]
     assert (2, 0) not in [*index.find("ann", b"id")]
-    assert len(index) == 2
 
 
 def test_a_log_of_format_1_opens_and_counts_as_before() -> None:

@@ -10,8 +10,8 @@ import pytest
 import otp
 from ballot.cli.command_line import main
 from ballot.cli.nodes import NodeAnswer
-from ballot.cli.versions import certificate_warnings
-from ballot.cluster.certificates import expiry_warning
+from ballot.cli.status import certificate_warnings
+from ballot.cluster.node import expiry_warning
 from otp.cli import certificates
 
 DAY = 86_400
