@@ -3,7 +3,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -134,7 +133,8 @@ def test_two_clusters_that_start_at_once_have_different_ports(
 class Exited:
     """A host that has stopped in order."""
 
-    process = SimpleNamespace(returncode=0)
+    def wait(self) -> int:
+        return 0
 
     def close(self) -> None:
         """Nothing runs."""
