@@ -283,7 +283,7 @@ class VoterStatus(msgspec.Struct, frozen=True, tag="voter"):
     """Facts for a voter: the status of the election, and the ballot that counts now, if any.
 
     `present` is the command id of that ballot, or empty. It does not tell the choice. It is
-    `slips.ON_PAPER` for who votes on paper. `closes` is the time of the close by schedule, in ms
+    `ON_PAPER` for who votes on paper. `closes` is the time of the close by schedule, in ms
     since 1970, or 0.
     """
 
@@ -312,7 +312,7 @@ class OfficeStatus(msgspec.Struct, frozen=True, tag="office"):
     - requests: what waits for another officer
     - ballots: for each code that was asked for, the command id of the ballot that counts, or
       nothing if there is none; None for a code that does not entitle to a ballot. It is
-      `slips.ON_PAPER` for who votes on paper
+      `ON_PAPER` for who votes on paper
     - mailings: the command ids of the last mails to members, the oldest first. So a site knows
       which of its requests were carried out. Older versions have none
     """

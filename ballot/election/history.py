@@ -50,7 +50,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     - candidate: the name of who withdraws, or the wrong name
     - new_name: the right name
     - slips, slips_given: how many ballots on paper were in the box, and how many members had one
-    - box: the `slips.box_number` of these ballots
+    - box: the `paper_ballots.box_number` of these ballots
     - marked: each officer who has marked members as voting on paper, and how many
     - after_box: voting has closed because the ballots on paper were counted
     - tied, winners, how: the candidates with equal votes, who of them has won, and how officers

@@ -109,7 +109,7 @@ class Election(msgspec.Struct):
     in hexadecimal."""
     present: dict[str, bytes] = {}
     """With codes: the command id of the ballot that counts, by the hash of the code. Members with a
-    ballot on paper have `slips.ON_PAPER`."""
+    ballot on paper have `paper_ballots.ON_PAPER`."""
     removed: set[bytes] = set()
     """The hashes of removed codes, which never come back."""
     complete: bool = False

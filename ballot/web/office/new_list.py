@@ -87,7 +87,7 @@ class NewList(msgspec.Struct, frozen=True):
 
 
 class ShareColumn(msgspec.Struct, frozen=True):
-    """The place of the shares in a list, for `member_shares.with_shares`."""
+    """The place of the shares in a list, for `with_shares`."""
 
     column: str = ""
     decimal: str = ""
