@@ -7,7 +7,6 @@ for pages and counts, and `tally.count` counts as if who has withdrawn had never
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -21,12 +20,9 @@ from ballot.election.messages import (
     Definition,
     NameCorrected,
     NewName,
-    RefusalReason,
 )
 from ballot.election.phrases import Phrase, later
-from ballot.election.validation import name_fault
-
-Fault: TypeAlias = tuple[RefusalReason, str]
+from ballot.election.validation import Fault, name_fault
 
 
 def after(changes: CandidateChanges, event: CandidateWithdrawn | NameCorrected) -> CandidateChanges:

@@ -22,6 +22,7 @@ from typing import Final, assert_never
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
+from ballot.election import messages as m
 from ballot.election.envelopes import (
     envelope_bytes,
     info,
@@ -30,39 +31,11 @@ from ballot.election.envelopes import (
     open_envelopes,
     part_hash,
 )
-from ballot.election.messages import (
-    AskForKey,
-    CastEnvelope,
-    CommunitySkipped,
-    ConfirmKey,
-    Definition,
-    ElectionClosed,
-    ElectionCreated,
-    EnvelopeCasted,
-    EnvelopesOpened,
-    Event,
-    KeyAsked,
-    KeyConfirmed,
-    KeyMade,
-    MakeKey,
-    OfCommunity,
-    OpeningReported,
-    RecordOpening,
-    Refusal,
-    RefusalReason,
-    Report,
-    ReportOpening,
-    SkipCommunity,
-    Step,
-    VotersAdded,
-    VotersRemoved,
-    definition_hash,
-)
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.phrases import Phrase, later
 from ballot.election.projections import Projection
 from ballot.election.state import Election, Opening, StepState
-from ballot.election.validation import SECRET_BALLOTS_MIN
+from ballot.election.validation import SECRET_BALLOTS_MIN, Fault
 
 ENVELOPES: Final = "envelopes"
 """The name of the projection."""
@@ -71,10 +44,11 @@ OPENS_ENVELOPES = "voting has closed, and the communities open the envelopes; tr
 ABSENT_MS: Final = 86_400_000
 """After this time without a report of a community, officers can go on without it."""
 
-STEPS: Final[tuple[Step, ...]] = ("outer", "inner")
+STEPS: Final[tuple[m.Step, ...]] = ("outer", "inner")
 
-Fault = tuple[RefusalReason, str]
+
 EventHeader = tuple[int, int, bytes, str, bytes]
+"""The fields of `ElectionEvent`, which all events start with."""
 
 
 def signed_text(key: str, kind: str, *fields: object) -> bytes:
@@ -82,22 +56,22 @@ def signed_text(key: str, kind: str, *fields: object) -> bytes:
     return b"ballot-opening/1\n" + msgspec.msgpack.encode((key, kind, *fields))
 
 
-def is_from(definition: Definition, community: str, signature: bytes, text: bytes) -> bool:
+def is_from(definition: m.Definition, community: str, signature: bytes, text: bytes) -> bool:
     """Returns whether this community has signed a text."""
     keys = {holder.name: holder.key for holder in definition.holders or ()}
     return community in keys and is_signed(keys[community], signature, text)
 
 
-def keys_of(key: str, definition: Definition, opening: Opening) -> dict[Step, bytes]:
+def keys_of(key: str, definition: m.Definition, opening: Opening) -> dict[m.Step, bytes]:
     """Returns the public keys of the envelopes that both communities of each pair have signed.
 
     A dishonest writer could put its own keys into the log.
     """
-    keys: dict[Step, bytes] = {}
+    keys: dict[m.Step, bytes] = {}
     for name in STEPS:
         step, (first, second) = opening.step(name), opening.pair(name)
-        made = signed_text(key, KeyMade.kind, name, step.public, step.private)
-        confirmed = signed_text(key, KeyConfirmed.kind, name, step.public)
+        made = signed_text(key, m.KeyMade.kind, name, step.public, step.private)
+        confirmed = signed_text(key, m.KeyConfirmed.kind, name, step.public)
         if is_from(definition, first, step.made, made) and is_from(
             definition, second, step.confirmed, confirmed
         ):
@@ -114,12 +88,12 @@ def waits_for_key(opening: Opening) -> str:
     return ""
 
 
-def present_step(opening: Opening) -> Step | None:
+def present_step(opening: Opening) -> m.Step | None:
     """Returns the step whose envelopes are opened now."""
     return next((s for s in STEPS if opening.step(s).since and not opening.step(s).complete), None)
 
 
-def agreed(opening: Opening, name: Step) -> Report | None:
+def agreed(opening: Opening, name: m.Step) -> m.Report | None:
     """Returns the report on which both communities of a step agree, or the one that is left."""
     names = [each for each in opening.pair(name) if each not in opening.skipped]
     reports = opening.step(name).reports
@@ -128,12 +102,12 @@ def agreed(opening: Opening, name: Step) -> Report | None:
     return None if report is None or report.refused else report
 
 
-def ballots_hash(definition: Definition, ballots: Iterable[tuple[bytes, bytes]]) -> bytes:
+def ballots_hash(definition: m.Definition, ballots: Iterable[tuple[bytes, bytes]]) -> bytes:
     """Returns what names the ballots of a vote, 32 bytes.
 
     `ballots` has the hash of each valid code, with the id of its envelope, or nothing without one.
     """
-    content = definition_hash(definition), sorted(ballots)
+    content = m.definition_hash(definition), sorted(ballots)
     return hashlib.sha256(b"ballot-box/1\n" + msgspec.msgpack.encode(content)).digest()
 
 
@@ -166,7 +140,7 @@ def notes(opening: Opening, ballots: int) -> tuple[str, ...]:
 # --- commands ------------------------------------------------------------------------------------
 
 
-def cast_fault(state: Election, command: CastEnvelope, voter: str) -> Fault | None:
+def cast_fault(state: Election, command: m.CastEnvelope, voter: str) -> Fault | None:
     """Returns why an envelope cannot be a ballot. `voter` is the hash of its key."""
     assert state.definition is not None
     size = envelope_bytes(state.definition.contest)
@@ -180,62 +154,62 @@ def cast_fault(state: Election, command: CastEnvelope, voter: str) -> Fault | No
     return None
 
 
-def casted(header: EventHeader, command: CastEnvelope) -> EnvelopeCasted:
+def casted(header: EventHeader, command: m.CastEnvelope) -> m.EnvelopeCasted:
     """Returns the event of a secret ballot."""
-    return EnvelopeCasted(
+    return m.EnvelopeCasted(
         *header, command.envelope, command.voter, command.signature, command.replaces
     )
 
 
 def carry_out(
-    state: Election, command: OfCommunity | SkipCommunity, header: EventHeader, absent_ms: int
-) -> Event | Fault:
+    state: Election, command: m.OfCommunity | m.SkipCommunity, header: EventHeader, absent_ms: int
+) -> m.Event | Fault:
     """Returns the event of a command for the envelopes, or why it is refused."""
     opening, definition = state.opening, state.definition
     if opening is None or definition is None:
         return "bad_state", "this election has no envelopes"
-    if isinstance(command, SkipCommunity):
+    if isinstance(command, m.SkipCommunity):
         return _skip(state, opening, command, header, absent_ms)
-    if isinstance(command, RecordOpening):
+    if isinstance(command, m.RecordOpening):
         return _record(state, opening, command, header)
     event = _signed_event(command, header)
     fields = msgspec.structs.astuple(event)[len(header) : -1]
     text = signed_text(command.key, event.kind, *fields)
     if not is_from(definition, command.actor, command.signature, text):
         return "not_authorized", f"{command.actor} has not signed this"
-    if isinstance(command, ReportOpening):
+    if isinstance(command, m.ReportOpening):
         return _report_fault(state, opening, command) or event
     step, (first, second) = opening.step(command.step), opening.pair(command.step)
     if state.status != "sealed" or step.confirmed:
         return "bad_state", "both communities have the key, or it is too late"
     match command:
-        case AskForKey():
+        case m.AskForKey():
             is_next = command.actor == second
-        case MakeKey():
+        case m.MakeKey():
             is_next = command.actor == first and bool(step.letter) and not step.public
-        case ConfirmKey():
+        case m.ConfirmKey():
             is_next = command.actor == second and step.public == command.public != b""
     return event if is_next else ("bad_state", "another message comes first")
 
 
 def _signed_event(
-    command: AskForKey | MakeKey | ConfirmKey | ReportOpening, header: EventHeader
-) -> KeyAsked | KeyMade | KeyConfirmed | OpeningReported:
+    command: m.AskForKey | m.MakeKey | m.ConfirmKey | m.ReportOpening, header: EventHeader
+) -> m.KeyAsked | m.KeyMade | m.KeyConfirmed | m.OpeningReported:
     match command:
-        case AskForKey():
-            return KeyAsked(*header, command.step, command.letter, command.signature)
-        case MakeKey():
+        case m.AskForKey():
+            return m.KeyAsked(*header, command.step, command.letter, command.signature)
+        case m.MakeKey():
             key = command.public, command.private
-            return KeyMade(*header, command.step, *key, command.signature)
-        case ConfirmKey():
-            return KeyConfirmed(*header, command.step, command.public, command.signature)
-        case ReportOpening():
-            return OpeningReported(*header, command.step, command.report, command.signature)
+            return m.KeyMade(*header, command.step, *key, command.signature)
+        case m.ConfirmKey():
+            return m.KeyConfirmed(*header, command.step, command.public, command.signature)
+        case m.ReportOpening():
+            return m.OpeningReported(*header, command.step, command.report, command.signature)
         case _:
             assert_never(command)
 
 
-def _report_fault(state: Election, opening: Opening, command: ReportOpening) -> Fault | None:
+def _report_fault(state: Election, opening: Opening, command: m.ReportOpening) -> Fault | None:
     name, report = command.actor, command.report
     if state.status != "opening" or command.step != present_step(opening):
         return "bad_state", "these envelopes are not opened now"
@@ -254,8 +228,8 @@ def _report_fault(state: Election, opening: Opening, command: ReportOpening) -> 
 
 
 def _record(
-    state: Election, opening: Opening, command: RecordOpening, header: EventHeader
-) -> Event | Fault:
+    state: Election, opening: Opening, command: m.RecordOpening, header: EventHeader
+) -> m.Event | Fault:
     step, report = opening.step(command.step), agreed(opening, command.step)
     if state.status != "opening" or report is None or step.complete:
         return "bad_state", "both communities must have the same list first"
@@ -270,16 +244,16 @@ def _record(
     if step.listed + len(command.contents) > report.envelopes:
         return "bad_command", "the list is longer than the number of envelopes"
     complete = step.parts + 1 == len(report.parts)
-    return EnvelopesOpened(*header, command.step, command.contents, complete)
+    return m.EnvelopesOpened(*header, command.step, command.contents, complete)
 
 
 def _skip(
     state: Election,
     opening: Opening,
-    command: SkipCommunity,
+    command: m.SkipCommunity,
     header: EventHeader,
     absent_ms: int,
-) -> Event | Fault:
+) -> m.Event | Fault:
     name = present_step(opening)
     if state.status != "opening" or name is None or command.community not in opening.pair(name):
         return "bad_state", f"nobody waits for {command.community}"
@@ -291,40 +265,40 @@ def _skip(
     if header[1] < (end := step.since + absent_ms):
         until = datetime.fromtimestamp(end / 1000, UTC)
         return "bad_state", f"{command.community} has time until {until:%Y-%m-%d %H:%M} UTC"
-    return CommunitySkipped(*header, command.community)
+    return m.CommunitySkipped(*header, command.community)
 
 
 # --- events --------------------------------------------------------------------------------------
 
 
-def new_opening(definition: Definition) -> Opening | None:
+def new_opening(definition: m.Definition) -> Opening | None:
     """Returns the state of a new election, None without secret ballots."""
     if definition.secrecy == "named":
         return None
     return Opening(tuple(sorted(holder.name for holder in definition.holders or ())))
 
 
-def follow(opening: Opening, event: Event) -> None:
+def follow(opening: Opening, event: m.Event) -> None:
     """Applies an event to what the communities have done."""
     match event:
-        case ElectionClosed():
+        case m.ElectionClosed():
             opening.outer.since = event.at
-        case KeyAsked():
+        case m.KeyAsked():
             new = StepState(letter=event.letter)  # a new letter needs a new answer
             if event.step == "outer":
                 opening.outer = new
             else:
                 opening.inner = new
-        case KeyMade():
+        case m.KeyMade():
             step = opening.step(event.step)
             step.public, step.private, step.made = event.public, event.private, event.signature
-        case KeyConfirmed():
+        case m.KeyConfirmed():
             opening.step(event.step).confirmed = event.signature
-        case OpeningReported():
+        case m.OpeningReported():
             opening.step(event.step).reports[event.actor] = event.report
-        case CommunitySkipped():
+        case m.CommunitySkipped():
             opening.skipped = (*opening.skipped, event.community)
-        case EnvelopesOpened():
+        case m.EnvelopesOpened():
             step = opening.step(event.step)
             step.parts, step.complete = step.parts + 1, event.complete
             step.listed += len(event.contents)
@@ -344,10 +318,10 @@ class Envelopes(Projection):
     def value(self) -> Opening | None:
         return self._opening
 
-    def election_created(self, event: ElectionCreated) -> None:
+    def election_created(self, event: m.ElectionCreated) -> None:
         self._opening = new_opening(event.definition)
 
-    def election_closed(self, event: ElectionClosed) -> None:
+    def election_closed(self, event: m.ElectionClosed) -> None:
         if self._opening is not None:
             follow(self._opening, event)
 
@@ -366,39 +340,39 @@ class BallotBox:
 
     def __init__(self, key: str) -> None:
         self.key = key
-        self.ballots: dict[str, EnvelopeCasted] = {}
+        self.ballots: dict[str, m.EnvelopeCasted] = {}
         """The ballots that count, by the hash of the voter's key."""
         self.roll: set[str] = set()
         """The hashes of all codes that may vote."""
         self.sealed_roll: frozenset[str] = frozenset()
         """The same when the vote was sealed."""
-        self.reports: list[OpeningReported] = []
-        self.contents: dict[Step, list[bytes]] = {step: [] for step in STEPS}
+        self.reports: list[m.OpeningReported] = []
+        self.contents: dict[m.Step, list[bytes]] = {step: [] for step in STEPS}
         self._sealed_codes = 0
 
-    def add(self, event: Event) -> None:
+    def add(self, event: m.Event) -> None:
         """Adds the next event of the log."""
         match event:
-            case EnvelopeCasted():
+            case m.EnvelopeCasted():
                 self.ballots[event.actor] = event
-            case ElectionCreated():
+            case m.ElectionCreated():
                 paper = event.definition.paper
                 self._sealed_codes = paper.codes if paper else 0
-            case VotersAdded():
+            case m.VotersAdded():
                 self.roll |= {each.hex() for each in event.credentials}
                 if not self.sealed_roll and len(self.roll) == self._sealed_codes:
                     self.sealed_roll = frozenset(self.roll)
-            case VotersRemoved():
+            case m.VotersRemoved():
                 for each in event.credentials:
                     self.ballots.pop(each.hex(), None)
                     self.roll.discard(each.hex())
                 self.roll |= {each.hex() for each in event.added}
-            case OpeningReported():
+            case m.OpeningReported():
                 self.reports.append(event)
-            case EnvelopesOpened():
+            case m.EnvelopesOpened():
                 self.contents[event.step] += event.contents
 
-    def envelopes(self, step: Step) -> tuple[list[tuple[bytes, bytes]], Refusal]:
+    def envelopes(self, step: m.Step) -> tuple[list[tuple[bytes, bytes]], m.Refusal]:
         """Returns what is opened in a step, each with its `info`, or why nothing may be opened."""
         if step == "outer":
             ballots = [self.ballots[voter] for voter in sorted(self.ballots)]
@@ -410,7 +384,7 @@ class BallotBox:
 
 
 def contents_of(
-    step: Step, private: EllipticCurvePrivateKey, envelopes: Iterable[tuple[bytes, bytes]]
+    step: m.Step, private: EllipticCurvePrivateKey, envelopes: Iterable[tuple[bytes, bytes]]
 ) -> list[bytes]:
     """Opens the envelopes of a step. Returns the sorted list of their contents.
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Iterable
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 import msgspec
 
@@ -25,17 +25,16 @@ from ballot.election.messages import (
     Choice,
     CountSlips,
     GiveSlips,
-    RefusalReason,
 )
 from ballot.election.state import Election, Slips
-from ballot.election.validation import SECRET_BALLOTS_MIN, choice_fault
+from ballot.election.validation import SECRET_BALLOTS_MIN, Fault, choice_fault
 
 ON_PAPER: Final = b"paper"
 """Stands in `Election.present` in place of a command id, for a member who votes on paper."""
 
 VOTES_ON_PAPER = "this member votes on paper"
 
-Fault: TypeAlias = tuple[RefusalReason, str]
+
 Kind = Literal["slips", "envelopes"]
 NAMES: Final[dict[Kind, str]] = {
     "slips": "ballots on paper",

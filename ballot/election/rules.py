@@ -29,85 +29,12 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ballot.election import candidates, opening, paper_ballots
+from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES
 from ballot.election.codes import code_hash
 from ballot.election.combinations import rule_against
 from ballot.election.counting.ties import decision_fault
 from ballot.election.envelopes import INFORMAL, choice_of, voter_hash
-from ballot.election.messages import (
-    COMMAND_ID_BYTES,
-    CREDENTIAL_HASH_BYTES,
-    SHARE_MAX,
-    VOTE,
-    Action,
-    ActionDeclined,
-    ActionRequested,
-    AddVoters,
-    BackupMade,
-    Ballot,
-    BallotCasted,
-    BallotInvalidated,
-    BallotReplaced,
-    BallotValidated,
-    CandidateWithdrawn,
-    CastBallot,
-    CastEnvelope,
-    ChangeOfficers,
-    Choice,
-    CloseElection,
-    Command,
-    CommunitySkipped,
-    ConfirmAction,
-    CorrectName,
-    CountSlips,
-    CreateElection,
-    DecideTie,
-    DeclineAction,
-    ElectionClosed,
-    ElectionCreated,
-    ElectionExtended,
-    ElectionInvalidated,
-    ElectionOpened,
-    ElectionValidated,
-    EnvelopeCasted,
-    EnvelopesOpened,
-    Event,
-    ExtendElection,
-    GiveSlips,
-    InvalidateBallot,
-    InvalidateElection,
-    KeyAsked,
-    KeyConfirmed,
-    KeyMade,
-    LinksDownloaded,
-    MailsSent,
-    NameCorrected,
-    OfCommunity,
-    Officer,
-    OfficersChanged,
-    OpenElection,
-    OpeningReported,
-    RefusalReason,
-    Refused,
-    RemoveVoters,
-    ReportDownload,
-    RequestAdded,
-    SendMails,
-    SharesAdded,
-    SharesRemoved,
-    SlipsCounted,
-    SlipsGiven,
-    TieDecided,
-    ValidateBallot,
-    ValidateElection,
-    VotersAdded,
-    VotersRemoved,
-    WithdrawCandidate,
-    credential_hash,
-    definition_hash,
-    roll_hash,
-    with_share,
-)
 from ballot.election.officers import (
     MAILINGS_MAX,
     REQUESTS_MAX,
@@ -118,6 +45,7 @@ from ballot.election.officers import (
     officers_fault,
     request_of,
 )
+from ballot.election.opening import EventHeader
 from ballot.election.state import Election, Status
 from ballot.election.validation import NAME_CHARS_MAX, choice_fault, definition_fault, name_fault
 from ballot.election.waiting import waiting_after
@@ -130,28 +58,28 @@ TIME_MAX = 1 << 47
 WITH_ROLL = ("listed", "codes", "shares")
 """The rolls that only list the people who may vote."""
 
-StatusCommand: TypeAlias = OpenElection | CloseElection | ValidateElection | InvalidateElection
-JudgeCommand: TypeAlias = ValidateBallot | InvalidateBallot
+StatusCommand: TypeAlias = (
+    m.OpenElection | m.CloseElection | m.ValidateElection | m.InvalidateElection
+)
+JudgeCommand: TypeAlias = m.ValidateBallot | m.InvalidateBallot
 CommandOfOne: TypeAlias = (
-    CastBallot
-    | CastEnvelope
-    | CreateElection
-    | Action
-    | GiveSlips
-    | ReportDownload
-    | DeclineAction
-    | OfCommunity
+    m.CastBallot
+    | m.CastEnvelope
+    | m.CreateElection
+    | m.Action
+    | m.GiveSlips
+    | m.ReportDownload
+    | m.DeclineAction
+    | m.OfCommunity
 )
 """All commands but `ConfirmAction`."""
 
-EventHeader: TypeAlias = tuple[int, int, bytes, str, bytes]
-"""The fields of `ElectionEvent`, which all events start with."""
 
 ALLOWED_FROM: dict[type[StatusCommand], tuple[Status, ...]] = {
-    OpenElection: ("sealed", "voided"),
-    CloseElection: ("open",),
-    ValidateElection: ("closed",),
-    InvalidateElection: ("closed",),
+    m.OpenElection: ("sealed", "voided"),
+    m.CloseElection: ("open",),
+    m.ValidateElection: ("closed",),
+    m.InvalidateElection: ("closed",),
 }
 """Without codes. People get codes only once, so a void election with them has no new round."""
 
@@ -161,13 +89,13 @@ ALLOWED_FROM: dict[type[StatusCommand], tuple[Status, ...]] = {
 
 def decide(
     state: Election,
-    command: Command,
+    command: m.Command,
     at: int,
     payload_hash: bytes,
     *,
     absent_ms: int = opening.ABSENT_MS,
     voter: bytes | None = None,
-) -> list[Event] | Refused:
+) -> list[m.Event] | m.Refused:
     """Returns the events of a command at time `at` (ms since 1970), or the reason for a refusal.
 
     `payload_hash` is that of the command. The caller needs it too and computes it only once.
@@ -178,73 +106,75 @@ def decide(
         return refused
     actor = recorded_actor(state, command) if voter is None else voter.hex()
     header = (state.version + 1, at, command.command_id, actor, payload_hash)
-    if isinstance(command, ConfirmAction):
+    if isinstance(command, m.ConfirmAction):
         request = request_of(state, command)
         if isinstance(request, tuple):
             return _refuse(command, *request)
         outcome = _carry_out(state, request, header, absent_ms)
     else:
         outcome = _carry_out(state, command, header, absent_ms)
-        if needs_second(state, command) and isinstance(command, Action):
+        if needs_second(state, command) and isinstance(command, m.Action):
             outcome = _request(state, command, header, outcome)
-    return outcome if isinstance(outcome, Refused) else [outcome]
+    return outcome if isinstance(outcome, m.Refused) else [outcome]
 
 
 def _carry_out(
     state: Election, command: CommandOfOne, header: EventHeader, absent_ms: int
-) -> Event | Refused:
+) -> m.Event | m.Refused:
     """Returns the event of a command for which the sender needs nobody else."""
     match command:
-        case CastBallot() | CastEnvelope():
+        case m.CastBallot() | m.CastEnvelope():
             return _cast(state, command, header)
-        case CreateElection():
+        case m.CreateElection():
             return _create(state, command, header)
-        case AddVoters():
+        case m.AddVoters():
             return _add_voters(state, command, header)
-        case RemoveVoters():
+        case m.RemoveVoters():
             return _remove_voters(state, command, header)
-        case OpenElection() | CloseElection() | ValidateElection() | InvalidateElection():
+        case m.OpenElection() | m.CloseElection() | m.ValidateElection() | m.InvalidateElection():
             return _change_status(state, command, header)
-        case ExtendElection():
+        case m.ExtendElection():
             return _extend(state, command, header)
-        case ValidateBallot() | InvalidateBallot():
+        case m.ValidateBallot() | m.InvalidateBallot():
             return _judge(state, command, header)
-        case ChangeOfficers():
+        case m.ChangeOfficers():
             if fault := officers_fault(command.officers):
                 return _refuse(command, "bad_command", fault)
-            return OfficersChanged(*header, command.officers)
-        case ReportDownload():
-            kind = BackupMade if command.locked else LinksDownloaded
+            return m.OfficersChanged(*header, command.officers)
+        case m.ReportDownload():
+            kind = m.BackupMade if command.locked else m.LinksDownloaded
             return kind(*header, command.members)
-        case SendMails():
+        case m.SendMails():
             if fault := mail_fault(command):
                 return _refuse(command, "bad_command", fault)
-            return MailsSent(*header, command.mail, command.members, command.subject, command.text)
-        case WithdrawCandidate() | CorrectName():
+            return m.MailsSent(
+                *header, command.mail, command.members, command.subject, command.text
+            )
+        case m.WithdrawCandidate() | m.CorrectName():
             return _change_candidate(state, command, header)
-        case GiveSlips() | CountSlips():
+        case m.GiveSlips() | m.CountSlips():
             return _on_paper(state, command, header)
-        case DecideTie():
+        case m.DecideTie():
             return _decide_tie(state, command, header)
-        case DeclineAction():
+        case m.DeclineAction():
             if command.request not in state.requests:
                 return _refuse(command, "bad_state", "this request does not wait any more")
-            return ActionDeclined(*header, command.request)
+            return m.ActionDeclined(*header, command.request)
         case _:
             event = opening.carry_out(state, command, header, absent_ms)
             return _refuse(command, *event) if isinstance(event, tuple) else event
 
 
 def _request(
-    state: Election, action: Action, header: EventHeader, outcome: Event | Refused
-) -> Event | Refused:
+    state: Election, action: m.Action, header: EventHeader, outcome: m.Event | m.Refused
+) -> m.Event | m.Refused:
     """Records an action that would be possible now, until another officer confirms it."""
-    if isinstance(outcome, Refused):
+    if isinstance(outcome, m.Refused):
         return outcome
     if len(state.requests) >= REQUESTS_MAX:
         text = f"{REQUESTS_MAX} requests wait; confirm or decline some of them first"
         return _refuse(action, "bad_state", text)
-    return (RequestAdded if action.lasting else ActionRequested)(*header, action)
+    return (m.RequestAdded if action.lasting else m.ActionRequested)(*header, action)
 
 
 def has_codes(state: Election) -> bool:
@@ -262,30 +192,30 @@ def is_secret(state: Election) -> bool:
     return state.opening is not None
 
 
-def recorded_actor(state: Election, command: Command) -> str:
+def recorded_actor(state: Election, command: m.Command) -> str:
     """Returns the actor that the log gets for a command. With codes, voters are only hashes."""
-    if isinstance(command, CastEnvelope):
+    if isinstance(command, m.CastEnvelope):
         return voter_hash(command.voter).hex()
-    if isinstance(command, CastBallot) and has_codes(state):
+    if isinstance(command, m.CastBallot) and has_codes(state):
         return (code_hash(command.ballot.credential) or b"").hex()
     return command.actor
 
 
-def _refuse(command: Command, reason: RefusalReason, text: str) -> Refused:
-    return Refused(reason, f"{command.key[:NAME_CHARS_MAX]}: {text}")
+def _refuse(command: m.Command, reason: m.RefusalReason, text: str) -> m.Refused:
+    return m.Refused(reason, f"{command.key[:NAME_CHARS_MAX]}: {text}")
 
 
-def _check_common_fields(state: Election, command: Command) -> Refused | None:
+def _check_common_fields(state: Election, command: m.Command) -> m.Refused | None:
     """Checks the fields of `ElectionCommand`, which all commands have."""
-    if len(command.command_id) != COMMAND_ID_BYTES:
-        text = f"command_id has {len(command.command_id)} bytes, not {COMMAND_ID_BYTES}"
+    if len(command.command_id) != m.COMMAND_ID_BYTES:
+        text = f"command_id has {len(command.command_id)} bytes, not {m.COMMAND_ID_BYTES}"
         return _refuse(command, "bad_command", text)
     fault = name_fault("actor", command.actor)
     if fault is None and command.key != state.key:
         fault = _key_fault(command.key)
     if fault is not None:
         return _refuse(command, "bad_command", fault)
-    if state.definition is None and not isinstance(command, CreateElection):
+    if state.definition is None and not isinstance(command, m.CreateElection):
         return _refuse(command, "no_such_election", "no such election; create it first")
     if state.definition is not None and command.key != state.key:
         return _refuse(command, "no_such_election", f"expected a command for {state.key}")
@@ -303,7 +233,7 @@ def _key_fault(key: str) -> str | None:
     return name_fault("key", key)
 
 
-def _create(state: Election, command: CreateElection, header: EventHeader) -> Event | Refused:
+def _create(state: Election, command: m.CreateElection, header: EventHeader) -> m.Event | m.Refused:
     if state.definition is not None:
         return _refuse(command, "election_exists", f"it exists already and is {state.status}")
     definition = command.definition
@@ -320,39 +250,41 @@ def _create(state: Election, command: CreateElection, header: EventHeader) -> Ev
         return _refuse(command, "bad_definition", fault)
     if definition.officers and command.actor not in {each.name for each in definition.officers}:
         return _refuse(command, "not_authorized", "one of the officers must seal the election")
-    return ElectionCreated(*header, command.key, definition, definition_hash(definition))
+    return m.ElectionCreated(*header, command.key, definition, m.definition_hash(definition))
 
 
-def _add_voters(state: Election, command: AddVoters, header: EventHeader) -> Event | Refused:
+def _add_voters(state: Election, command: m.AddVoters, header: EventHeader) -> m.Event | m.Refused:
     if state.definition is None or state.definition.roll not in WITH_ROLL:
         return _refuse(command, "bad_state", "the roll is open: every credential may vote")
     if state.status not in ("sealed", "open") and (state.status != "voided" or has_codes(state)):
         return _refuse(command, "bad_state", f"the election is {state.status}")
-    if any(len(credential) != CREDENTIAL_HASH_BYTES for credential in command.credentials):
+    if any(len(credential) != m.CREDENTIAL_HASH_BYTES for credential in command.credentials):
         return _refuse(command, "bad_command", _HASH_FAULT)
     known = (state.roll, state.removed)
     given = dict.fromkeys(command.credentials)
     new = tuple(c for c in given if not any(c in codes for codes in known))
     if not by_share(state):
-        return VotersAdded(*header, new)
+        return m.VotersAdded(*header, new)
     if fault := _shares_fault(command.shares, command.credentials):
         return _refuse(command, "bad_command", fault)
     shares = dict(zip(command.credentials, command.shares or (), strict=True))
-    return SharesAdded(*header, new, tuple(shares[code] for code in new))
+    return m.SharesAdded(*header, new, tuple(shares[code] for code in new))
 
 
 def _shares_fault(shares: Sequence[int] | UnsetType, codes: Sequence[bytes]) -> str | None:
     if len(given := shares or ()) != len(codes):
         return f"{len(given)} shares for {len(codes)} codes"
-    if any(not 0 < share <= SHARE_MAX for share in given):
-        return f"a share is above 0, and at most {SHARE_MAX // VOTE:,} votes"
+    if any(not 0 < share <= m.SHARE_MAX for share in given):
+        return f"a share is above 0, and at most {m.SHARE_MAX // m.VOTE:,} votes"
     return None
 
 
-_HASH_FAULT = f"the hash of a credential has {CREDENTIAL_HASH_BYTES} bytes"
+_HASH_FAULT = f"the hash of a credential has {m.CREDENTIAL_HASH_BYTES} bytes"
 
 
-def _remove_voters(state: Election, command: RemoveVoters, header: EventHeader) -> Event | Refused:
+def _remove_voters(
+    state: Election, command: m.RemoveVoters, header: EventHeader
+) -> m.Event | m.Refused:
     """Removes codes. Those that are unknown are removed, too: then nobody can add them later.
 
     A repetition changes nothing: the old codes are not valid any more, and the new ones are.
@@ -366,7 +298,7 @@ def _remove_voters(state: Election, command: RemoveVoters, header: EventHeader) 
         return _refuse(command, "bad_state", INCOMPLETE)
     if state.slips.counted_at:
         return _refuse(command, "bad_state", "the ballots on paper are counted")
-    if any(len(credential) != CREDENTIAL_HASH_BYTES for credential in (*old, *new)):
+    if any(len(credential) != m.CREDENTIAL_HASH_BYTES for credential in (*old, *new)):
         return _refuse(command, "bad_command", _HASH_FAULT)
     if new and len(new) != len(old):
         return _refuse(command, "bad_command", f"{len(new)} new codes for {len(old)} old ones")
@@ -389,11 +321,11 @@ def _remove_voters(state: Election, command: RemoveVoters, header: EventHeader) 
     if by_share(state):
         given = dict(zip(new, command.shares or (), strict=False))
         shares = tuple(given.get(b) or state.shares[a] for b, a in replaced.items())
-        return SharesRemoved(*header, removed, added, ballots, shares)
-    return VotersRemoved(*header, removed, added, ballots)
+        return m.SharesRemoved(*header, removed, added, ballots, shares)
+    return m.VotersRemoved(*header, removed, added, ballots)
 
 
-def _check_seen_ballots(state: Election, command: RemoveVoters) -> Refused | None:
+def _check_seen_ballots(state: Election, command: m.RemoveVoters) -> m.Refused | None:
     """Keeps each ballot of which the officers did not know: its voter was told that it counts."""
     seen = command.ballots or ()
     if len(seen) != len(command.credentials):
@@ -407,25 +339,27 @@ def _check_seen_ballots(state: Election, command: RemoveVoters) -> Refused | Non
     return None
 
 
-def _change_status(state: Election, command: StatusCommand, header: EventHeader) -> Event | Refused:
+def _change_status(
+    state: Election, command: StatusCommand, header: EventHeader
+) -> m.Event | m.Refused:
     kind = type(command)
     allowed = ACTION_RULES[kind].possible_in if has_codes(state) else ALLOWED_FROM[kind]
     if state.status not in allowed:
         need = " or ".join(allowed)
         return _refuse(command, "bad_state", f"the election is {state.status}, not {need}")
     match command:
-        case OpenElection():
+        case m.OpenElection():
             if reason := _not_ready(state):
                 return _refuse(command, "bad_state", reason)
-            return ElectionOpened(*header, state.round + 1)
-        case CloseElection():
+            return m.ElectionOpened(*header, state.round + 1)
+        case m.CloseElection():
             if paper_ballots.are_missing(state.slips):
                 return _refuse(command, "bad_state", PAPER_BALLOTS_MISSING)
-            return ElectionClosed(*header)
-        case ValidateElection():
-            return ElectionValidated(*header)
-        case InvalidateElection():
-            return ElectionInvalidated(*header)
+            return m.ElectionClosed(*header)
+        case m.ValidateElection():
+            return m.ElectionValidated(*header)
+        case m.InvalidateElection():
+            return m.ElectionInvalidated(*header)
         case _:
             assert_never(command)
 
@@ -449,7 +383,7 @@ def _not_ready(state: Election) -> str:
     return ""
 
 
-def _extend(state: Election, command: ExtendElection, header: EventHeader) -> Event | Refused:
+def _extend(state: Election, command: m.ExtendElection, header: EventHeader) -> m.Event | m.Refused:
     if not has_codes(state):
         return _refuse(command, "bad_state", "only an election with codes has a closing time")
     if state.status not in ("sealed", "open"):
@@ -457,26 +391,26 @@ def _extend(state: Election, command: ExtendElection, header: EventHeader) -> Ev
     if not header[1] < command.closes < TIME_MAX:
         text = f"the closing time {_utc(command.closes)} is not in the future"
         return _refuse(command, "bad_command", text)
-    return ElectionExtended(*header, command.closes)
+    return m.ElectionExtended(*header, command.closes)
 
 
 def _change_candidate(
-    state: Election, command: WithdrawCandidate | CorrectName, header: EventHeader
-) -> Event | Refused:
+    state: Election, command: m.WithdrawCandidate | m.CorrectName, header: EventHeader
+) -> m.Event | m.Refused:
     if state.definition is None or not has_codes(state):
         return _refuse(command, "bad_state", "only an election with codes can change candidates")
     if state.status not in ("sealed", "open"):
         return _refuse(command, "bad_state", f"the election is {state.status}")
     sealed, changes, id = state.definition, state.candidates, command.candidate
-    if isinstance(command, CorrectName):
+    if isinstance(command, m.CorrectName):
         if fault := candidates.new_name_fault(sealed, changes, id, command.name):
             return _refuse(command, *fault)
-        return NameCorrected(*header, id, command.name)
+        return m.NameCorrected(*header, id, command.name)
     if is_secret(state) and state.status == "open":
         return _refuse(command, "bad_state", CANNOT_WITHDRAW)
     if fault := candidates.withdrawal_fault(sealed, changes, id):
         return _refuse(command, *fault)
-    return CandidateWithdrawn(*header, id)
+    return m.CandidateWithdrawn(*header, id)
 
 
 CANNOT_WITHDRAW = (
@@ -486,24 +420,24 @@ CANNOT_WITHDRAW = (
 
 
 def _on_paper(
-    state: Election, command: GiveSlips | CountSlips, header: EventHeader
-) -> Event | Refused:
+    state: Election, command: m.GiveSlips | m.CountSlips, header: EventHeader
+) -> m.Event | m.Refused:
     if state.definition is None or not has_codes(state):
         return _refuse(command, "bad_state", "only members with codes can vote on paper")
     if rule := rule_against(state.definition, "paper ballots"):
         return _refuse(command, "bad_state", rule)
     if _is_incomplete(state):
         return _refuse(command, "bad_state", INCOMPLETE)
-    if isinstance(command, GiveSlips):
+    if isinstance(command, m.GiveSlips):
         if fault := paper_ballots.give_fault(state, command):
             return _refuse(command, *fault)
-        return SlipsGiven(*header, command.credentials)
+        return m.SlipsGiven(*header, command.credentials)
     if fault := paper_ballots.count_fault(state, command):
         return _refuse(command, *fault)
-    return SlipsCounted(*header, command.ballots, state.slips.out)
+    return m.SlipsCounted(*header, command.ballots, state.slips.out)
 
 
-def _decide_tie(state: Election, command: DecideTie, header: EventHeader) -> Event | Refused:
+def _decide_tie(state: Election, command: m.DecideTie, header: EventHeader) -> m.Event | m.Refused:
     """Counts the ballots, so that nobody decides about others than those who are tied."""
     from ballot.election.counting.tally import count  # no other command needs all methods
 
@@ -513,7 +447,7 @@ def _decide_tie(state: Election, command: DecideTie, header: EventHeader) -> Eve
     result = count(state.definition, ballots_counted(state), undecided)
     if fault := decision_fault(result, command.decision):
         return _refuse(command, "bad_command", fault)
-    return TieDecided(*header, command.decision)
+    return m.TieDecided(*header, command.decision)
 
 
 def _utc(at: int) -> str:
@@ -533,19 +467,19 @@ _NOT_OPEN: dict[Status, str] = {
 
 
 def _cast(
-    state: Election, command: CastBallot | CastEnvelope, header: EventHeader
-) -> Event | Refused:
+    state: Election, command: m.CastBallot | m.CastEnvelope, header: EventHeader
+) -> m.Event | m.Refused:
     if state.status != "open":
         text = f"the election {_NOT_OPEN[state.status]} and accepts no votes"
         if state.status in ("opening", "closed") and 0 < state.closes <= header[1]:
             text += f"; it closed at {_utc(state.closes)}"
         return _refuse(command, "not_open", text)
-    if is_secret(state) != isinstance(command, CastEnvelope):
+    if is_secret(state) != isinstance(command, m.CastEnvelope):
         needs = "an envelope, which its ballot page makes" if is_secret(state) else "no envelopes"
         return _refuse(command, "bad_ballot", f"this election takes {needs}")
     if has_codes(state) and (fault := paper_ballots.cast_fault(state, header[3], header[1])):
         return _refuse(command, *fault)
-    if isinstance(command, CastEnvelope):
+    if isinstance(command, m.CastEnvelope):
         if bytes.fromhex(header[3]) not in state.roll:
             return _refuse(command, "not_authorized", WRONG_CODE)
         if fault := opening.cast_fault(state, command, header[3]):
@@ -555,7 +489,7 @@ def _cast(
         return _cast_with_code(state, command, header)
     definition, credential = state.definition, command.ballot.credential
     listed = definition is not None and definition.roll == "listed"
-    if listed and credential_hash(credential) not in state.roll:
+    if listed and m.credential_hash(credential) not in state.roll:
         return _refuse(command, "not_authorized", "this credential is not on the roll")
     if fault := _ballot_fault(state, command.ballot):
         return _refuse(command, *fault)
@@ -563,29 +497,31 @@ def _cast(
         which = f" in round {state.round}" if state.round > 1 else ""
         text = f"credential {command.ballot.credential!r} has already voted{which}"
         return _refuse(command, "already_voted", text)
-    return BallotCasted(*header, command.ballot)
+    return m.BallotCasted(*header, command.ballot)
 
 
-def _cast_with_code(state: Election, command: CastBallot, header: EventHeader) -> Event | Refused:
+def _cast_with_code(
+    state: Election, command: m.CastBallot, header: EventHeader
+) -> m.Event | m.Refused:
     """The log gets the hash of the code. No text contains the code, since people see errors."""
     hashed, cast = header[3], command.ballot  # `recorded_actor` has hashed the code
     if not hashed or bytes.fromhex(hashed) not in state.roll:
         return _refuse(command, "not_authorized", WRONG_CODE)
-    ballot = Ballot(hashed, cast.choice, cast.precinct)
+    ballot = m.Ballot(hashed, cast.choice, cast.precinct)
     if fault := _ballot_fault(state, ballot):
         return _refuse(command, *fault)
     replaces = command.replaces or b""
     if replaces != state.present.get(ballot.credential, b""):
         return _refuse(command, "other_ballot", "another ballot of this voter counts now")
     if replaces:
-        return BallotReplaced(*header, ballot, replaces)
-    return BallotCasted(*header, ballot)
+        return m.BallotReplaced(*header, ballot, replaces)
+    return m.BallotCasted(*header, ballot)
 
 
 WRONG_CODE = "this code does not entitle to a ballot here"
 
 
-def _ballot_fault(state: Election, ballot: Ballot) -> tuple[RefusalReason, str] | None:
+def _ballot_fault(state: Election, ballot: m.Ballot) -> tuple[m.RefusalReason, str] | None:
     fault = name_fault("credential", ballot.credential)
     if fault is None and ballot.precinct is not None:
         fault = name_fault("precinct", ballot.precinct)
@@ -600,7 +536,7 @@ def _ballot_fault(state: Election, ballot: Ballot) -> tuple[RefusalReason, str] 
     return choice_fault(state.definition.contest, ballot.choice)
 
 
-def _judge(state: Election, command: JudgeCommand, header: EventHeader) -> Event | Refused:
+def _judge(state: Election, command: JudgeCommand, header: EventHeader) -> m.Event | m.Refused:
     credential = command.credential
     if is_secret(state):
         return _refuse(command, "bad_state", "nobody knows which ballot is whose")
@@ -613,15 +549,15 @@ def _judge(state: Election, command: JudgeCommand, header: EventHeader) -> Event
         judged = "valid" if state.judged[credential] else "invalid"
         text = f"the ballot of {credential!r} was already judged {judged}"
         return _refuse(command, "ballot_already_judged", text)
-    if isinstance(command, ValidateBallot):
-        return BallotValidated(*header, credential)
-    return BallotInvalidated(*header, credential)
+    if isinstance(command, m.ValidateBallot):
+        return m.BallotValidated(*header, credential)
+    return m.BallotInvalidated(*header, credential)
 
 
 # --- evolve ------------------------------------------------------------------------------------
 
 
-def evolve(state: Election, event: Event) -> Election:
+def evolve(state: Election, event: m.Event) -> Election:
     """Applies an event to the state, and returns the same object.
 
     Raises ValueError if the event is not the next one: then the log is corrupt.
@@ -633,82 +569,88 @@ def evolve(state: Election, event: Event) -> Election:
         )
     state.version = event.version
     match event:
-        case BallotCasted() | BallotReplaced():
+        case m.BallotCasted() | m.BallotReplaced():
             _add_ballot(state, event.ballot, event.command_id)
             return state
-        case EnvelopeCasted():
+        case m.EnvelopeCasted():
             state.present[event.actor] = event.command_id
             return state
-        case SlipsGiven():  # several desks mark members at the same time, and disturb nobody
+        case m.SlipsGiven():  # several desks mark members at the same time, and disturb nobody
             state.present.update(
                 dict.fromkeys(map(bytes.hex, event.credentials), paper_ballots.ON_PAPER)
             )
             state.slips.given += len(event.credentials)
             return state
-        case KeyAsked() | KeyMade() | KeyConfirmed() | OpeningReported() | EnvelopesOpened():
+        case (
+            m.KeyAsked()
+            | m.KeyMade()
+            | m.KeyConfirmed()
+            | m.OpeningReported()
+            | m.EnvelopesOpened()
+        ):
             state.requests = waiting_after(state.requests, event)
             _evolve_opening(state, event)
             return state
     state.changed = event.version
     state.requests = waiting_after(state.requests, event)
     match event:
-        case ActionRequested() | RequestAdded() | ActionDeclined():
+        case m.ActionRequested() | m.RequestAdded() | m.ActionDeclined():
             pass
-        case LinksDownloaded() | BackupMade():
+        case m.LinksDownloaded() | m.BackupMade():
             pass
-        case MailsSent():
+        case m.MailsSent():
             state.mailings = (*state.mailings, event.command_id)[-MAILINGS_MAX:]
-        case ElectionCreated():
+        case m.ElectionCreated():
             state.key, state.definition, state.status = event.key, event.definition, "sealed"
             state.closes = event.definition.closes or 0
             state.opening = opening.new_opening(event.definition)
             _set_officers(state, event.definition.officers or ())
-        case OfficersChanged():
+        case m.OfficersChanged():
             _set_officers(state, event.officers)
-        case VotersAdded():
+        case m.VotersAdded():
             state.roll.update(event.credentials)
-            if isinstance(event, SharesAdded):
+            if isinstance(event, m.SharesAdded):
                 state.shares.update(zip(event.credentials, event.shares, strict=True))
             paper = state.definition.paper if state.definition is not None else UNSET
             if paper and not state.complete and len(state.roll) == paper.codes:
-                state.complete = roll_hash(roll_entries(state)) == paper.codes_hash
-        case VotersRemoved():
+                state.complete = m.roll_hash(roll_entries(state)) == paper.codes_hash
+        case m.VotersRemoved():
             for code in event.credentials:
                 _remove_ballot(state, code.hex())
             state.roll.difference_update(event.credentials)
             state.removed.update(event.credentials)
             state.roll.update(event.added)
-            if isinstance(event, SharesRemoved):
+            if isinstance(event, m.SharesRemoved):
                 state.shares.update(zip(event.added, event.shares, strict=True))
-        case ElectionOpened():
+        case m.ElectionOpened():
             state.status, state.round = "open", event.round
             state.choices, state.counts, state.cast, state.judged = {}, [], {}, {}
             state.heads = []
-        case ElectionClosed():
+        case m.ElectionClosed():
             state.status = "closed"
             if state.opening is not None and (state.from_browsers or not state.slips.counted):
                 state.status = "opening"
                 opening.follow(state.opening, event)
-        case ElectionExtended():
+        case m.ElectionExtended():
             state.closes = event.closes
-        case CandidateWithdrawn() | NameCorrected():
+        case m.CandidateWithdrawn() | m.NameCorrected():
             state.candidates = candidates.after(state.candidates, event)
-        case SlipsCounted():
+        case m.SlipsCounted():
             for number, choice in event.ballots:
                 _add_choice(state, choice, number)
                 state.slips.counted += number
             state.slips.counted_at = event.at
-        case TieDecided():
+        case m.TieDecided():
             state.ties = (*state.ties, event.decision)
-        case ElectionValidated():
+        case m.ElectionValidated():
             state.status = "certified"
-        case ElectionInvalidated():
+        case m.ElectionInvalidated():
             state.status = "voided"
-        case BallotValidated():
+        case m.BallotValidated():
             state.judged[event.credential] = True
-        case CommunitySkipped():
+        case m.CommunitySkipped():
             _evolve_opening(state, event)
-        case BallotInvalidated():
+        case m.BallotInvalidated():
             state.judged[event.credential] = False
             _uncount(state, event.credential, state.cast[event.credential])
         case _:
@@ -720,14 +662,14 @@ def roll_entries(state: Election) -> Iterable[bytes]:
     """Returns what the hash of the roll covers: by share, also that of each code."""
     if not by_share(state):
         return state.roll
-    return (with_share(code, state.shares[code]) for code in state.roll)
+    return (m.with_share(code, state.shares[code]) for code in state.roll)
 
 
-def _set_officers(state: Election, officers: Sequence[Officer]) -> None:
+def _set_officers(state: Election, officers: Sequence[m.Officer]) -> None:
     state.officers = {officer.name: officer.token for officer in officers}
 
 
-def _add_ballot(state: Election, ballot: Ballot, command_id: bytes) -> None:
+def _add_ballot(state: Election, ballot: m.Ballot, command_id: bytes) -> None:
     if has_codes(state):
         _remove_ballot(state, ballot.credential)
         state.present[ballot.credential] = command_id
@@ -738,7 +680,7 @@ def _add_ballot(state: Election, ballot: Ballot, command_id: bytes) -> None:
         state.heads[number] += 1
 
 
-def _add_choice(state: Election, choice: Choice, count: int = 1) -> int:
+def _add_choice(state: Election, choice: m.Choice, count: int = 1) -> int:
     """Counts a choice, and returns its number."""
     number = state.choices.setdefault(choice, len(state.counts))
     if number == len(state.counts):
@@ -763,12 +705,12 @@ def _remove_ballot(state: Election, credential: str) -> None:
         _uncount(state, credential, number)
 
 
-def _evolve_opening(state: Election, event: Event) -> None:
+def _evolve_opening(state: Election, event: m.Event) -> None:
     """Follows what the communities do for the envelopes, and counts what is inside."""
     assert state.opening is not None
     assert state.definition is not None
     opening.follow(state.opening, event)
-    if not isinstance(event, EnvelopesOpened) or event.step == "outer":
+    if not isinstance(event, m.EnvelopesOpened) or event.step == "outer":
         return
     for marks in event.contents:
         _add_choice(state, choice_of(state.definition.contest, marks))
@@ -784,7 +726,7 @@ def _evolve_opening(state: Election, event: Event) -> None:
 # --- the schedule ------------------------------------------------------------------------------
 
 
-def scheduled(state: Election, now: int) -> OpenElection | CloseElection | None:
+def scheduled(state: Election, now: int) -> m.OpenElection | m.CloseElection | None:
     """Returns the command that the schedule requires at a time (ms since 1970), or None.
 
     Its id is always the same, so a take-over cannot repeat it.
@@ -792,9 +734,9 @@ def scheduled(state: Election, now: int) -> OpenElection | CloseElection | None:
     at = next_change(state, now)
     if at is None or now < at:
         return None
-    kind = CloseElection if state.status == "open" else OpenElection
+    kind = m.CloseElection if state.status == "open" else m.OpenElection
     text = f"{SCHEDULE}\n{state.key}\n{state.round}\n{kind.__name__}"
-    id = hashlib.sha256(text.encode()).digest()[:COMMAND_ID_BYTES]
+    id = hashlib.sha256(text.encode()).digest()[: m.COMMAND_ID_BYTES]
     return kind(command_id=id, key=state.key, actor=SCHEDULE)
 
 
@@ -817,7 +759,7 @@ def next_change(state: Election, now: int) -> int | None:
 # --- figures -----------------------------------------------------------------------------------
 
 
-def ballots_counted(state: Election) -> dict[Choice, int]:
+def ballots_counted(state: Election) -> dict[m.Choice, int]:
     """Returns the number of ballots for each choice, sorted, without invalid ballots.
 
     By share, these are votes, in parts of `VOTE`.
@@ -845,6 +787,6 @@ def count_inputs(state: Election, lot: str = "") -> CountInputs:
     )
 
 
-def _numbers(state: Election, counts: Sequence[int]) -> dict[Choice, int]:
+def _numbers(state: Election, counts: Sequence[int]) -> dict[m.Choice, int]:
     pairs = ((choice, counts[number]) for choice, number in state.choices.items())
     return dict(sorted((p for p in pairs if p[1]), key=lambda p: (p[0].kind, p[0].marks)))

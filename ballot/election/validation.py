@@ -92,7 +92,8 @@ SCORES_MAX = 100
 RANKS_MAX = 1_000
 """The limit if the definition has none. More ranks than candidates make no sense."""
 
-BallotFault = tuple[RefusalReason, str]
+Fault = tuple[RefusalReason, str]
+"""Why the rules refuse something: for programs, and for people."""
 
 
 def new_rules(method: str, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -274,7 +275,7 @@ def numbers_to_choice(contest: Contest, numbers: Mapping[str, int]) -> Choice:
     return Choice(kind, (tuple(given),))
 
 
-def choice_fault(contest: Contest, choice: Choice) -> BallotFault | None:
+def choice_fault(contest: Contest, choice: Choice) -> Fault | None:
     """Checks the marks of a ballot. Returns (reason, text) if the contest does not accept them."""
     wanted = KIND_OF_METHOD.get(contest.method)
     if choice.kind not in (wanted, "x"):
@@ -283,13 +284,13 @@ def choice_fault(contest: Contest, choice: Choice) -> BallotFault | None:
     return _CHOICE_FAULTS[choice.kind](contest, choice)
 
 
-def _not_tallied_fault(contest: Contest, choice: Choice) -> BallotFault | None:
+def _not_tallied_fault(contest: Contest, choice: Choice) -> Fault | None:
     if len(choice.marks) == 1 and len(choice.marks[0]) == 1 and choice.marks[0][0] in NOT_TALLIED:
         return None
     return "bad_ballot", f"a ballot of kind x needs one mark, one of {', '.join(NOT_TALLIED)}"
 
 
-def _ranked_fault(contest: Contest, choice: Choice) -> BallotFault | None:
+def _ranked_fault(contest: Contest, choice: Choice) -> Fault | None:
     most = contest.max_ranks or RANKS_MAX
     if len(choice.marks) > most:
         return "bad_ballot", f"{len(choice.marks)} ranks, at most {most} allowed"
@@ -303,7 +304,7 @@ def _ranked_fault(contest: Contest, choice: Choice) -> BallotFault | None:
     return None
 
 
-def _set_fault(contest: Contest, choice: Choice) -> BallotFault | None:
+def _set_fault(contest: Contest, choice: Choice) -> Fault | None:
     if len(choice.marks) != 1:
         return "bad_ballot", f"{len(choice.marks)} lists of candidates, expected one"
     chosen = choice.marks[0]
@@ -316,7 +317,7 @@ def _set_fault(contest: Contest, choice: Choice) -> BallotFault | None:
     return _unknown_candidate(ids, chosen, "")
 
 
-def _score_fault(contest: Contest, choice: Choice) -> BallotFault | None:
+def _score_fault(contest: Contest, choice: Choice) -> Fault | None:
     best = contest.rules.max_score or SCORE_MAX
     if len(choice.marks) > best:
         return "bad_ballot", f"{len(choice.marks)} different scores, at most {best} allowed"
@@ -326,14 +327,14 @@ def _score_fault(contest: Contest, choice: Choice) -> BallotFault | None:
     return _unknown_candidate({candidate.id for candidate in contest.candidates}, scored, "")
 
 
-def _unknown_candidate(ids: set[str], marks: tuple[str, ...], where: str) -> BallotFault | None:
+def _unknown_candidate(ids: set[str], marks: tuple[str, ...], where: str) -> Fault | None:
     for mark in marks:
         if mark not in ids:
             return "unknown_candidate", f"unknown candidate {mark[:NAME_CHARS_MAX]!r}{where}"
     return None
 
 
-_CHOICE_FAULTS: dict[BallotKind, Callable[[Contest, Choice], BallotFault | None]] = {
+_CHOICE_FAULTS: dict[BallotKind, Callable[[Contest, Choice], Fault | None]] = {
     "r": _ranked_fault,
     "a": _set_fault,
     "v": _set_fault,

@@ -102,12 +102,12 @@ class MemberChanges:
     """Changes the members of one sealed vote."""
 
     def __init__(self, store: OfficeStore, actions: OfficerActions, vote: StoredVote) -> None:
-        self._store, self._desk, self._vote = store, actions, vote
+        self._store, self._actions, self._vote = store, actions, vote
 
     async def look(self) -> tuple[VoteState, Sequence[Member]]:
         """Returns what the writers say, and the members after what has become of requests."""
         before = self._store.members(self._vote.key)
-        view = await self._desk.look(before)
+        view = await self._actions.look(before)
         members = settle(self._store, self._vote, view, before)
         lost = [
             member
@@ -118,7 +118,7 @@ class MemberChanges:
         if lost:  # after `ballot recover`
             with suppress(OfficeError):  # such as no answer: the next look repeats it
                 await self._give(new_id().hex(), view, lost)
-            view = await self._desk.look(members)
+            view = await self._actions.look(members)
         return view, members
 
     async def _chosen(self, click: Click) -> tuple[VoteState, list[Member]]:
@@ -182,7 +182,7 @@ class MemberChanges:
             return self._vote.hashes(codes)
 
         keys = [key for key in view.questions if missing(key)]
-        await self._desk.act(
+        await self._actions.act(
             GiveSlips, id, view.seen, lambda key: {"credentials": missing(key)}, only=keys
         )
 
@@ -253,7 +253,7 @@ class MemberChanges:
         self._store.save_members(
             self._vote.key, [replace(each, request=click.id) for each in found]
         )
-        await self._desk.act(
+        await self._actions.act(
             RemoveVoters,
             click.id,
             click.seen,
@@ -274,7 +274,7 @@ class MemberChanges:
             self._store.save_members(self._vote.key, added)
         codes = self._vote.hashes([code for member in added for code in member.offers])
         shares = tuple(member.share for member in added for _ in member.offers)
-        await self._desk.act(
+        await self._actions.act(
             AddVoters,
             click.id,
             click.seen,
@@ -336,7 +336,9 @@ class MemberChanges:
             text = later("{name} has voted on paper. Nobody knows which is whose.")
             raise OfficeError(say(text, name=found[0].name))
         (code,) = self._vote.hashes([found[0].code])
-        await self._desk.act(kind, click.id, click.seen, credential=code.hex(), reason=click.reason)
+        await self._actions.act(
+            kind, click.id, click.seen, credential=code.hex(), reason=click.reason
+        )
 
 
 def _check_no_request(view: VoteState, member: Member) -> None:

@@ -6,7 +6,8 @@ from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -114,15 +115,21 @@ def check_box(sealed: Mapping[str, Definition], box: int, ballots: Mapping[str, 
             raise OfficeError(f"{differs} {rule}")
 
 
+@contextmanager
+def nameless_file(content: bytes) -> Iterator[Path]:
+    """Yields the path of a file that ends with this process, also if it is killed."""
+    with tempfile.TemporaryFile() as file:
+        file.write(content)
+        file.flush()
+        yield Path(f"/proc/{os.getpid()}/fd/{file.fileno()}")  # another process reads workbooks
+
+
 def read_table(
     name: str, content: bytes, definition: Definition, changes: CandidateChanges
 ) -> Ballots:
     """Returns the ballots of a table for one question. Raises ValueError."""
     contest = definition.contest
-    with tempfile.TemporaryFile() as file:  # it has no name, so it ends with this process
-        file.write(content)
-        file.flush()
-        path = Path(f"/proc/{os.getpid()}/fd/{file.fileno()}")  # another process reads workbooks
+    with nameless_file(content) as path:
         try:
             seats = SEATS if contest.method == "plurality" else contest.seats
             data = load_election(path, method=contest.method, seats=seats)

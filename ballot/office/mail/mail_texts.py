@@ -337,11 +337,11 @@ def _written(
         code = codes[member.number] or HIDDEN
         links = [personal_link(site, vote.key, code, current().query) for site in sites[:2]]
         represents = member.proxy if mail.kind in WITH_LINKS else None
-        name = _one_line(member.name) or say(NO_NAME)
+        name = one_line(member.name) or say(NO_NAME)
         content = {
             **of_vote,
-            "name": _one_line(represents.name) if represents else name,
-            "proxy": _one_line(member.proxy.name) if member.proxy else "",
+            "name": one_line(represents.name) if represents else name,
+            "proxy": one_line(member.proxy.name) if member.proxy else "",
             "link": links[0],
             "second link": "".join(links[1:]),
             "code": code,
@@ -380,11 +380,11 @@ def _of_vote(vote: StoredVote, sites: Sequence[str]) -> dict[str, str]:
     whole = vote.whole
     closes = vote.closes or whole.closes
     return {
-        "vote": _one_line(whole.title or vote.key),
+        "vote": one_line(whole.title or vote.key),
         "closing time": current().when(closes, whole.time_zone) if closes else "",
-        "contact": _one_line(vote.contact) or say(NO_CONTACT),
+        "contact": one_line(vote.contact) or say(NO_CONTACT),
         "changes": "\n".join(
-            _one_line(text)
+            one_line(text)
             for key, changes in vote.candidates.items()
             for text in sentences(vote.sealed[key], changes, say)
         ),
@@ -392,7 +392,8 @@ def _of_vote(vote: StoredVote, sites: Sequence[str]) -> dict[str, str]:
     }
 
 
-def _one_line(text: str) -> str:
+def one_line(text: str) -> str:
+    """Returns a text of people without line breaks and invisible characters."""
     return visible(" ".join(text.split()))
 
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from ballot.i18n.language import ENGLISH, Language, say, speaking
 from ballot.office.actions import Request, VoteState
 from ballot.office.database import Mail, OfficeStore, StoredVote
-from ballot.report.names import visible
+from ballot.office.mail.mail_texts import one_line
 
 
 class NotifiedOfficers(msgspec.Struct, frozen=True):
@@ -92,13 +92,13 @@ def _mail(
     action, zone = request.gist, vote.whole.time_zone
     asks = say(
         "{name} asks for this in “{vote}”: {request}",
-        name=_one_line(action.actor),
-        vote=_one_line(vote.paper.title or vote.key),
-        request=_one_line(request.in_words(zone, vote.named)),
+        name=one_line(action.actor),
+        vote=one_line(vote.paper.title or vote.key),
+        request=one_line(request.in_words(zone, vote.named)),
     )
-    why = say("Why: {reason}", reason=_one_line(action.reason)) if action.reason else None
+    why = say("Why: {reason}", reason=one_line(action.reason)) if action.reason else None
     lines = (
-        say("Dear {name},", name=_one_line(name)),
+        say("Dear {name},", name=one_line(name)),
         "",
         asks,
         why,
@@ -121,7 +121,3 @@ def _mail(
         officer=name,
         request=id,
     )
-
-
-def _one_line(text: str) -> str:
-    return visible(" ".join(text.split()))

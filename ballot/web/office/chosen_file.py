@@ -5,8 +5,6 @@ The browser sends the file again with each answer and correction, so no site kee
 
 from __future__ import annotations
 
-import os
-import tempfile
 from collections.abc import Sequence
 from itertools import islice
 from pathlib import Path
@@ -21,7 +19,7 @@ from ballot.files.tables.questions import AmbiguousTable, Doubt, ReadOptions, co
 from ballot.files.tables.roles import Reading
 from ballot.files.tables.table import first_ballots, reading_of
 from ballot.i18n.language import later, say
-from ballot.office.paper_ballots import Ballots, read_table
+from ballot.office.paper_ballots import Ballots, nameless_file, read_table
 from ballot.report.result_page import ResultPage, render_part
 from ballot.web.base.in_job import JobError
 from ballot.web.office import TEMPLATES
@@ -70,10 +68,7 @@ def answer(name: str, content: bytes, method: str, seats: int | None, read: Sequ
     options = [("--method", method), ("--seats", f"{seats or ''}")]
     options = [(option, value) for option, value in options if value]
     repeat = command(name, [*options, *(("--read", value) for value in read)])
-    with tempfile.TemporaryFile() as file:  # it has no name, so it ends with this process
-        file.write(content)
-        file.flush()
-        path = Path(f"/proc/{os.getpid()}/fd/{file.fileno()}")  # another process reads workbooks
+    with nameless_file(content) as path:
         try:
             data, how, doubt = _load(path, method, seats, read)
         except (FileError, ValueError) as error:

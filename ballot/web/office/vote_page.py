@@ -14,19 +14,13 @@ from litestar.params import FromQuery
 
 from ballot.client import new_id
 from ballot.cluster.topology import parse_node
-from ballot.election.candidates import present, with_names
+from ballot.election.candidates import present
 from ballot.election.combinations import conflict
 from ballot.election.messages import CountSlips, SkipCommunity
 from ballot.election.quorum import quorum_number
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import listing, when, whole_number
-from ballot.office.actions import (
-    LOOK_AGAIN,
-    NOT_CLOSED,
-    Missing,
-    NoOfficer,
-    VoteState,
-)
+from ballot.office.actions import LOOK_AGAIN, NOT_CLOSED, Missing, NoOfficer, VoteState
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.mail.to_officers import told
@@ -124,19 +118,8 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
 
 def _waiting(visit: Visit, view: VoteState, members: Sequence[Member]) -> list[Waiting]:
     """Returns the requests as the page shows them. `_answer` compares forms with the same."""
-    vote = visit.vote
-    named = {k: with_names(each, view.questions[k].candidates) for k, each in vote.sealed.items()}
-    return waiting_requests(
-        view,
-        members,
-        visit.officer,
-        vote.whole.time_zone,
-        now_ms(),
-        vote.hashes,
-        named,
-        officers=visit.store.officers(),
-        mailings=vote.mailings,
-    )
+    officers = visit.store.officers()
+    return waiting_requests(visit.vote, view, members, visit.officer.name, officers, now_ms())
 
 
 def _entered_box(visit: Visit, view: VoteState) -> list[str]:

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
-from typing import TypeAlias
 
 import msgspec
 
-from ballot.election.codes import code_hashes
+from ballot.election.candidates import with_names
 from ballot.election.messages import (
     UNKNOWN_CANDIDATE,
     AddVoters,
@@ -39,18 +38,13 @@ from ballot.election.waiting import ends_with
 from ballot.i18n.language import ENGLISH, current, later, say, say_count, speaking
 from ballot.i18n.numbers import number
 from ballot.office.actions import Request, VoteState
-from ballot.office.database import Mailing, Member
+from ballot.office.database import Member, StoredVote
 from ballot.office.paper_ballots import OTHERS, Ballots
-from ballot.report.action_words import NOTHING, candidates_in_words, whole_names
+from ballot.report.action_words import candidates_in_words, whole_names
 from ballot.report.names import question_titles, visible, with_usual_answers
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
-from ballot.web.base.access import (
-    SignedInOfficer,
-)
 from ballot.web.voting.ballot_form import TOO_MANY
-
-Hashes: TypeAlias = Callable[[Iterable[str]], Sequence[bytes]]
 
 
 class Waiting(msgspec.Struct, frozen=True):
@@ -92,24 +86,19 @@ class Details(msgspec.Struct):
 
 
 def waiting_requests(
+    vote: StoredVote,
     view: VoteState,
     members: Sequence[Member],
-    officer: SignedInOfficer,
-    zone: str,
-    now: int = 0,
-    hashes: Hashes = code_hashes,
-    sealed: Mapping[str, Definition] = NOTHING,
-    *,
-    officers: Sequence[Officer] = (),
-    mailings: Sequence[Mailing] = (),
+    officer: str,
+    officers: Sequence[Officer],
+    now: int,
 ) -> list[Waiting]:
-    """Returns what waits for another officer, as this one sees it at a time in ms.
+    """Returns what waits for another officer, as the one with this name sees it at a time in ms.
 
-    `hashes` returns what the log of the vote contains of codes. `sealed` has its questions.
-    `officers` and `mailings` are those that this site has saved.
+    `officers` are those that this site has saved.
     """
-    words = _Words(view, members, hashes, sealed, officers, mailings)
-    requests = [(each, each.in_words(zone, sealed)) for each in view.requests]
+    words = _Words(vote, view, members, officers)
+    requests = [(each, each.in_words(vote.whole.time_zone, words.sealed)) for each in view.requests]
     found = []
     for request, text in requests:
         action, details = request.gist, words.details(request)
@@ -127,7 +116,7 @@ def waiting_requests(
                 summary=details.summary,
                 members=details.members,
                 reason=action.reason or "",
-                own=action.actor == officer.name,
+                own=action.actor == officer,
                 ends=[said for other, said in requests if _ends_with(other, request)],
                 problem=words.problem(request, now),
                 subject=action.subject if isinstance(action, SendMails) else "",
@@ -163,27 +152,28 @@ class _Words:
 
     def __init__(
         self,
+        vote: StoredVote,
         view: VoteState,
         members: Sequence[Member],
-        hashes: Hashes,
-        sealed: Mapping[str, Definition],
         officers: Sequence[Officer],
-        mailings: Sequence[Mailing],
     ) -> None:
-        self._view, self._members, self._hashes = view, members, hashes
-        self._sealed, self._officers, self._mailings = sealed, officers, mailings
+        self._vote, self._view, self._members, self._officers = vote, view, members, officers
+        self.sealed = {
+            key: with_names(each, view.questions[key].candidates)
+            for key, each in vote.sealed.items()
+        }
 
     @cached_property
     def _codes(self) -> dict[bytes, tuple[Member, str]]:
         """Each valid or offered code with its member, by its hash."""
         codes = [(m, code) for m in self._members for code in (m.code, *m.offers) if code]
-        return dict(zip(self._hashes(code for _, code in codes), codes, strict=True))
+        return dict(zip(self._vote.hashes(code for _, code in codes), codes, strict=True))
 
     def problem(self, request: Request, now: int) -> str:
         """Returns why a request cannot be carried out now, though it still waits."""
         for key, action in request.actions.items():
             status = self._view.questions[key]
-            is_secret = key in self._sealed and self._sealed[key].secrecy == "secret"
+            is_secret = self.sealed[key].secrecy == "secret"
             match action:
                 case ExtendElection() if action.closes <= now:
                     return say("This time is over.")
@@ -206,7 +196,7 @@ class _Words:
 
     def _is_saved(self, action: SendMails) -> bool:
         asked = (action.command_id.hex(), action.mail, action.subject, action.text)
-        return any((m.id, m.kind, m.subject, m.text) == asked for m in self._mailings)
+        return any((m.id, m.kind, m.subject, m.text) == asked for m in self._vote.mailings)
 
     def details(self, request: Request) -> Details:
         """Returns all that somebody must know of a request, beside its first line."""
@@ -222,7 +212,7 @@ class _Words:
             case ChangeOfficers():
                 return self._new_officers(action, request.actions)
             case DecideTie():
-                names = candidates_in_words(action.key, action.decision.tied, self._sealed)
+                names = candidates_in_words(action.key, action.decision.tied, self.sealed)
                 return Details(summary=[say("The tie is between {names}.", names=names)])
             case CountSlips():
                 return self._boxes(request)
@@ -305,10 +295,10 @@ class _Words:
         found = Details()
         for key, action in request.actions.items():
             assert isinstance(action, CountSlips)
-            contest = with_usual_answers(self._sealed[key]).contest
+            contest = with_usual_answers(self.sealed[key]).contest
             names = {**whole_names(contest), UNKNOWN_CANDIDATE: say(TOO_MANY)}
-            found.summary.append(box_line(key, box_number(action.ballots), self._sealed))
-            found.summary += _of_question(key, [_totals(contest, action.ballots)], self._sealed)
+            found.summary.append(box_line(key, box_number(action.ballots), self.sealed))
+            found.summary += _of_question(key, [_totals(contest, action.ballots)], self.sealed)
             ballots = [
                 say_count(
                     count,
@@ -318,7 +308,7 @@ class _Words:
                 )
                 for count, choice in sorted(action.ballots, key=lambda each: -each[0])
             ]
-            found.members += _of_question(key, ballots, self._sealed)
+            found.members += _of_question(key, ballots, self.sealed)
         return found
 
 

@@ -17,11 +17,8 @@ from ballot.election.messages import (
 from ballot.office.actions import VoteState
 from ballot.office.database import Proxy
 from ballot.requests import OfficeStatus
-from ballot.web.base.access import (
-    SignedInOfficer,
-)
 from ballot.web.office.waiting_requests import waiting_requests
-from tests.ballot.office.mails import KEY, START, member
+from tests.ballot.office.mails import KEY, START, member, sample_vote
 
 
 @pytest.mark.parametrize(
@@ -31,7 +28,7 @@ def test_the_second_officer_reads_whose_ballot_is_judged_and_how(kind, word):
     zoe = member(1, "Zoe")
     action = kind(command_id=b"7" * 16, key=KEY, actor="Ann", credential=code_hash(zoe.code).hex())
     view = VoteState({KEY: OfficeStatus("closed", 1, True, START, (), (action,), ())}, {})
-    (request,) = waiting_requests(view, [zoe, member(2, "Yan")], SignedInOfficer("Ben", ""), "")
+    (request,) = waiting_requests(sample_vote(), view, [zoe, member(2, "Yan")], "Ben", (), START)
     assert request.text.endswith(f" {word}") and request.members == ["Zoe"]
 
 
@@ -47,7 +44,7 @@ def test_the_second_officer_reads_the_whole_text_of_a_mail():
         text=text,
     )
     view = VoteState({KEY: OfficeStatus("open", 1, True, START, (), (action,), ())}, {})
-    (request,) = waiting_requests(view, [], SignedInOfficer("Ben", ""), "")
+    (request,) = waiting_requests(sample_vote(), view, [], "Ben", (), START)
     assert request.text.startswith("send 11 members a changed text")
     assert (request.subject, request.mail) == ("Vote!", text)
 
@@ -58,7 +55,7 @@ def asked(kind, number, **fields):
 
 def shown(*requests, members=(), ballots=None, now=START):
     view = VoteState({KEY: OfficeStatus("open", 1, True, START, (), requests, ())}, ballots or {})
-    return waiting_requests(view, members, SignedInOfficer("Ben", ""), "", now)
+    return waiting_requests(sample_vote(), view, members, "Ben", (), now)
 
 
 def test_the_second_officer_reads_the_votes_of_new_members_and_who_gets_the_link():
