@@ -10,7 +10,7 @@ not secret. Nor does it see a ballot that was left out.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -101,14 +101,6 @@ class Auditor:
             else:
                 rule = rule or "the rules make another event of this command"
         return rule or "the schedule does not require this now"
-
-
-def audit(key: str, log: Iterable[m.Event], absent_ms: int = ABSENT_MS) -> Election:
-    """Returns the state of an election after its whole log. Raises BrokenRule."""
-    checked = Auditor(key, absent_ms)
-    for event in log:
-        checked.add(event)
-    return checked.state
 
 
 def time_fault(at: int) -> str:

@@ -8,6 +8,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, EllipticCurv
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
 
+from ballot.election.audit import Auditor
 from ballot.election.codes import code_hash, code_hashes, new_code, normal_code
 from ballot.election.envelopes import (
     SUITE,
@@ -191,3 +192,11 @@ class Vote:
                 self.report(name, step)
             self.record(step, contents)
         return self
+
+
+def audit(key, log):
+    """Returns the state of an election after its whole log. Raises BrokenRule."""
+    auditor = Auditor(key)
+    for event in log:
+        auditor.add(event)
+    return auditor.state

@@ -175,11 +175,6 @@ def _claim(known: KnownElection, key: str) -> Paper | UnsetType | None:
     return UNSET if known.key == key and known.sealed.has_codes else None
 
 
-def _first_questions(key: str) -> tuple[str, str]:
-    """Returns the key of the first question of a paper: if it is the only one, and if not."""
-    return key, question_key(key, 1)
-
-
 class ClusterReader:
     """Knows all elections of a cluster, and publishes their changes in `feed`.
 
@@ -248,7 +243,8 @@ class ClusterReader:
 
     def may_be_contested(self, key: str) -> bool:
         """Returns whether the first question of a paper with this key was never read."""
-        return any(known.key in _first_questions(key) for known in self._unread(key))
+        first = key, question_key(key, 1)  # if it is the only question, and if not
+        return any(known.key in first for known in self._unread(key))
 
     def has_unread(self, key: str) -> bool:
         """Returns whether this election, or a question of this paper, exists but was never read.
@@ -308,10 +304,7 @@ class ClusterReader:
         """Returns the nodes with copies: those of this community first, and followers first."""
         return sorted(
             record.members,
-            key=lambda node: (
-                not is_own(node, self.community),
-                node == record.writer,
-            ),
+            key=lambda node: (not is_own(node, self.community), node == record.writer),
         )
 
     # ------------------------------------------------------------ how the reader learns it

@@ -159,18 +159,12 @@ def _copies(state: MapState) -> Iterator[tuple[str, str]]:
         if node.state != "up":
             is_killed = node.state == "killed"
             yield name, "killed, starts again" if is_killed else say("does not answer")
-        elif node.ballots is None:
+        elif (ballots := node.ballots) is None:
             yield name, say("writes") if name == state.writer else say("follows")
         elif name == state.writer:
-            yield (
-                name,
-                say_count(node.ballots, "writes, has {n} ballot", "writes, has {n} ballots"),
-            )
+            yield name, say_count(ballots, "writes, has {n} ballot", "writes, has {n} ballots")
         else:
-            yield (
-                name,
-                say_count(node.ballots, "follows, has {n} ballot", "follows, has {n} ballots"),
-            )
+            yield name, say_count(ballots, "follows, has {n} ballot", "follows, has {n} ballots")
 
 
 # ------------------------------------------------------------ lines between nodes

@@ -91,16 +91,8 @@ def _of(known: KnownElection, communities: Collection[str]) -> tuple[str, ...]:
     community = known.key.partition("/")[0].upper()
     at = figures.closed_at or figures.closes
     day = current().day(at, sealed.time_zone or "") if at else ""
-    return tuple(
-        filter(
-            None,
-            (
-                title if title != sealed.title else "",
-                community if community in communities else "",
-                day,
-            ),
-        )
-    )
+    parts = title if title != sealed.title else "", community if community in communities else ""
+    return tuple(filter(None, (*parts, day)))
 
 
 @get("/elections/{facility:str}/{id:str}", include_in_schema=False)

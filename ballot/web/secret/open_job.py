@@ -7,10 +7,7 @@ from pathlib import Path
 import msgspec
 
 from ballot.election.envelopes import part_hash, parts_of
-from ballot.election.messages import (
-    Report,
-    Step,
-)
+from ballot.election.messages import Report, Step
 from ballot.election.opening import ballots_hash_of, contents_of, present_step
 from ballot.web.audit.audited_log import AuditedLog, CopyError
 from ballot.web.base.in_job import JobError

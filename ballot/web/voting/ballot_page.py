@@ -46,12 +46,7 @@ from ballot.report.names import with_usual_answers
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES, Stage
 from ballot.requests import VoterStatus
-from ballot.web.base.cluster_reader import (
-    ClusterReader,
-    KnownElection,
-    is_own,
-    opening_of,
-)
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own, opening_of
 from ballot.web.base.forms import Form
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, html
 from ballot.web.secret.opener import Opener
@@ -232,7 +227,7 @@ class BallotPage:
         form: Form,
         is_counted: Callable[[KnownElection], bool] = lambda known: True,
     ) -> None:
-        self.key, self._booth, self._form = key, writer_client, form
+        self.key, self._writers, self._form = key, writer_client, form
         self.questions = [
             BallotQuestion(number, known, STAGES["absent"])
             for number, known in enumerate(questions, start=1)
@@ -404,7 +399,7 @@ class BallotPage:
     async def _voter(self, question: BallotQuestion, code: str) -> VoterStatus | None:
         """Asks one writer. Returns None for a wrong code."""
         try:
-            answer = await self._booth.elections().voter(
+            answer = await self._writers.elections().voter(
                 question.known.key, code, timeout=WRITER_SECONDS_MAX
             )
         except CommandTimeout:
@@ -434,7 +429,7 @@ class BallotPage:
         """Sends a ballot, and returns what has become of it."""
         title, id = question.sealed.title, command.command_id
         try:
-            elections = self._booth.elections()
+            elections = self._writers.elections()
             answer = await elections.command(command, timeout=WRITER_SECONDS_MAX)
         except CommandTimeout:
             return Fate(title, say(texts.NOT_SURE), sure=False)
@@ -458,7 +453,7 @@ class BallotPage:
         vote = Vote(each.sealed for each in self.questions)
         page = TEMPLATES.fill(
             "vote.html",
-            site=Site(self._booth.community),
+            site=Site(self._writers.community),
             t=Spoken(texts),
             step=step,
             title=vote.title or self.key,
@@ -470,7 +465,7 @@ class BallotPage:
             waits=self._waits(),
             can_ask=any(each.stage.present for each in self.questions),
             can_get_link=any("link" in each.stage.mails for each in self.questions),
-            others=self._booth.pages(self.key),
+            others=self._writers.pages(self.key),
             preview=preview,
             can_send_link=self.can_send_link,
             secret=self.secret,
@@ -488,7 +483,7 @@ class BallotPage:
             return texts.BY_SHARE
         if not vote.is_secret:
             return texts.NOT_SECRET
-        opener = self._booth.opener
+        opener = self._writers.opener
         return texts.ONE_COMPUTER if opener is not None and opener.has_all_keys else texts.SECRET
 
     def _news(self) -> list[str]:

@@ -141,7 +141,7 @@ class SecretBallotPage(BallotPage):
 
     async def _ballot(self, question: BallotQuestion, voter: bytes) -> bytes:
         """Returns the id of the ballot that counts in the own copy, or nothing."""
-        found = await self._booth.present(question.known, voter)
+        found = await self._writers.present(question.known, voter)
         return b"" if found == ON_PAPER else found
 
     async def _check(self) -> Response[str]:
@@ -176,7 +176,7 @@ class SecretBallotPage(BallotPage):
         has_ended = all(each.stage.group == "Results" for each in self.questions)
         page = TEMPLATES.fill(
             "look.html",
-            site=Site(self._booth.community),
+            site=Site(self._writers.community),
             t=Spoken(texts),
             secret=self.secret,
             shown=[] if has_ended else self.shown(self.questions),
@@ -240,11 +240,8 @@ class SecretBallotPage(BallotPage):
 
 
 def _question(question: BallotQuestion, keys: Mapping[Step, bytes]) -> SecretQuestion:
-    title, sealed, contest = (
-        visible(question.sealed.title),
-        question.sealed.contest,
-        question.present.contest,
-    )
+    title = visible(question.sealed.title)
+    sealed, contest = question.sealed.contest, question.present.contest
     names = {**candidate_names(sealed), **candidate_names(contest)}
     most = most_marks(contest)
     return SecretQuestion(

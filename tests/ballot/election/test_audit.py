@@ -6,14 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 from ballot.election import messages as m
-from ballot.election.audit import BrokenRule, audit
+from ballot.election.audit import BrokenRule
 from ballot.election.codes import code_hash, code_hashes
 from ballot.election.envelopes import part_hash
 from ballot.election.opening import ABSENT_MS, ballots_hash_of
 from ballot.election.rules import ballots_counted
 from ballot.election.state import Election
 from tests.ballot.samples import AT, KEY, accept, cast, command, definition, ranked, refuse
-from tests.ballot.secret import CODES, Vote, secret_definition
+from tests.ballot.secret import CODES, Vote, audit, secret_definition
 
 SIX = CODES[:6]
 HASHES = code_hashes(CODES, "secret")

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ballot.election.audit import BrokenRule, audit
+from ballot.election.audit import BrokenRule
 from ballot.election.codes import code_hash, code_hashes, new_code
 from ballot.election.history import History
 from ballot.election.messages import (
@@ -27,7 +27,7 @@ from ballot.election.rules import ballots_counted, scheduled
 from ballot.report.history import sentence
 from tests.ballot.election.test_candidates import CODES, Meeting
 from tests.ballot.samples import AT, KEY, chosen, ranked, refuse, spoilt
-from tests.ballot.secret import Vote
+from tests.ballot.secret import Vote, audit
 
 HASHES = [code_hash(code) or b"" for code in CODES]
 HOUR = 3_600_000

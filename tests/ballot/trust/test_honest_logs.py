@@ -14,10 +14,11 @@ from msgspec.structs import replace
 pytest.importorskip("litestar")
 
 from ballot.election import messages as m
-from ballot.election.audit import COMMANDS, REQUESTS, audit
+from ballot.election.audit import COMMANDS, REQUESTS
 from ballot.election.officers import SCHEDULE
 from ballot.election.rules import scheduled
 from tests.ballot.samples import KEY, command, definition
+from tests.ballot.secret import audit
 from tests.ballot.trust.dishonest import likely
 from tests.ballot.trust.made_up import Inventor
 from tests.ballot.trust.world import CODES, World
