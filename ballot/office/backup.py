@@ -52,7 +52,7 @@ CONTENT_BYTES_MAX = 199_000_000
 
 
 class Backup(msgspec.Struct, frozen=True):
-    """The content of a file, as this version writes it and 104c51b reads it."""
+    """The content of a file, in the form that earlier versions read, too."""
 
     vote: StoredVote
     members: tuple[Member, ...]

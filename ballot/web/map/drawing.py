@@ -87,7 +87,6 @@ def render_map(
     small = all(len(zone.places) == 1 for each in communities for zone in each.zones)
     return TEMPLATES.fill(
         "map.html",
-        state=state,
         title=state.title,
         status=say(stage_of(state.status).status),
         ballots=None if state.ballots is None else _held_by_three(state),

@@ -295,7 +295,7 @@ class Counts:
         wait = self._seconds_to_wait(known, counted)
         if self._is_own(counted.count.node) and not (wait or self._has_new_key(known)):
             signed = self._signer.sign(signed)
-        # This is an `api.ElectionResult`. The site never decodes a result, which can be large.
+        # This is an `api_types.ElectionResult`. The site never decodes a result: it can be large.
         head = msgspec.json.encode(signed)[:-1]
         answer = b'%b,"result":%b}' % (head, counted.result)
         result = Published(
