@@ -12,9 +12,9 @@ from ballot.election.rules import decide
 from tests.system.elections.clusters import (
     IN_MEMORY,
 )
-from tests.system.sites import waits
-from tests.system.sites.officers import Browser, officer, seen
-from tests.system.sites.secret_votes import SecretVote
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Browser, officer, seen
+from tests.system.visitors.secret_votes import SecretVote
 
 pytestmark = [IN_MEMORY, pytest.mark.long]
 

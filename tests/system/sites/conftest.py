@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from tests.system.elections.clusters import AnyCluster
-from tests.system.sites.officers import Board
+from tests.system.visitors.officers import Board
 
 
 @pytest.fixture(autouse=True)

@@ -15,10 +15,10 @@ from tests.system.elections.clusters import (
     IN_MEMORY,
     SECONDS_MAX,
 )
-from tests.system.sites import waits
-from tests.system.sites.officers import Browser, verify
-from tests.system.sites.pages import request
-from tests.system.sites.secret_votes import SecretVote
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Browser, verify
+from tests.system.visitors.pages import request
+from tests.system.visitors.secret_votes import SecretVote
 
 pytestmark = [IN_MEMORY, pytest.mark.long]
 

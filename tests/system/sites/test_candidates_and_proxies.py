@@ -7,10 +7,10 @@ from pathlib import Path
 
 from ballot.web.voting import voter_texts as texts
 from tests.system.elections.clusters import SHARED
-from tests.system.sites import waits
-from tests.system.sites.officers import Board, verify
-from tests.system.sites.pages import ballot_page
-from tests.system.sites.voters import cast
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Board, verify
+from tests.system.visitors.pages import ballot_page
+from tests.system.visitors.voters import cast
 
 pytestmark = SHARED
 

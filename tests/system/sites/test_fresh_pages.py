@@ -13,7 +13,7 @@ pytest.importorskip("litestar")
 
 from ballot.web.voting.voter_texts import SEND_LINK
 from tests.system.elections.clusters import RealCluster
-from tests.system.sites.officers import Board
+from tests.system.visitors.officers import Board
 
 pytestmark = pytest.mark.long
 

@@ -7,8 +7,8 @@ import pytest
 from ballot.requests import HOST
 from otp.testing import eventually
 from tests.system.elections.clusters import SHARED, RealCluster
-from tests.system.sites import waits
-from tests.system.sites.pages import request
+from tests.system.visitors import waits
+from tests.system.visitors.pages import request
 
 pytestmark = SHARED
 

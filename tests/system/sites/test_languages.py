@@ -14,10 +14,10 @@ from tests.system.elections.clusters import (
     IN_MEMORY,
     SHARED,
 )
-from tests.system.sites import waits
-from tests.system.sites.officers import Board
-from tests.system.sites.pages import request
-from tests.system.sites.voters import cast
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Board
+from tests.system.visitors.pages import request
+from tests.system.visitors.voters import cast
 
 LIST = """name;email;Sprache
 Ann;ann@x.example;Polski

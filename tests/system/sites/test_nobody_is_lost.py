@@ -28,9 +28,9 @@ from tests.system.elections.clusters import (
     in_thread,
 )
 from tests.system.elections.memory_cluster import MemoryCluster
-from tests.system.sites.officers import Browser, officer, seen
-from tests.system.sites.pages import Answer
-from tests.system.sites.voters import cast
+from tests.system.visitors.officers import Browser, officer, seen
+from tests.system.visitors.pages import Answer
+from tests.system.visitors.voters import cast
 
 if TYPE_CHECKING:
     from playwright.sync_api import BrowserContext

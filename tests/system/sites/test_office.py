@@ -21,8 +21,8 @@ from tests.system.elections.clusters import (
     SECONDS_MAX,
     RealCluster,
 )
-from tests.system.sites.officers import officer
-from tests.system.sites.voters import Box, Member
+from tests.system.visitors.officers import officer
+from tests.system.visitors.voters import Box, Member
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page

@@ -13,7 +13,7 @@ from tests.system.elections.clusters import (
     SECONDS_MAX,
     AnyCluster,
 )
-from tests.system.sites.officers import Browser, officer, seen
+from tests.system.visitors.officers import Browser, officer, seen
 
 pytestmark = IN_MEMORY
 

@@ -17,10 +17,10 @@ from tests.system.elections.clusters import (
 )
 from tests.system.elections.memory_cluster import MemoryCluster
 from tests.system.help import assert_gone
-from tests.system.sites import waits
-from tests.system.sites.officers import Browser, officer, seen
-from tests.system.sites.pages import Answer, ballot_page, request
-from tests.system.sites.voters import Box, Member
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Browser, officer, seen
+from tests.system.visitors.pages import Answer, ballot_page, request
+from tests.system.visitors.voters import Box, Member
 
 pytestmark = IN_MEMORY
 

@@ -12,7 +12,7 @@ from ballot.office import backup
 from tests.system.elections.clusters import (
     IN_MEMORY,
 )
-from tests.system.sites.officers import PHRASE, Board, Browser, officer, seen
+from tests.system.visitors.officers import PHRASE, Board, Browser, officer, seen
 
 pytestmark = IN_MEMORY
 

@@ -17,11 +17,11 @@ from tests.system.elections.clusters import (
     SHARED,
     AnyCluster,
 )
-from tests.system.sites import waits
-from tests.system.sites.officers import Board, Browser, seen, verify
-from tests.system.sites.pages import Answer, ballot_page, hidden, request
-from tests.system.sites.secret_votes import SecretVote
-from tests.system.sites.voters import cast
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Board, Browser, seen, verify
+from tests.system.visitors.pages import Answer, ballot_page, hidden, request
+from tests.system.visitors.secret_votes import SecretVote
+from tests.system.visitors.voters import cast
 
 NAMES = ("Jo Park", "Kim Lee", "Lou Ray", "Max Orr", "Nia Fox", "Pat Roe")
 LIST = "\n".join(["name,email", *(f"{name},{name[:2]}@x.example" for name in NAMES)]).encode()

@@ -14,9 +14,9 @@ from tests.system.elections.clusters import (
     SHARED,
     AnyCluster,
 )
-from tests.system.sites.officers import Browser, officer
-from tests.system.sites.pages import hidden
-from tests.system.sites.voters import Box
+from tests.system.visitors.officers import Browser, officer
+from tests.system.visitors.pages import hidden
+from tests.system.visitors.voters import Box
 
 SITE = "CA"
 IN_THE_HALL, AT_ONCE = 80, 16

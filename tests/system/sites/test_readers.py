@@ -25,9 +25,9 @@ from tests.system.elections.clusters import (
     KILLS_SITES,
     AnyCluster,
 )
-from tests.system.sites import waits
-from tests.system.sites.officers import Browser
-from tests.system.sites.pages import request
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Browser
+from tests.system.visitors.pages import request
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser

@@ -16,8 +16,8 @@ from tests.system.elections.clusters import (
     KILLS_SITES,
     SECONDS_MAX,
 )
-from tests.system.sites import waits
-from tests.system.sites.secret_votes import SecretVote
+from tests.system.visitors import waits
+from tests.system.visitors.secret_votes import SecretVote
 
 pytestmark = [KILLS_SITES, pytest.mark.long]
 

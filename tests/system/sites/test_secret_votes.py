@@ -25,11 +25,11 @@ from tests.system.elections.clusters import (
     SECONDS_MAX,
     SHARED,
 )
-from tests.system.sites import waits
-from tests.system.sites.officers import Browser, ask_and_agree, officer, verify
-from tests.system.sites.pages import request
-from tests.system.sites.secret_votes import SecretVote
-from tests.system.sites.tabs import load, step
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Browser, ask_and_agree, officer, verify
+from tests.system.visitors.pages import request
+from tests.system.visitors.secret_votes import SecretVote
+from tests.system.visitors.tabs import load, step
 
 
 @IN_MEMORY

@@ -42,10 +42,10 @@ from tests.system.elections.clusters import (
 )
 from tests.system.elections.memory_cluster import MemoryCluster
 from tests.system.elections.polls import Poll
-from tests.system.sites import waits
-from tests.system.sites.officers import Browser, verify
-from tests.system.sites.pages import Answer, request
-from tests.system.sites.waits import counted
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Browser, verify
+from tests.system.visitors.pages import Answer, request
+from tests.system.visitors.waits import counted
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser

@@ -26,8 +26,8 @@ from tests.system.elections.clusters import (
     AnyCluster,
 )
 from tests.system.elections.memory_cluster import MemoryCluster
-from tests.system.sites import waits
-from tests.system.sites.pages import request
+from tests.system.visitors import waits
+from tests.system.visitors.pages import request
 
 GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "use-results.md"
 BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", GUIDE.read_text(encoding="utf-8"), re.M | re.S)

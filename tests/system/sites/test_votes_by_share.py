@@ -11,10 +11,10 @@ from ballot.web.voting import voter_texts as texts
 from tests.system.elections.clusters import (
     SHARED,
 )
-from tests.system.sites import waits
-from tests.system.sites.officers import Board, seen, verify
-from tests.system.sites.pages import request
-from tests.system.sites.voters import cast
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Board, seen, verify
+from tests.system.visitors.pages import request
+from tests.system.visitors.voters import cast
 
 pytestmark = SHARED
 

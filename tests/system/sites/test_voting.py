@@ -19,11 +19,11 @@ from tests.system.elections.clusters import (
     AnyCluster,
 )
 from tests.system.elections.memory_cluster import MemoryCluster
-from tests.system.sites import waits
-from tests.system.sites.officers import Browser
-from tests.system.sites.pages import ballot_page, request
-from tests.system.sites.tabs import load, step
-from tests.system.sites.voters import ANSWERS, Box, Member
+from tests.system.visitors import waits
+from tests.system.visitors.officers import Browser
+from tests.system.visitors.pages import ballot_page, request
+from tests.system.visitors.tabs import load, step
+from tests.system.visitors.voters import ANSWERS, Box, Member
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, BrowserContext, Page

@@ -17,7 +17,7 @@ from ballot.election.opening import ENVELOPES, waits_for_key
 from ballot.election.state import Opening
 from otp.testing import eventually
 from tests.system.elections.clusters import SECONDS_MAX, AnyCluster
-from tests.system.sites.pages import Answer, request
+from tests.system.visitors.pages import Answer, request
 
 UNAVAILABLE = 503
 

@@ -30,8 +30,8 @@ from ballot.election.opening import ENVELOPES, keys_of
 from ballot.election.state import Opening
 from tests.ballot.samples import definition
 from tests.ballot.secret import seal
-from tests.system.sites import waits
-from tests.system.sites.pages import request
+from tests.system.visitors import waits
+from tests.system.visitors.pages import request
 
 
 def community(url):

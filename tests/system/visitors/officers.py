@@ -12,7 +12,7 @@ from urllib.parse import urlencode, urlsplit
 from ballot.office.database import OfficeStore, office_file
 from ballot.office.mail.mail_texts import TEMPLATES
 from tests.system.elections.clusters import AnyCluster, ballot
-from tests.system.sites.pages import FORM, Answer, hidden, request
+from tests.system.visitors.pages import FORM, Answer, hidden, request
 
 PHRASE = "four odd little words"
 MEMBERS = b"name,email\nZoe,zoe@x.example\nYan,yan@x.example\n"

@@ -27,8 +27,8 @@ from ballot.requests import GROUP, HOST, slug
 from ballot.web.voting import voter_texts as texts
 from tests.ballot.samples import definition
 from tests.system.elections.clusters import AnyCluster
-from tests.system.sites import waits
-from tests.system.sites.pages import ballot_page, hidden
+from tests.system.visitors import waits
+from tests.system.visitors.pages import ballot_page, hidden
 
 CANDIDATES, ANSWERS = "abc", ("yes", "no", "abstain")
 
