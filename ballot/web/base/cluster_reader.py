@@ -373,10 +373,11 @@ class ClusterReader:
         what is committed, which they would otherwise learn only with the next ballot or tick.
         """
         seconds = end - time.monotonic()
-        with suppress(Exception):  # a dishonest writer can answer with any error
+        try:
             found = await self._ask(lambda e: e.outcome(known.key, timeout=seconds), known.node)
-            return found.status.version if isinstance(found, Outcome) else 0
-        return None
+        except Exception:  # a dishonest writer can answer with any error
+            return None
+        return found.status.version if isinstance(found, Outcome) else 0
 
     def _connect(self) -> None:
         """Connects to the nodes of this machine, those of the own community first."""
