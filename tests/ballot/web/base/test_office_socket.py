@@ -8,7 +8,9 @@ import os
 from contextlib import asynccontextmanager, closing
 from tempfile import TemporaryDirectory
 
+import psutil
 import pytest
+from msgspec.structs import replace
 
 pytest.importorskip("litestar")
 
@@ -16,6 +18,9 @@ from ballot.office.mail import link_again
 from ballot.web.base import office_process
 from ballot.web.base.office_process import OfficeProcess
 from ballot.web.base.office_socket import PIECE_BYTES_MAX, Settings, accept_streams, serve_request
+from ballot.web.base.site_node import SiteNode
+from otp.testing import eventually
+from tests.system.help import assert_gone
 
 LARGE = bytes(range(256)) * 4096 * 2
 """More than a socket holds."""
@@ -236,3 +241,24 @@ def test_a_request_that_the_process_drops_is_answered():
 
     browser = ask(stop, Browser())
     assert browser.start["status"] == 200 and browser.answer == b""
+
+
+@pytest.mark.long
+def test_the_node_replaces_an_officers_process_that_hangs(tmp_path, monkeypatch):
+    monkeypatch.setattr(office_process, "SILENT_SECONDS_MAX", 3.0)
+    monkeypatch.setattr(office_process, "NODE", site_node := SiteNode())
+    folder = str(tmp_path)
+    office = OfficeProcess(replace(SETTINGS, sockets=folder, disk_dir=folder, token_file=folder))
+
+    def running():
+        rows = site_node.running().processes()
+        return next((r.pid for r in rows if r.path.endswith("/pages") and r.state == "running"), 0)
+
+    try:
+        office._start()
+        frozen = eventually(running, within=60)
+        psutil.Process(frozen).suspend()
+        eventually(lambda: running() not in (0, frozen), within=60)
+        assert_gone([frozen])
+    finally:
+        site_node.stop()
