@@ -122,7 +122,9 @@ async def election(
     lines = tuple(history_lines(changes, known.sealed.time_zone or ""))
     lines = lines or (Line("", say(NO_HISTORY)),)  # each election has at least its sealing
     try:
-        result, answers = await asyncio.gather(counts.result(closed(known)), others.ask(known.key))
+        result, answers = await asyncio.gather(
+            counts.result(closed(known)), others.ask(known.key, known.figures.version)
+        )
     except HTTPException as error:
         problem = error.detail if known.closed else ""
         if not known.has_result and (broken := await counts.broken(known)) is not None:

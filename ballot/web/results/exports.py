@@ -48,7 +48,8 @@ class Exports:
         """
         result, counts = await self._result(known), {}
         if others is not None:
-            counts = signed_counts(known.key, result, await others.ask(known.key, again=True))
+            answers = await others.ask(known.key, known.figures.version, again=True)
+            counts = signed_counts(known.key, result, answers)
         wanted = known.key, file, result.count.log, tuple(counts.items())
         asked = file, result.count.hash, counts
         return await self._files.get(

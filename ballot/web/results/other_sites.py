@@ -33,7 +33,7 @@ from ballot.web.results.counts import Published
 KEPT_MAX = 300
 KEPT_BYTES_MAX = 1 << 20
 KEPT_SECONDS = 10.0
-"""How long an answer is used again, also a missing one."""
+"""How long an answer is used again, also a missing one, unless the election changes."""
 COMPARE_SECONDS_MAX = 30.0
 """How long another process may look for the difference."""
 PAGE_SECONDS_MAX = 3.0
@@ -61,6 +61,7 @@ class OtherCount(SignedCount, frozen=True):
 
 class _KeptCount(msgspec.Struct, frozen=True):
     answer: OtherCount | str
+    version: int
     at: float
 
 
@@ -71,39 +72,42 @@ class OtherSites:
         self._community = community
         self.addresses = dict(sites)
         self._kept: dict[tuple[str, str], _KeptCount] = {}
-        self._asking: dict[tuple[str, str], asyncio.Task[OtherCount | str]] = {}
+        self._asking: dict[tuple[str, str, int], asyncio.Task[OtherCount | str]] = {}
         self._differences = SharedWork[str](
             at_once=1, most=KEPT_MAX, bytes_max=KEPT_BYTES_MAX, size=len
         )
 
-    async def ask(self, key: str, *, again: bool = False) -> dict[str, OtherCount | str]:
+    async def ask(
+        self, key: str, version: int, *, again: bool = False
+    ) -> dict[str, OtherCount | str]:
         """Returns the count of each other community, or why there is none.
 
-        It never waits twice for a site that does not answer, unless it asks `again`: the next
-        request gets what has arrived meanwhile.
+        No answer is from before this site knew this `version` of the election. It never waits twice
+        for a site that does not answer, unless it asks `again`: the next request gets what has
+        arrived meanwhile.
         """
         others = [name for name in sorted(self.addresses) if name != self._community]
-        answers = await asyncio.gather(*(self._ask(name, key, again) for name in others))
+        answers = await asyncio.gather(*(self._ask(name, key, version, again) for name in others))
         return dict(zip(others, answers, strict=True))
 
-    async def _ask(self, name: str, key: str, again: bool) -> OtherCount | str:
-        kept = self._kept.get((name, key))
-        if kept is not None and time.monotonic() - kept.at <= KEPT_SECONDS:
+    async def _ask(self, name: str, key: str, version: int, again: bool) -> OtherCount | str:
+        kept, wanted = self._kept.get((name, key)), (name, key, version)
+        if kept and kept.version == version and time.monotonic() - kept.at <= KEPT_SECONDS:
             return kept.answer
-        asking = self._asking.get((name, key))
+        asking = self._asking.get(wanted)
         if asking is None:
-            asking = self._asking[name, key] = asyncio.create_task(self._read(name, key))
-            asking.add_done_callback(lambda _: self._asking.pop((name, key)))
+            asking = self._asking[wanted] = asyncio.create_task(self._read(*wanted))
+            asking.add_done_callback(lambda _: self._asking.pop(wanted))
         if kept is not None and kept.answer == NO_ANSWER and not again:
             return NO_ANSWER
         return await asyncio.shield(asking)
 
-    async def _read(self, name: str, key: str) -> OtherCount | str:
+    async def _read(self, name: str, key: str, version: int) -> OtherCount | str:
         answer = await _count(self._url(name, key))
         if isinstance(answer, OtherCount) and (answer.key, answer.count.community) != (key, name):
             answer = OTHER_KEY
         self._kept.pop((name, key), None)
-        self._kept[name, key] = _KeptCount(answer, time.monotonic())
+        self._kept[name, key] = _KeptCount(answer, version, time.monotonic())
         if len(self._kept) > KEPT_MAX:
             del self._kept[next(iter(self._kept))]
         return answer

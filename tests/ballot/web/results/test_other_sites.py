@@ -79,7 +79,7 @@ def mark(sent: bytes | None, own: Published) -> SiteCount:
         async with await asyncio.start_server(serve, "127.0.0.1") as server:
             port = server.sockets[0].getsockname()[1]
             others = marks.OtherSites("MI", {"MI": "", "CA": f"http://127.0.0.1:{port}/"})
-            found, _ = await others.marks(DEFINITION, own, await others.ask(KEY))
+            found, _ = await others.marks(DEFINITION, own, await others.ask(KEY, 1))
             return found
 
     return asyncio.run(run())
@@ -304,6 +304,22 @@ def test_right_after_the_close_a_silent_site_is_still_counting() -> None:
     assert mark(b"", just_counted).missing == marks.NOT_YET
 
 
+def test_an_answer_is_used_again_until_the_election_changes(monkeypatch) -> None:
+    """Else the export of a vote that has just become final has other counts that are not."""
+    monkeypatch.setattr(marks, "KEPT_SECONDS", float("inf"))
+    statuses = ["closed", "certified"]
+
+    async def fetch(url):
+        return 200, msgspec.json.encode(replace(answer(), status=statuses.pop(0))), True
+
+    async def run():
+        others = marks.OtherSites("MI", {"CA": ""})
+        return [(await others.ask(KEY, version))["CA"].status for version in (8, 8, 9, 9)]
+
+    monkeypatch.setattr(marks, "fetch", fetch)
+    assert asyncio.run(run()) == ["closed", "closed", "certified", "certified"]
+
+
 def test_nobody_waits_twice_for_a_silent_site(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(marks, "ANSWER_SECONDS_MAX", 0.01)
     monkeypatch.setattr(marks, "KEPT_SECONDS", 0.0)
@@ -317,10 +333,10 @@ def test_nobody_waits_twice_for_a_silent_site(monkeypatch: pytest.MonkeyPatch) -
         async with await asyncio.start_server(serve, "127.0.0.1") as server:
             port = server.sockets[0].getsockname()[1]
             others = marks.OtherSites("MI", {"CA": f"http://127.0.0.1:{port}/"})
-            assert await others.ask(KEY) == {"CA": marks.NO_ANSWER}
+            assert await others.ask(KEY, 1) == {"CA": marks.NO_ANSWER}
             monkeypatch.setattr(marks, "ANSWER_SECONDS_MAX", float("inf"))
-            assert await others.ask(KEY) == {"CA": marks.NO_ANSWER}  # at once
+            assert await others.ask(KEY, 1) == {"CA": marks.NO_ANSWER}  # at once
             silent.set()
-            assert await others.ask(KEY, again=True) == {"CA": marks.NO_ANSWER}
+            assert await others.ask(KEY, 1, again=True) == {"CA": marks.NO_ANSWER}
 
     asyncio.run(run())
