@@ -62,13 +62,14 @@ def _run_folder() -> Iterator[str]:
     It is not in the usual place, where the `otp` command would take the node for that of the user.
     """
     home = Path("/tmp" if os.access("/tmp", os.W_OK) else "/dev/shm")  # a container is read-only
-    for socket in home.glob(f"{FOLDER_PREFIX}*/control.sock"):
-        with suppress(OSError), _locked(socket.parent, fcntl.LOCK_EX | fcntl.LOCK_NB):
-            shutil.rmtree(socket.parent)
-    folder = tempfile.mkdtemp(prefix=FOLDER_PREFIX, dir=home)
+    for left in home.glob(f"{FOLDER_PREFIX}*"):
+        with suppress(OSError), _locked(left, fcntl.LOCK_EX | fcntl.LOCK_NB):
+            shutil.rmtree(left)
+    folder = Path(tempfile.mkdtemp(prefix=f".{FOLDER_PREFIX}", dir=home))
     try:
-        with _locked(Path(folder), fcntl.LOCK_SH):
-            yield folder
+        with _locked(folder, fcntl.LOCK_SH):
+            folder = folder.rename(home / folder.name[1:])  # others see it only when it is locked
+            yield str(folder)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 

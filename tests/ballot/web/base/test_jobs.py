@@ -108,8 +108,9 @@ def test_a_dead_node_is_started_again_and_an_idle_one_stops(monkeypatch):
 
 def test_a_new_node_deletes_the_folders_of_killed_sites_and_no_others():
     living = Path(NODE.running().run_dir)
-    left = Path(tempfile.mkdtemp(prefix=site_node.FOLDER_PREFIX, dir=living.parent))
-    (left / "control.sock").touch()
+    left = Path(tempfile.mkdtemp(dir=living.parent))
+    (left / "office.sock").touch()  # the node of a killed site removes only its own files
+    left = left.rename(left.with_name(site_node.FOLDER_PREFIX + left.name))
     with site_node._run_folder():
         eventually(lambda: not left.exists(), within=SECONDS_MAX)  # another site may be faster
     assert (living / "control.sock").exists()
