@@ -6,9 +6,11 @@ import argparse
 import asyncio
 import time
 from collections.abc import Collection, Container, Iterable, Mapping
+from contextlib import suppress
 from itertools import count, takewhile
 from typing import Any
 
+import msgspec
 from rich.markup import escape
 from rich.table import Table
 
@@ -209,11 +211,23 @@ async def _election(
     else:
         problem = f"{key} takes no ballots until more copies answer: {', '.join(silent)}"
     try:
-        seconds = ANSWER_SECONDS if problem else COMMAND_SECONDS
-        answer = await session.elections.projection(key, timeout=seconds)
+        figures = await _figures(session, key, ANSWER_SECONDS if problem else COMMAND_SECONDS)
     except CommandTimeout:
         return known, problem or f"{key} does not answer"
-    return {**({} if isinstance(answer, Refused) else answer.value), **known}, problem
+    return {**figures, **known}, problem
+
+
+async def _figures(session: ConsoleSession, key: str, seconds: float) -> dict[str, Any]:
+    """Returns the figures of the writer, or else of any copy. Raises CommandTimeout.
+
+    A follower can lack what the last command has done.
+    """
+    with suppress(CommandTimeout):
+        outcome = await session.elections.outcome(key, timeout=ANSWER_SECONDS)
+        if not isinstance(outcome, Refused):
+            return dict(msgspec.to_builtins(outcome.status))
+    answer = await session.elections.projection(key, timeout=seconds)
+    return {} if isinstance(answer, Refused) else dict(answer.value)
 
 
 async def _is_outdated(
@@ -236,8 +250,7 @@ async def _show_questions(session: ConsoleSession, key: str, records: dict[str, 
     for question in takewhile(records.__contains__, (question_key(key, n) for n in count(1))):
         answer[question], table = await _copies_of(session, question, records[question])
         try:
-            found = await session.elections.projection(question, timeout=ANSWER_SECONDS)
-            figures = {} if isinstance(found, Refused) else found.value
+            figures = await _figures(session, question, ANSWER_SECONDS)
             text = (
                 f"{figures.get('status', 'unknown')}, {figures.get('casted_ballots', 0):,} ballots"
             )
