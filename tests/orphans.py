@@ -69,9 +69,10 @@ def _running(mark: str) -> list[psutil.Process]:
 def _has(pid: int, mark: str) -> bool:
     try:  # not by psutil, which would parse the environment of each process of the machine
         with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
-            return f"/{mark}".encode() in file.read()
+            _, _, rest = (b"\0" + file.read()).partition(f"\0{MARK}=".encode())
     except OSError:  # gone meanwhile, a zombie, or somebody else's
         return False
+    return mark.encode() in rest.partition(b"\0")[0]
 
 
 def _is_running(process: psutil.Process) -> bool:
