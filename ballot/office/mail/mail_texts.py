@@ -30,7 +30,7 @@ from ballot.i18n.language import (
     say,
     speaking,
 )
-from ballot.i18n.numbers import listing
+from ballot.i18n.numbers import listing, when
 from ballot.office.database import CODE_MARK, Mail, MailKind, Member, StoredVote, hash_text
 from ballot.report.names import visible
 from ballot.report.stages import ABOUT_BALLOTS, WITH_LINKS, Stage, stage_of
@@ -381,7 +381,7 @@ def _of_vote(vote: StoredVote, sites: Sequence[str]) -> dict[str, str]:
     closes = vote.closes or whole.closes
     return {
         "vote": one_line(whole.title or vote.key),
-        "closing time": current().when(closes, whole.time_zone) if closes else "",
+        "closing time": when(closes, whole.time_zone),
         "contact": one_line(vote.contact) or say(NO_CONTACT),
         "changes": "\n".join(
             one_line(text)

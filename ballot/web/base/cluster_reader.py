@@ -32,6 +32,7 @@ from ballot.election.projections import SUMMARY, Figures
 from ballot.election.state import Opening
 from ballot.i18n.language import later, say
 from ballot.i18n.numbers import listing
+from ballot.office.clock import now_ms
 from ballot.office.loops import Loops
 from ballot.replication.messages import Record
 from ballot.report.names import visible
@@ -147,7 +148,7 @@ class KnownElection(msgspec.Struct):
             closes=self.figures.closes,
             planned=planned,
             is_counted=is_counted,
-            awaits_paper_ballots=self.figures.awaits_paper_ballots(int(time.time() * 1000)),
+            awaits_paper_ballots=self.figures.awaits_paper_ballots(now_ms()),
         )
 
     def info(self) -> ElectionInfo:

@@ -64,7 +64,7 @@ async def export_file(
 async def _question(office: Office, exact: ExactResults, key: str) -> tuple[MinutesQuestion, int]:
     """Returns the result of a question, and how many members could vote."""
     known = office.reader.election(key)
-    if known is None or not known.closed or known.figures.status == "voided":
+    if known is None or not known.has_result:
         raise ServiceUnavailableException(NOT_CONNECTED if known is None else AFTER_CLOSE)
     result, eligible = await exact.result(known)
     found = question(known.present, result, result_status(known.figures.status), eligible)
