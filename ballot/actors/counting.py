@@ -70,7 +70,7 @@ class CountedLog:
 
     @property
     def inputs(self) -> tally.CountInputs:
-        """What a count needs besides the definition and the ballots."""
+        """The inputs of a count, besides the definition and the ballots."""
         return count_inputs(self.election, self.lot)
 
     def exported(self, path: Path, key: str) -> Dataset:

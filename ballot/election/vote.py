@@ -12,7 +12,7 @@ _NO_QUESTION: Final = Definition("", Contest("", "", (), Rules()))
 
 
 class Vote:
-    """What is the same for all questions of a vote. Times are in ms since 1970, or 0.
+    """The properties that all questions of a vote share. Times are in ms since 1970, or 0.
 
     A vote without questions, such as one that is not sealed yet, has no title and no times.
     """

@@ -147,7 +147,7 @@ class StoredVote(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def whole(self) -> Vote:
-        """What the sealed questions have in common."""
+        """The vote that the sealed questions form together."""
         return Vote(self.sealed.values())
 
     @property

@@ -27,7 +27,7 @@ _MAILS = {
 
 
 class RequestContext(NamedTuple):
-    """What the sentence of a request needs of its vote: the time zone, and the questions."""
+    """The time zone and the questions of a vote, for the sentence of a request."""
 
     zone: str
     sealed: Mapping[str, m.Definition]

@@ -62,7 +62,7 @@ def in_votes(definition: Definition, result: Result) -> Result:
 
 
 class PublicResult(Result, frozen=True):
-    """What everybody may see of a result. `public_result` makes it."""
+    """The part of a result that everybody may see. `public_result` makes it."""
 
 
 def has_public_figures(definition: Definition) -> bool:

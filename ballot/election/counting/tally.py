@@ -89,7 +89,7 @@ class CountInputs(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
     @property
     def salt(self) -> bytes:
-        """What the hashes of communities also cover: see `Shares`."""
+        """The salt in the hashes of communities: see `Shares`."""
         return self.shares.salt if self.shares else b""
 
 

@@ -1,4 +1,4 @@
-"""Who has sent a request to the officers' pages, and which votes this officer gets.
+"""Checks who has sent a request to the officers' pages, and which votes this officer gets.
 
 `check_access` runs before every route of the site. Below `/office`, it lets only officers through,
 and to the path of a vote only the officers of this vote. So a new route needs no check of its own.

@@ -50,7 +50,7 @@ _READERS: Mapping[object, Callable[[Sequence[str]], object]] = {
 
 
 class ButtonForm(msgspec.Struct, frozen=True):
-    """What each button of an officer sends. `id` and `seen` are for `OfficerActions.act`."""
+    """The fields of each officer's button. `id` and `seen` are for `OfficerActions.act`."""
 
     action: str = ""
     id: str = ""

@@ -1,4 +1,4 @@
-"""What the process of a job runs. `ballot.web.base.jobs` starts it.
+"""Runs a job inside its process, which `ballot.web.base.jobs` starts.
 
 The modules of jobs import this one, and no web framework: their node starts faster without it.
 """

@@ -1,4 +1,4 @@
-"""What all pages of officers share. `ballot.web.base.access` decides who gets them."""
+"""The parts that all pages of officers share. `ballot.web.base.access` decides who gets them."""
 
 from __future__ import annotations
 
