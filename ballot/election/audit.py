@@ -18,12 +18,13 @@ from msgspec.structs import replace
 from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES
 from ballot.election.officers import SCHEDULE
-from ballot.election.opening import ABSENT_MS
+from ballot.election.opening import ABSENT_MS, SIGNED_EVENTS
 from ballot.election.rules import TIME_MAX, decide, evolve, has_codes, scheduled
 from ballot.election.state import Election
 
 COMMANDS: Final[dict[type[m.Event], type[m.Command]]] = {
     **{rule.event: action for action, rule in ACTION_RULES.items()},
+    **{event: command for command, event in SIGNED_EVENTS.items()},
     m.ElectionCreated: m.CreateElection,
     m.SharesAdded: m.AddVoters,
     m.SharesRemoved: m.RemoveVoters,
@@ -33,10 +34,6 @@ COMMANDS: Final[dict[type[m.Event], type[m.Command]]] = {
     m.LinksDownloaded: m.ReportDownload,
     m.BackupMade: m.ReportDownload,
     m.EnvelopeCasted: m.CastEnvelope,
-    m.KeyAsked: m.AskForKey,
-    m.KeyMade: m.MakeKey,
-    m.KeyConfirmed: m.ConfirmKey,
-    m.OpeningReported: m.ReportOpening,
     m.EnvelopesOpened: m.RecordOpening,
     m.SlipsGiven: m.GiveSlips,
 }

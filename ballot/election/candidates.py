@@ -22,7 +22,7 @@ from ballot.election.messages import (
     NewName,
 )
 from ballot.election.phrases import Phrase, later
-from ballot.election.validation import Fault, name_fault
+from ballot.election.validation import Fault, folded, name_fault
 
 
 def after(changes: CandidateChanges, event: CandidateWithdrawn | NameCorrected) -> CandidateChanges:
@@ -117,7 +117,7 @@ def new_name_fault(
     if problem := name_fault("name", name):
         return "bad_command", problem
     given: list[Candidate | NewName] = [*definition.contest.candidates, *changes.names]
-    if any(_same(each.name, name) and each.id != id for each in given):
+    if any(folded(each.name) == folded(name) and each.id != id for each in given):
         return "bad_command", "this is or was the name of another candidate"
     if [each.name for each in given if each.id == id][-1] == name:
         return "bad_command", "this is the name already"
@@ -149,7 +149,3 @@ def _no_candidate(definition: Definition, changes: CandidateChanges, id: str) ->
 def _can_win(definition: Definition, candidate: Candidate) -> bool:
     is_default = candidate.id == definition.contest.rules.default_option
     return not (candidate.none_of_the_above or is_default)
-
-
-def _same(one: str, other: str) -> bool:
-    return " ".join(one.split()).casefold() == " ".join(other.split()).casefold()

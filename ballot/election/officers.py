@@ -36,13 +36,12 @@ from ballot.election.messages import (
     GiveSlips,
     OfCommunity,
     Officer,
-    RefusalReason,
     ReportDownload,
     SendMails,
     credential_hash,
 )
 from ballot.election.state import Election
-from ballot.election.validation import NAME_CHARS_MAX, name_fault
+from ballot.election.validation import NAME_CHARS_MAX, Fault, folded, name_fault
 
 OFFICERS_MAX = 20
 REQUESTS_MAX = 50
@@ -79,7 +78,7 @@ def officers_fault(officers: Sequence[Officer]) -> str | None:
     """Returns what is wrong with a list of officers, or None."""
     if not 1 <= len(officers) <= OFFICERS_MAX:
         return f"{len(officers)} officers; expected 1 to {OFFICERS_MAX}"
-    names = [" ".join(officer.name.split()).casefold() for officer in officers]
+    names = [folded(officer.name) for officer in officers]
     for name, officer in zip(names, officers, strict=True):
         if fault := name_fault("the name of an officer", officer.name):
             return fault
@@ -109,7 +108,7 @@ def mail_fault(command: SendMails) -> str | None:
     return None
 
 
-def officer_refusal(state: Election, command: Command) -> tuple[RefusalReason, str] | None:
+def officer_refusal(state: Election, command: Command) -> Fault | None:
     """Returns why the sender may not send a command now, or None."""
     actor = command.actor
     if not state.officers:
@@ -121,10 +120,9 @@ def officer_refusal(state: Election, command: Command) -> tuple[RefusalReason, s
     if actor == CLUSTER:
         if isinstance(command, ChangeOfficers):
             return None
-        return (
-            "not_authorized",
-            f"its officers run this election: see /office/{_key_of_vote(state)}",
-        )
+        paper = state.definition.paper if state.definition is not None else None
+        key = paper.key if paper else state.key
+        return "not_authorized", f"its officers run this election: see /office/{key}"
     if actor not in state.officers:
         return "not_authorized", "only officers of this election may do this"
     if command.reason and len(command.reason) > REASON_CHARS_MAX:
@@ -135,11 +133,6 @@ def officer_refusal(state: Election, command: Command) -> tuple[RefusalReason, s
     if needs_look and (not command.seen or command.seen < state.changed):
         return "wrong_version", "something has changed since you opened the page; look again"
     return None
-
-
-def _key_of_vote(state: Election) -> str:
-    paper = state.definition.paper if state.definition is not None else None
-    return paper.key if paper else state.key
 
 
 def needs_second(state: Election, command: Command) -> bool:
@@ -158,7 +151,7 @@ def is_for_two(command: Command) -> bool:
     return not isinstance(command, ONE_IS_ENOUGH)
 
 
-def request_of(state: Election, command: ConfirmAction) -> Action | tuple[RefusalReason, str]:
+def request_of(state: Election, command: ConfirmAction) -> Action | Fault:
     """Returns the request that an officer confirms, or why that is not possible."""
     request = state.requests.get(command.command_id)
     if request is None:

@@ -17,7 +17,7 @@ import hashlib
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from itertools import pairwise
-from typing import Final, assert_never
+from typing import Final
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -49,6 +49,13 @@ STEPS: Final[tuple[m.Step, ...]] = ("outer", "inner")
 
 EventHeader = tuple[int, int, bytes, str, bytes]
 """The fields of `ElectionEvent`, which all events start with."""
+SIGNED_EVENTS: Final[dict[type[m.Command], type[m.Event]]] = {
+    m.AskForKey: m.KeyAsked,
+    m.MakeKey: m.KeyMade,
+    m.ConfirmKey: m.KeyConfirmed,
+    m.ReportOpening: m.OpeningReported,
+}
+"""The event of each command that a community signs. It has the same fields, `signature` last."""
 
 
 def signed_text(key: str, kind: str, *fields: object) -> bytes:
@@ -172,9 +179,10 @@ def carry_out(
         return _skip(state, opening, command, header, absent_ms)
     if isinstance(command, m.RecordOpening):
         return _record(state, opening, command, header)
-    event = _signed_event(command, header)
-    fields = msgspec.structs.astuple(event)[len(header) : -1]
-    text = signed_text(command.key, event.kind, *fields)
+    kind = SIGNED_EVENTS[type(command)]
+    fields = [getattr(command, name) for name in kind.__struct_fields__[len(header) :]]
+    event = kind(*header, *fields)
+    text = signed_text(command.key, event.kind, *fields[:-1])
     if not is_from(definition, command.actor, command.signature, text):
         return "not_authorized", f"{command.actor} has not signed this"
     if isinstance(command, m.ReportOpening):
@@ -190,23 +198,6 @@ def carry_out(
         case m.ConfirmKey():
             is_next = command.actor == second and step.public == command.public != b""
     return event if is_next else ("bad_state", "another message comes first")
-
-
-def _signed_event(
-    command: m.AskForKey | m.MakeKey | m.ConfirmKey | m.ReportOpening, header: EventHeader
-) -> m.KeyAsked | m.KeyMade | m.KeyConfirmed | m.OpeningReported:
-    match command:
-        case m.AskForKey():
-            return m.KeyAsked(*header, command.step, command.letter, command.signature)
-        case m.MakeKey():
-            key = command.public, command.private
-            return m.KeyMade(*header, command.step, *key, command.signature)
-        case m.ConfirmKey():
-            return m.KeyConfirmed(*header, command.step, command.public, command.signature)
-        case m.ReportOpening():
-            return m.OpeningReported(*header, command.step, command.report, command.signature)
-        case _:
-            assert_never(command)
 
 
 def _report_fault(state: Election, opening: Opening, command: m.ReportOpening) -> Fault | None:
@@ -284,11 +275,8 @@ def follow(opening: Opening, event: m.Event) -> None:
         case m.ElectionClosed():
             opening.outer.since = event.at
         case m.KeyAsked():
-            new = StepState(letter=event.letter)  # a new letter needs a new answer
-            if event.step == "outer":
-                opening.outer = new
-            else:
-                opening.inner = new
+            # A new letter needs a new answer.
+            setattr(opening, event.step, StepState(letter=event.letter))
         case m.KeyMade():
             step = opening.step(event.step)
             step.public, step.private, step.made = event.public, event.private, event.signature

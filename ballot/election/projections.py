@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any, ClassVar, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from ballot.election import messages as m
 from ballot.election.action_rules import handles_actions
@@ -83,124 +84,95 @@ class Figures(msgspec.Struct, frozen=True):
         return is_over and self.slips > 0 and not self.slips_counted
 
 
-@handles_actions("action_requested")
+@handles_actions("_change")
 class Summary(Projection):
     """The status of an election and the number of its ballots."""
 
     public = True
 
     def __init__(self) -> None:
-        self._status: Status = "absent"
-        self._version = self._round = self._casted = self._validated = self._invalidated = 0
-        self._closes = self._missing_codes = self._closed_at = 0
+        self._now = Figures()
         self._is_secret = False
-        self._candidates = m.UNCHANGED
-        self._paper_ballots, self._has_box, self._tie_decisions = 0, False, 0
         self._on_paper = set[bytes]()
 
     def value(self) -> Figures:
-        return Figures(
-            self._status,
-            self._version,
-            self._round,
-            self._casted,
-            self._validated,
-            self._invalidated,
-            self._closes,
-            self._missing_codes,
-            self._closed_at,
-            self._candidates,
-            self._paper_ballots,
-            self._has_box,
-            self._tie_decisions,
-        )
+        return self._now
 
-    def _change(self, event: m.ElectionEvent, status: Status) -> None:
-        self._status, self._version = status, event.version
+    def _change(self, event: m.ElectionEvent, **figures: Any) -> None:
+        self._now = replace(self._now, version=event.version, **figures)
+
+    action_requested = action_declined = request_added = ballot_replaced = _change
+    links_downloaded = backup_made = _change
+    key_asked = key_made = key_confirmed = opening_reported = _change
 
     def election_created(self, event: m.ElectionCreated) -> None:
-        self._change(event, "sealed")
-        self._closes = event.definition.closes or 0
         self._is_secret = event.definition.secrecy == "secret"
-        paper = event.definition.paper
-        self._missing_codes = paper.codes if paper else 0
+        paper, closes = event.definition.paper, event.definition.closes or 0
+        codes = paper.codes if paper else 0
+        self._change(event, status="sealed", closes=closes, missing_codes=codes)
 
     def election_extended(self, event: m.ElectionExtended) -> None:
-        self._version, self._closes = event.version, event.closes
+        self._change(event, closes=event.closes)
 
     def voters_added(self, event: m.VotersAdded) -> None:
-        self._version = event.version
-        if self._missing_codes:
-            self._missing_codes -= len(event.credentials)
+        missing = self._now.missing_codes
+        self._change(event, missing_codes=missing - len(event.credentials) if missing else 0)
 
     def election_opened(self, event: m.ElectionOpened) -> None:
-        self._change(event, "open")
-        self._closed_at = 0
-        self._round = event.round
-        self._casted = self._validated = self._invalidated = 0
+        self._change(event, status="open", round=event.round, closed_at=0)
+        self._change(event, casted_ballots=0, validated_ballots=0, invalidated_ballots=0)
 
     def election_closed(self, event: m.ElectionClosed) -> None:
-        only_on_paper = self._has_box and self._casted == self._paper_ballots > 0
-        self._change(event, "opening" if self._is_secret and not only_on_paper else "closed")
-        self._closed_at = event.at
+        now = self._now
+        only_on_paper = now.slips_counted and now.casted_ballots == now.slips > 0
+        status = "opening" if self._is_secret and not only_on_paper else "closed"
+        self._change(event, status=status, closed_at=event.at)
 
     def envelopes_opened(self, event: m.EnvelopesOpened) -> None:
         is_last = event.complete and event.step == "inner"
-        self._change(event, "closed" if is_last else "opening")
+        self._change(event, status="closed" if is_last else "opening")
 
     def election_validated(self, event: m.ElectionValidated) -> None:
-        self._change(event, "certified")
+        self._change(event, status="certified")
 
     def election_invalidated(self, event: m.ElectionInvalidated) -> None:
-        self._change(event, "voided")
+        self._change(event, status="voided")
 
     def ballot_casted(self, event: m.BallotCasted) -> None:
-        self._version = event.version
-        self._casted += 1
+        now = self._now  # each copy does this for each ballot, so it saves the call of `_change`
+        self._now = replace(now, version=event.version, casted_ballots=now.casted_ballots + 1)
 
     def envelope_casted(self, event: m.EnvelopeCasted) -> None:
-        self._version = event.version
-        self._casted += not event.replaces
+        self._change(event, casted_ballots=self._now.casted_ballots + (not event.replaces))
 
     def voters_removed(self, event: m.VotersRemoved) -> None:
-        self._version = event.version
-        self._casted -= event.ballots
         returned = self._on_paper.intersection(event.credentials)
         self._on_paper -= returned
-        self._paper_ballots -= len(returned)
-
-    def action_requested(self, event: m.ElectionEvent) -> None:
-        self._version = event.version
-
-    action_declined = request_added = ballot_replaced = links_downloaded = action_requested
-    backup_made = key_asked = key_made = key_confirmed = opening_reported = action_requested
+        casted = self._now.casted_ballots - event.ballots
+        self._change(event, casted_ballots=casted, slips=self._now.slips - len(returned))
 
     def candidate_withdrawn(self, event: m.CandidateWithdrawn | m.NameCorrected) -> None:
-        self._version, self._candidates = event.version, after(self._candidates, event)
+        self._change(event, candidates=after(self._now.candidates, event))
 
     name_corrected = candidate_withdrawn
 
     def slips_given(self, event: m.SlipsGiven) -> None:
-        self._version = event.version
         self._on_paper.update(event.credentials)
-        self._paper_ballots += len(event.credentials)
+        self._change(event, slips=self._now.slips + len(event.credentials))
 
     def slips_counted(self, event: m.SlipsCounted) -> None:
-        self._version, self._has_box = event.version, True
-        self._paper_ballots = sum(number for number, _ in event.ballots)
-        self._casted += self._paper_ballots
+        in_box = sum(number for number, _ in event.ballots)
+        casted = self._now.casted_ballots + in_box
+        self._change(event, casted_ballots=casted, slips=in_box, slips_counted=True)
 
     def tie_decided(self, event: m.TieDecided) -> None:
-        self._version = event.version
-        self._tie_decisions += 1
+        self._change(event, tie_decisions=self._now.tie_decisions + 1)
 
     def ballot_validated(self, event: m.BallotValidated) -> None:
-        self._version = event.version
-        self._validated += 1
+        self._change(event, validated_ballots=self._now.validated_ballots + 1)
 
     def ballot_invalidated(self, event: m.BallotInvalidated) -> None:
-        self._version = event.version
-        self._invalidated += 1
+        self._change(event, invalidated_ballots=self._now.invalidated_ballots + 1)
 
 
 class Sealed(Projection):

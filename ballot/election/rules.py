@@ -47,7 +47,13 @@ from ballot.election.officers import (
 )
 from ballot.election.opening import EventHeader
 from ballot.election.state import Election, Status
-from ballot.election.validation import NAME_CHARS_MAX, choice_fault, definition_fault, name_fault
+from ballot.election.validation import (
+    NAME_CHARS_MAX,
+    Fault,
+    choice_fault,
+    definition_fault,
+    name_fault,
+)
 from ballot.election.waiting import waiting_after
 
 if TYPE_CHECKING:
@@ -102,25 +108,26 @@ def decide(
     `absent_ms` is for `SkipCommunity`. `voter` is the hash of the code in a `CastBallot`, for the
     audit, which has no codes. No command can set it, so a hash never votes.
     """
-    if refused := _check_common_fields(state, command):
-        return refused
+    if fault := _common_fault(state, command):
+        return _refuse(command, fault)
     actor = recorded_actor(state, command) if voter is None else voter.hex()
     header = (state.version + 1, at, command.command_id, actor, payload_hash)
     if isinstance(command, m.ConfirmAction):
         request = request_of(state, command)
         if isinstance(request, tuple):
-            return _refuse(command, *request)
+            return _refuse(command, request)
         outcome = _carry_out(state, request, header, absent_ms)
     else:
         outcome = _carry_out(state, command, header, absent_ms)
-        if needs_second(state, command) and isinstance(command, m.Action):
-            outcome = _request(state, command, header, outcome)
-    return outcome if isinstance(outcome, m.Refused) else [outcome]
+        is_possible = not isinstance(outcome, tuple)
+        if is_possible and needs_second(state, command) and isinstance(command, m.Action):
+            outcome = _request(state, command, header)
+    return _refuse(command, outcome) if isinstance(outcome, tuple) else [outcome]
 
 
 def _carry_out(
     state: Election, command: CommandOfOne, header: EventHeader, absent_ms: int
-) -> m.Event | m.Refused:
+) -> m.Event | Fault:
     """Returns the event of a command for which the sender needs nobody else."""
     match command:
         case m.CastBallot() | m.CastEnvelope():
@@ -139,14 +146,14 @@ def _carry_out(
             return _judge(state, command, header)
         case m.ChangeOfficers():
             if fault := officers_fault(command.officers):
-                return _refuse(command, "bad_command", fault)
+                return "bad_command", fault
             return m.OfficersChanged(*header, command.officers)
         case m.ReportDownload():
             kind = m.BackupMade if command.locked else m.LinksDownloaded
             return kind(*header, command.members)
         case m.SendMails():
             if fault := mail_fault(command):
-                return _refuse(command, "bad_command", fault)
+                return "bad_command", fault
             return m.MailsSent(
                 *header, command.mail, command.members, command.subject, command.text
             )
@@ -158,22 +165,16 @@ def _carry_out(
             return _decide_tie(state, command, header)
         case m.DeclineAction():
             if command.request not in state.requests:
-                return _refuse(command, "bad_state", "this request does not wait any more")
+                return "bad_state", "this request does not wait any more"
             return m.ActionDeclined(*header, command.request)
         case _:
-            event = opening.carry_out(state, command, header, absent_ms)
-            return _refuse(command, *event) if isinstance(event, tuple) else event
+            return opening.carry_out(state, command, header, absent_ms)
 
 
-def _request(
-    state: Election, action: m.Action, header: EventHeader, outcome: m.Event | m.Refused
-) -> m.Event | m.Refused:
+def _request(state: Election, action: m.Action, header: EventHeader) -> m.Event | Fault:
     """Records an action that would be possible now, until another officer confirms it."""
-    if isinstance(outcome, m.Refused):
-        return outcome
     if len(state.requests) >= REQUESTS_MAX:
-        text = f"{REQUESTS_MAX} requests wait; confirm or decline some of them first"
-        return _refuse(action, "bad_state", text)
+        return "bad_state", f"{REQUESTS_MAX} requests wait; confirm or decline some of them first"
     return (m.RequestAdded if action.lasting else m.ActionRequested)(*header, action)
 
 
@@ -201,29 +202,29 @@ def recorded_actor(state: Election, command: m.Command) -> str:
     return command.actor
 
 
-def _refuse(command: m.Command, reason: m.RefusalReason, text: str) -> m.Refused:
+def _refuse(command: m.Command, fault: Fault) -> m.Refused:
+    reason, text = fault
     return m.Refused(reason, f"{command.key[:NAME_CHARS_MAX]}: {text}")
 
 
-def _check_common_fields(state: Election, command: m.Command) -> m.Refused | None:
+def _common_fault(state: Election, command: m.Command) -> Fault | None:
     """Checks the fields of `ElectionCommand`, which all commands have."""
     if len(command.command_id) != m.COMMAND_ID_BYTES:
         text = f"command_id has {len(command.command_id)} bytes, not {m.COMMAND_ID_BYTES}"
-        return _refuse(command, "bad_command", text)
+        return "bad_command", text
     fault = name_fault("actor", command.actor)
     if fault is None and command.key != state.key:
         fault = _key_fault(command.key)
     if fault is not None:
-        return _refuse(command, "bad_command", fault)
+        return "bad_command", fault
     if state.definition is None and not isinstance(command, m.CreateElection):
-        return _refuse(command, "no_such_election", "no such election; create it first")
+        return "no_such_election", "no such election; create it first"
     if state.definition is not None and command.key != state.key:
-        return _refuse(command, "no_such_election", f"expected a command for {state.key}")
+        return "no_such_election", f"expected a command for {state.key}"
     expected = command.expected_version
     if expected is not None and expected != state.version:
-        return _refuse(command, "wrong_version", f"the version is {state.version}, not {expected}")
-    refusal = officer_refusal(state, command)
-    return None if refusal is None else _refuse(command, *refusal)
+        return "wrong_version", f"the version is {state.version}, not {expected}"
+    return officer_refusal(state, command)
 
 
 def _key_fault(key: str) -> str | None:
@@ -233,9 +234,9 @@ def _key_fault(key: str) -> str | None:
     return name_fault("key", key)
 
 
-def _create(state: Election, command: m.CreateElection, header: EventHeader) -> m.Event | m.Refused:
+def _create(state: Election, command: m.CreateElection, header: EventHeader) -> m.Event | Fault:
     if state.definition is not None:
-        return _refuse(command, "election_exists", f"it exists already and is {state.status}")
+        return "election_exists", f"it exists already and is {state.status}"
     definition = command.definition
     fault = definition_fault(definition)
     if fault is None and definition.closes and definition.closes <= header[1]:
@@ -247,26 +248,26 @@ def _create(state: Election, command: m.CreateElection, header: EventHeader) -> 
     elif fault is None:
         fault = rule_against(definition, "no officers")
     if fault is not None:
-        return _refuse(command, "bad_definition", fault)
+        return "bad_definition", fault
     if definition.officers and command.actor not in {each.name for each in definition.officers}:
-        return _refuse(command, "not_authorized", "one of the officers must seal the election")
+        return "not_authorized", "one of the officers must seal the election"
     return m.ElectionCreated(*header, command.key, definition, m.definition_hash(definition))
 
 
-def _add_voters(state: Election, command: m.AddVoters, header: EventHeader) -> m.Event | m.Refused:
+def _add_voters(state: Election, command: m.AddVoters, header: EventHeader) -> m.Event | Fault:
     if state.definition is None or state.definition.roll not in WITH_ROLL:
-        return _refuse(command, "bad_state", "the roll is open: every credential may vote")
+        return "bad_state", "the roll is open: every credential may vote"
     if state.status not in ("sealed", "open") and (state.status != "voided" or has_codes(state)):
-        return _refuse(command, "bad_state", f"the election is {state.status}")
+        return "bad_state", f"the election is {state.status}"
     if any(len(credential) != m.CREDENTIAL_HASH_BYTES for credential in command.credentials):
-        return _refuse(command, "bad_command", _HASH_FAULT)
+        return "bad_command", _HASH_FAULT
     known = (state.roll, state.removed)
     given = dict.fromkeys(command.credentials)
     new = tuple(c for c in given if not any(c in codes for codes in known))
     if not by_share(state):
         return m.VotersAdded(*header, new)
     if fault := _shares_fault(command.shares, command.credentials):
-        return _refuse(command, "bad_command", fault)
+        return "bad_command", fault
     shares = dict(zip(command.credentials, command.shares or (), strict=True))
     return m.SharesAdded(*header, new, tuple(shares[code] for code in new))
 
@@ -284,30 +285,30 @@ _HASH_FAULT = f"the hash of a credential has {m.CREDENTIAL_HASH_BYTES} bytes"
 
 def _remove_voters(
     state: Election, command: m.RemoveVoters, header: EventHeader
-) -> m.Event | m.Refused:
+) -> m.Event | Fault:
     """Removes codes. Those that are unknown are removed, too: then nobody can add them later.
 
     A repetition changes nothing: the old codes are not valid any more, and the new ones are.
     """
     old, new = command.credentials, command.replacements
     if not has_codes(state):
-        return _refuse(command, "bad_state", "only codes can be removed")
+        return "bad_state", "only codes can be removed"
     if state.status not in ("sealed", "open"):
-        return _refuse(command, "bad_state", f"the election is {state.status}")
+        return "bad_state", f"the election is {state.status}"
     if _is_incomplete(state):
-        return _refuse(command, "bad_state", INCOMPLETE)
+        return "bad_state", INCOMPLETE
     if state.slips.counted_at:
-        return _refuse(command, "bad_state", "the ballots on paper are counted")
+        return "bad_state", "the ballots on paper are counted"
     if any(len(credential) != m.CREDENTIAL_HASH_BYTES for credential in (*old, *new)):
-        return _refuse(command, "bad_command", _HASH_FAULT)
+        return "bad_command", _HASH_FAULT
     if new and len(new) != len(old):
-        return _refuse(command, "bad_command", f"{len(new)} new codes for {len(old)} old ones")
+        return "bad_command", f"{len(new)} new codes for {len(old)} old ones"
     if len({*old, *new}) < len(old) + len(new):
-        return _refuse(command, "bad_command", "a code is there twice")
-    if state.officers and (refused := _check_seen_ballots(state, command)):
-        return refused
+        return "bad_command", "a code is there twice"
+    if state.officers and (unseen := _seen_ballots_fault(state, command)):
+        return unseen
     if command.shares and (fault := _shares_fault(command.shares, new)):
-        return _refuse(command, "bad_command", fault)
+        return "bad_command", fault
     known = (state.roll, state.removed)
     replaced = {
         b: a
@@ -325,36 +326,31 @@ def _remove_voters(
     return m.VotersRemoved(*header, removed, added, ballots)
 
 
-def _check_seen_ballots(state: Election, command: m.RemoveVoters) -> m.Refused | None:
+def _seen_ballots_fault(state: Election, command: m.RemoveVoters) -> Fault | None:
     """Keeps each ballot of which the officers did not know: its voter was told that it counts."""
     seen = command.ballots or ()
     if len(seen) != len(command.credentials):
-        return _refuse(
-            command, "bad_command", "it needs the ballot of each code that you have seen"
-        )
+        return "bad_command", "it needs the ballot of each code that you have seen"
     for code, ballot in zip(command.credentials, seen, strict=True):
         if state.present.get(code.hex(), b"") != ballot:
-            text = "a member of this list has voted since then; look again"
-            return _refuse(command, "other_ballot", text)
+            return "other_ballot", "a member of this list has voted since then; look again"
     return None
 
 
-def _change_status(
-    state: Election, command: StatusCommand, header: EventHeader
-) -> m.Event | m.Refused:
+def _change_status(state: Election, command: StatusCommand, header: EventHeader) -> m.Event | Fault:
     kind = type(command)
     allowed = ACTION_RULES[kind].possible_in if has_codes(state) else ALLOWED_FROM[kind]
     if state.status not in allowed:
         need = " or ".join(allowed)
-        return _refuse(command, "bad_state", f"the election is {state.status}, not {need}")
+        return "bad_state", f"the election is {state.status}, not {need}"
     match command:
         case m.OpenElection():
             if reason := _not_ready(state):
-                return _refuse(command, "bad_state", reason)
+                return "bad_state", reason
             return m.ElectionOpened(*header, state.round + 1)
         case m.CloseElection():
             if paper_ballots.are_missing(state.slips):
-                return _refuse(command, "bad_state", PAPER_BALLOTS_MISSING)
+                return "bad_state", PAPER_BALLOTS_MISSING
             return m.ElectionClosed(*header)
         case m.ValidateElection():
             return m.ElectionValidated(*header)
@@ -383,34 +379,31 @@ def _not_ready(state: Election) -> str:
     return ""
 
 
-def _extend(state: Election, command: m.ExtendElection, header: EventHeader) -> m.Event | m.Refused:
+def _extend(state: Election, command: m.ExtendElection, header: EventHeader) -> m.Event | Fault:
     if not has_codes(state):
-        return _refuse(command, "bad_state", "only an election with codes has a closing time")
+        return "bad_state", "only an election with codes has a closing time"
     if state.status not in ("sealed", "open"):
-        return _refuse(command, "bad_state", f"the election is {state.status}")
+        return "bad_state", f"the election is {state.status}"
     if not header[1] < command.closes < TIME_MAX:
-        text = f"the closing time {_utc(command.closes)} is not in the future"
-        return _refuse(command, "bad_command", text)
+        return "bad_command", f"the closing time {_utc(command.closes)} is not in the future"
     return m.ElectionExtended(*header, command.closes)
 
 
 def _change_candidate(
     state: Election, command: m.WithdrawCandidate | m.CorrectName, header: EventHeader
-) -> m.Event | m.Refused:
+) -> m.Event | Fault:
     if state.definition is None or not has_codes(state):
-        return _refuse(command, "bad_state", "only an election with codes can change candidates")
+        return "bad_state", "only an election with codes can change candidates"
     if state.status not in ("sealed", "open"):
-        return _refuse(command, "bad_state", f"the election is {state.status}")
+        return "bad_state", f"the election is {state.status}"
     sealed, changes, id = state.definition, state.candidates, command.candidate
     if isinstance(command, m.CorrectName):
         if fault := candidates.new_name_fault(sealed, changes, id, command.name):
-            return _refuse(command, *fault)
+            return fault
         return m.NameCorrected(*header, id, command.name)
     if is_secret(state) and state.status == "open":
-        return _refuse(command, "bad_state", CANNOT_WITHDRAW)
-    if fault := candidates.withdrawal_fault(sealed, changes, id):
-        return _refuse(command, *fault)
-    return m.CandidateWithdrawn(*header, id)
+        return "bad_state", CANNOT_WITHDRAW
+    return candidates.withdrawal_fault(sealed, changes, id) or m.CandidateWithdrawn(*header, id)
 
 
 CANNOT_WITHDRAW = (
@@ -421,32 +414,32 @@ CANNOT_WITHDRAW = (
 
 def _on_paper(
     state: Election, command: m.GiveSlips | m.CountSlips, header: EventHeader
-) -> m.Event | m.Refused:
+) -> m.Event | Fault:
     if state.definition is None or not has_codes(state):
-        return _refuse(command, "bad_state", "only members with codes can vote on paper")
+        return "bad_state", "only members with codes can vote on paper"
     if rule := rule_against(state.definition, "paper ballots"):
-        return _refuse(command, "bad_state", rule)
+        return "bad_state", rule
     if _is_incomplete(state):
-        return _refuse(command, "bad_state", INCOMPLETE)
+        return "bad_state", INCOMPLETE
     if isinstance(command, m.GiveSlips):
         if fault := paper_ballots.give_fault(state, command):
-            return _refuse(command, *fault)
+            return fault
         return m.SlipsGiven(*header, command.credentials)
     if fault := paper_ballots.count_fault(state, command):
-        return _refuse(command, *fault)
+        return fault
     return m.SlipsCounted(*header, command.ballots, state.slips.out)
 
 
-def _decide_tie(state: Election, command: m.DecideTie, header: EventHeader) -> m.Event | m.Refused:
+def _decide_tie(state: Election, command: m.DecideTie, header: EventHeader) -> m.Event | Fault:
     """Counts the ballots, so that nobody decides about others than those who are tied."""
     from ballot.election.counting.tally import count  # no other command needs all methods
 
     if state.status != "closed" or state.definition is None:
-        return _refuse(command, "bad_state", f"the election is {state.status}, not closed")
+        return "bad_state", f"the election is {state.status}, not closed"
     undecided = replace(count_inputs(state), decisions=())
     result = count(state.definition, ballots_counted(state), undecided)
     if fault := decision_fault(result, command.decision):
-        return _refuse(command, "bad_command", fault)
+        return "bad_command", fault
     return m.TieDecided(*header, command.decision)
 
 
@@ -468,51 +461,46 @@ _NOT_OPEN: dict[Status, str] = {
 
 def _cast(
     state: Election, command: m.CastBallot | m.CastEnvelope, header: EventHeader
-) -> m.Event | m.Refused:
+) -> m.Event | Fault:
     if state.status != "open":
         text = f"the election {_NOT_OPEN[state.status]} and accepts no votes"
         if state.status in ("opening", "closed") and 0 < state.closes <= header[1]:
             text += f"; it closed at {_utc(state.closes)}"
-        return _refuse(command, "not_open", text)
+        return "not_open", text
     if is_secret(state) != isinstance(command, m.CastEnvelope):
         needs = "an envelope, which its ballot page makes" if is_secret(state) else "no envelopes"
-        return _refuse(command, "bad_ballot", f"this election takes {needs}")
+        return "bad_ballot", f"this election takes {needs}"
     if has_codes(state) and (fault := paper_ballots.cast_fault(state, header[3], header[1])):
-        return _refuse(command, *fault)
+        return fault
     if isinstance(command, m.CastEnvelope):
         if bytes.fromhex(header[3]) not in state.roll:
-            return _refuse(command, "not_authorized", WRONG_CODE)
-        if fault := opening.cast_fault(state, command, header[3]):
-            return _refuse(command, *fault)
-        return opening.casted(header, command)
+            return "not_authorized", WRONG_CODE
+        return opening.cast_fault(state, command, header[3]) or opening.casted(header, command)
     if has_codes(state):
         return _cast_with_code(state, command, header)
     definition, credential = state.definition, command.ballot.credential
     listed = definition is not None and definition.roll == "listed"
     if listed and m.credential_hash(credential) not in state.roll:
-        return _refuse(command, "not_authorized", "this credential is not on the roll")
+        return "not_authorized", "this credential is not on the roll"
     if fault := _ballot_fault(state, command.ballot):
-        return _refuse(command, *fault)
+        return fault
     if command.ballot.credential in state.cast:
         which = f" in round {state.round}" if state.round > 1 else ""
-        text = f"credential {command.ballot.credential!r} has already voted{which}"
-        return _refuse(command, "already_voted", text)
+        return "already_voted", f"credential {command.ballot.credential!r} has already voted{which}"
     return m.BallotCasted(*header, command.ballot)
 
 
-def _cast_with_code(
-    state: Election, command: m.CastBallot, header: EventHeader
-) -> m.Event | m.Refused:
+def _cast_with_code(state: Election, command: m.CastBallot, header: EventHeader) -> m.Event | Fault:
     """The log gets the hash of the code. No text contains the code, since people see errors."""
     hashed, cast = header[3], command.ballot  # `recorded_actor` has hashed the code
     if not hashed or bytes.fromhex(hashed) not in state.roll:
-        return _refuse(command, "not_authorized", WRONG_CODE)
+        return "not_authorized", WRONG_CODE
     ballot = m.Ballot(hashed, cast.choice, cast.precinct)
     if fault := _ballot_fault(state, ballot):
-        return _refuse(command, *fault)
+        return fault
     replaces = command.replaces or b""
     if replaces != state.present.get(ballot.credential, b""):
-        return _refuse(command, "other_ballot", "another ballot of this voter counts now")
+        return "other_ballot", "another ballot of this voter counts now"
     if replaces:
         return m.BallotReplaced(*header, ballot, replaces)
     return m.BallotCasted(*header, ballot)
@@ -521,7 +509,7 @@ def _cast_with_code(
 WRONG_CODE = "this code does not entitle to a ballot here"
 
 
-def _ballot_fault(state: Election, ballot: m.Ballot) -> tuple[m.RefusalReason, str] | None:
+def _ballot_fault(state: Election, ballot: m.Ballot) -> Fault | None:
     fault = name_fault("credential", ballot.credential)
     if fault is None and ballot.precinct is not None:
         fault = name_fault("precinct", ballot.precinct)
@@ -536,19 +524,18 @@ def _ballot_fault(state: Election, ballot: m.Ballot) -> tuple[m.RefusalReason, s
     return choice_fault(state.definition.contest, ballot.choice)
 
 
-def _judge(state: Election, command: JudgeCommand, header: EventHeader) -> m.Event | m.Refused:
+def _judge(state: Election, command: JudgeCommand, header: EventHeader) -> m.Event | Fault:
     credential = command.credential
     if is_secret(state):
-        return _refuse(command, "bad_state", "nobody knows which ballot is whose")
+        return "bad_state", "nobody knows which ballot is whose"
     if state.status != "closed":
-        return _refuse(command, "bad_state", f"the election is {state.status}, not closed")
+        return "bad_state", f"the election is {state.status}, not closed"
     if credential not in state.cast:
         text = f"no ballot of {credential[:NAME_CHARS_MAX]!r} in round {state.round}"
-        return _refuse(command, "unknown_ballot", text)
+        return "unknown_ballot", text
     if credential in state.judged:
         judged = "valid" if state.judged[credential] else "invalid"
-        text = f"the ballot of {credential!r} was already judged {judged}"
-        return _refuse(command, "ballot_already_judged", text)
+        return "ballot_already_judged", f"the ballot of {credential!r} was already judged {judged}"
     if isinstance(command, m.ValidateBallot):
         return m.BallotValidated(*header, credential)
     return m.BallotInvalidated(*header, credential)

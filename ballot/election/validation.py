@@ -114,6 +114,11 @@ def name_fault(what: str, name: str) -> str | None:
     return None
 
 
+def folded(name: str) -> str:
+    """Returns a name without the differences that people overlook: case and spaces."""
+    return " ".join(name.split()).casefold()
+
+
 def definition_fault(definition: Definition) -> str | None:
     """Checks the definition of a new election."""
     contest = definition.contest

@@ -19,47 +19,23 @@ class Vote:
 
     def __init__(self, questions: Iterable[Definition]) -> None:
         self.questions = tuple(questions)
-        self._first = self.questions[0] if self.questions else _NO_QUESTION
-
-    @property
-    def paper(self) -> Paper | None:
+        first = self.questions[0] if self.questions else _NO_QUESTION
+        self.paper: Paper | None = first.paper or None
         """The keys of the questions and the hash of their codes. None: nobody has a code."""
-        return self._first.paper or None
-
-    @property
-    def title(self) -> str:
+        self.title = (self.paper.title if self.paper else "") or first.title
         """The title of the whole vote, which can be that of its only question."""
-        return (self.paper.title if self.paper else "") or self._first.title
-
-    @property
-    def time_zone(self) -> str:
+        self.time_zone = first.time_zone or ""
         """The zone in which pages show its times, or an empty text."""
-        return self._first.time_zone or ""
-
-    @property
-    def opens(self) -> int:
+        self.opens = first.opens or 0
         """When it opens by itself."""
-        return self._first.opens or 0
-
-    @property
-    def closes(self) -> int:
+        self.closes = first.closes or 0
         """When it closes by itself, as it was sealed. Officers can have changed this time."""
-        return self._first.closes or 0
-
-    @property
-    def has_codes(self) -> bool:
+        self.has_codes = bool(self.questions) and all(each.has_codes for each in self.questions)
         """Whether people answer each question with a code."""
-        return bool(self.questions) and all(each.has_codes for each in self.questions)
-
-    @property
-    def is_secret(self) -> bool:
+        self.is_secret = {each.secrecy for each in self.questions} == {"secret"}
         """Whether the ballots of each question are in envelopes."""
-        return {each.secrecy for each in self.questions} == {"secret"}
-
-    @property
-    def by_share(self) -> bool:
+        self.by_share = any(each.by_share for each in self.questions)
         """Whether members have different numbers of votes in some question."""
-        return any(each.by_share for each in self.questions)
 
     @staticmethod
     def status(of_questions: Iterable[Status]) -> Status:

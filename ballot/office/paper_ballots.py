@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 from ballot.election.messages import CandidateChanges, Choice, Contest, Definition
 from ballot.election.paper_ballots import box_number
-from ballot.election.validation import KIND_OF_METHOD, choice_fault
+from ballot.election.validation import KIND_OF_METHOD, choice_fault, folded
 from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.load import load_election
 from ballot.files.reading import FileError
@@ -150,7 +150,7 @@ def _with_sealed_ids(
     """Returns the ballots with the ids of the sealed candidates. Raises FileError."""
     ids = _ids(definition.contest, changes)
     _check_columns(file, data, ids)
-    found = {each.id: ids.get(_plain(each.name)) for each in data.definition.contest.candidates}
+    found = {each.id: ids.get(folded(each.name)) for each in data.definition.contest.candidates}
     names = {each.id: each.name for each in data.definition.contest.candidates}
     if unknown := [names[id] for id, known in found.items() if known is None]:
         shown = [say("“{text}”", text=name[:40]) for name in unknown[:NAMES_SHOWN]]
@@ -175,7 +175,7 @@ def _check_columns(file: str, data: Dataset, ids: Mapping[str, str]) -> None:
     used = {*reading.columns, reading.count, reading.person}
     for line, row in zip(reading.sheet.lines, reading.sheet.rows, strict=True):
         for j, cell in enumerate(row):
-            if line >= reading.start and j not in used and _plain(cell) in ids:
+            if line >= reading.start and j not in used and folded(cell) in ids:
                 text = later(
                     "The column “{column}” has “{name}”, but would be left out. Write nothing but "
                     "names into the columns of choices, and leave the other cells empty."
@@ -192,8 +192,4 @@ def _ids(contest: Contest, changes: CandidateChanges) -> dict[str, str]:
         *((each.name, each.id) for each in contest.candidates),
         *((each.name, each.id) for each in changes.names),
     )
-    return {_plain(name): id for name, id in given}
-
-
-def _plain(name: str) -> str:
-    return " ".join(name.split()).casefold()
+    return {folded(name): id for name, id in given}

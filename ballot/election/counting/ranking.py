@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
-from ballot.election.counting.result import Votes
+from ballot.election.counting.result import Round, Votes
+from ballot.election.counting.ties import TieBreaker
 from ballot.election.messages import Choice, Contest
 
 Pile: TypeAlias = dict[str, int]
@@ -97,6 +98,20 @@ def undeclared_write_ins(contest: Contest, tally: Mapping[str, Votes]) -> list[s
         return []
     write_ins = [c.id for c in contest.candidates if c.write_in and c.id in tally]
     return sorted(write_ins, key=lambda c: tally[c]) if len(write_ins) < len(tally) else []
+
+
+def to_eliminate(
+    contest: Contest, tally: Mapping[str, Votes], stay: int, ties: TieBreaker, past: Sequence[Round]
+) -> tuple[str, ...]:
+    """Returns the candidates that a round eliminates, in ascending order of votes.
+
+    These are undeclared write-ins, else a batch (if the rules allow it), else the last one.
+    """
+    if undeclared := undeclared_write_ins(contest, tally):
+        return tuple(undeclared)
+    if contest.rules.eliminate == "batch" and (batch := largest_batch(tally, stay)):
+        return batch
+    return (ties.choose(tally, "eliminated", past),)
 
 
 def largest_batch(tally: Mapping[str, Votes], stay: int) -> tuple[str, ...]:

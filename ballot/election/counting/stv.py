@@ -27,9 +27,9 @@ import msgspec
 from ballot.election.counting.ranking import (
     Pile,
     first_choices,
-    largest_batch,
     letters,
     next_choices,
+    to_eliminate,
     undeclared_write_ins,
 )
 from ballot.election.counting.result import Result, Round, Transfer, empty_result
@@ -106,17 +106,18 @@ class _StvCount:
         complete = len(self.winners) + len(reached) == self.contest.seats
         if complete or not reached or not self.contest.rules.one_elected_per_stage:
             return reached
-        most = max(self.votes[c] for c in reached)
-        largest = [c for c in reached if self.votes[c] == most]
-        return [self.tie_breaker.choose(largest, "transferred", self.rounds)]
+        return [self.tie_breaker.choose(self._tally(reached), "transferred", self.rounds)]
 
     def _add_round(self, elected: tuple[str, ...] = ()) -> None:
         """Records the present votes as a round."""
         number = len(self.rounds) + 1
         self.rounds.append(Round(number, {**self.votes}, self.exhausted, elected=elected))
 
+    def _tally(self, candidates: Sequence[str]) -> dict[str, Decimal]:
+        return {c: self.votes[c] for c in candidates}
+
     def _undeclared(self) -> list[str]:
-        return undeclared_write_ins(self.contest, {c: self.votes[c] for c in self.continuing})
+        return undeclared_write_ins(self.contest, self._tally(self.continuing))
 
     def _elect(self, candidates: Sequence[str]) -> tuple[str, ...]:
         """Elects candidates in order of votes. Write-ins that are eliminated first never win."""
@@ -142,7 +143,8 @@ class _StvCount:
         if self.pending:
             transfers = self._move_surpluses()
         else:
-            eliminated = self._eliminated()
+            tally, free = self._tally(self.continuing), self.contest.seats - len(self.winners)
+            eliminated = to_eliminate(self.contest, tally, free, self.tie_breaker, self.rounds[:-1])
             transfers = self._eliminate(eliminated)
         self.rounds[-1] = msgspec.structs.replace(
             self.rounds[-1], eliminated=eliminated, transfers=tuple(transfers)
@@ -154,9 +156,8 @@ class _StvCount:
         """Moves the largest surplus, or all of them."""
         sources = self.pending
         if self.one_surplus:
-            most = max(self.votes[c] for c in self.pending)
-            largest = [c for c in self.pending if self.votes[c] == most]
-            sources = [self.tie_breaker.choose(largest, "transferred", self.rounds[:-1])]
+            tally = self._tally(self.pending)
+            sources = [self.tie_breaker.choose(tally, "transferred", self.rounds[:-1])]
         self.pending = [c for c in self.pending if c not in sources]
         transfers = []
         for source in sources:
@@ -176,19 +177,6 @@ class _StvCount:
         return (dividend.scaleb(self.decimals) // divisor).scaleb(-self.decimals)
 
     # --- eliminations --------------------------------------------------------------------------
-
-    def _eliminated(self) -> tuple[str, ...]:
-        """Returns the candidates that this round eliminates, in ascending order of votes."""
-        if undeclared := self._undeclared():
-            return tuple(undeclared)
-        tally = {c: self.votes[c] for c in self.continuing}
-        if self.contest.rules.eliminate == "batch":
-            free = self.contest.seats - len(self.winners)
-            if batch := largest_batch(tally, free):
-                return batch
-        fewest = min(tally.values())
-        lowest = [c for c in tally if tally[c] == fewest]
-        return (self.tie_breaker.choose(lowest, "eliminated", self.rounds[:-1]),)
 
     def _eliminate(self, eliminated: tuple[str, ...]) -> list[Transfer]:
         self.continuing = [c for c in self.continuing if c not in eliminated]

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ballot.election.counting.result import Result, Round, Tie, TieOutcome
+from ballot.election.counting.result import Result, Round, Tie, TieOutcome, TieRuleUsed, Votes
 from ballot.election.messages import TieDecision, TieRule
 
 HOW_CHARS_MAX: Final = 200
@@ -64,24 +64,21 @@ class TieBreaker:
         """The order of the candidates by all rounds that were read: 0 is the worst."""
         self._rounds_read = 0
 
-    def choose(self, tied: Sequence[str], outcome: TieOutcome, earlier: Sequence[Round]) -> str:
-        """Returns one of the candidates. `earlier` has all rounds before the present one."""
+    def choose(self, tally: Mapping[str, Votes], outcome: TieOutcome, past: Sequence[Round]) -> str:
+        """Returns the candidate with the most votes, or with the fewest to be eliminated.
+
+        `past` has all rounds before the present one.
+        """
+        votes = min(tally.values()) if outcome == "eliminated" else max(tally.values())
+        tied = [c for c in tally if tally[c] == votes]
         if len(tied) == 1:
             return tied[0]
-        number, remaining = len(earlier) + 1, list(tied)
+        number, remaining = len(past) + 1, tied
         if self._rule == "most-recent-difference-then-lot":
-            remaining = self._by_most_recent_difference(remaining, outcome, earlier)
+            remaining = self._by_most_recent_difference(tied, outcome, past)
         chosen = draw_lots(self._seed, f"{number} {outcome}", remaining)[0]
-        by_lot = len(remaining) > 1
-        self.ties.append(
-            Tie(
-                round=number,
-                candidates=tuple(tied),
-                outcome=outcome,
-                chosen=(chosen,),
-                by="lot" if by_lot else "most-recent-difference",
-            )
-        )
+        by: TieRuleUsed = "lot" if len(remaining) > 1 else "most-recent-difference"
+        self.ties.append(Tie(number, tuple(tied), outcome, (chosen,), by))
         return chosen
 
     def _by_most_recent_difference(

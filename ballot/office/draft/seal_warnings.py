@@ -12,7 +12,7 @@ import msgspec
 
 from ballot.election.messages import Definition
 from ballot.election.quorum import quorum_number, share
-from ballot.election.validation import KIND_OF_METHOD
+from ballot.election.validation import KIND_OF_METHOD, folded
 from ballot.election.vote import Vote
 from ballot.i18n.language import current, later, say, say_count
 from ballot.report.conditions import rules_without_effect
@@ -73,11 +73,7 @@ def _doubts(definition: Definition, members: int) -> Iterable[str]:
 
 def same_title(one: str, other: str) -> bool:
     """Returns whether members would take one title for the other."""
-    return _plain(one) == _plain(other)
-
-
-def _plain(title: str) -> str:
-    return " ".join(title.casefold().split())
+    return folded(one) == folded(other)
 
 
 class Namesake(msgspec.Struct, frozen=True):
