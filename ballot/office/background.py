@@ -194,9 +194,7 @@ def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
     if after != vote:
         store.save(after)
     changed: list[Member] = []
-    first: list[Member] = []
-    again: list[Member] = []
-    on_paper: list[Member] = []
+    told: dict[MailKind, list[Member]] = {"receipt": [], "replaced": [], "on paper": []}
     for member in store.members(key):
         if member.code not in view.ballots:  # the code is newer than the view
             continue
@@ -206,16 +204,15 @@ def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
             changed.append(new)
             if new.voted_at and not member.voted_at:
                 votes_on_paper = ON_PAPER.hex() in new.ballots.values()
-                (on_paper if votes_on_paper else first).append(new)
+                told["on paper" if votes_on_paper else "receipt"].append(new)
             elif any(
                 new.ballots.get(question, ballot) != ballot
                 for question, ballot in member.ballots.items()
             ):
-                again.append(new)
+                told["replaced"].append(new)
     store.save_members(key, changed)
-    store.add_mails(new_mails("receipt", after, first, now))
-    store.add_mails(new_mails("replaced", after, again, now))
-    store.add_mails(new_mails("on paper", after, on_paper, now))
+    for kind, members in told.items():
+        store.add_mails(new_mails(kind, after, members, now))
     if store.has_mail(key, "invitation"):
         _tell_members(store, vote, after, now)
         if reminds:

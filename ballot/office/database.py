@@ -332,7 +332,7 @@ class OfficeStore:
             self._db.execute("pragma secure_delete = on")
             with self.change():
                 self._prepare()
-            self._mails("select id, content from mails where state = 'unreadable'")  # names them
+            self._mails("state = 'unreadable'")  # names them
         except (OSError, sqlite3.Error) as error:
             reason = getattr(error, "strerror", None) or error
             raise OfficeError(f"{file}: {reason}") from None
@@ -366,19 +366,19 @@ class OfficeStore:
             return
         try:
             self._db.execute("begin immediate")
-            try:
-                yield
-            except BaseException:
-                if self._db.in_transaction:  # a full disk has ended it already
-                    self._db.execute("rollback")
-                raise
+            yield
             self._db.execute("commit")
         except sqlite3.Error as error:
-            if self._db.in_transaction:
-                self._db.execute("rollback")
             raise OfficeError(say("nothing was saved: {reason}", reason=error)) from None
+        finally:
+            self._db.rollback()  # does nothing after the commit, or if a full disk has ended it
         if self._has_deleted:
             self._empty_log()
+
+    def _write(self, query: str, *values: Any) -> int:
+        """Carries out one statement as a change. Returns the number of its rows."""
+        with self.change():
+            return self._db.execute(query, values).rowcount
 
     def _empty_log(self) -> None:
         """Empties the write-ahead log. If another program reads the file now, `forget` does it."""
@@ -414,15 +414,13 @@ class OfficeStore:
 
     def set_officer_email(self, name: str, email: str) -> None:
         """Saves where an officer gets mails. Nothing means: nowhere."""
-        with self.change():
-            self._db.execute("update officers set email = ? where name = ?", (email, name))
+        self._write("update officers set email = ? where name = ?", email, name)
 
     def remove_officer(self, name: str) -> bool:
         """Ends the access of an officer. Returns whether there was one."""
         with self.change():
             self._end_sessions(name)
-            done = self._db.execute("delete from officers where name = ?", (name,))
-        return done.rowcount > 0
+            return self._write("delete from officers where name = ?", name) > 0
 
     def _end_sessions(self, name: str) -> None:
         query = "delete from sessions where officer in (select token from officers where name = ?)"
@@ -432,9 +430,7 @@ class OfficeStore:
 
     def save_session(self, session: OfficerSession) -> None:
         """Adds a session."""
-        with self.change():
-            query = "insert into sessions values (?, ?, ?, ?)"
-            self._db.execute(query, (session.id, session.officer, session.token, session.until))
+        self._write("insert into sessions values (?, ?, ?, ?)", *msgspec.structs.astuple(session))
 
     def session(self, id: bytes) -> OfficerSession | None:
         """Returns a session, or None."""
@@ -443,8 +439,7 @@ class OfficeStore:
 
     def end_session(self, id: bytes) -> None:
         """Ends a session."""
-        with self.change():
-            self._db.execute("delete from sessions where id = ?", (id,))
+        self._write("delete from sessions where id = ?", id)
 
     # ------------------------------------------------------------ votes
 
@@ -459,9 +454,8 @@ class OfficeStore:
 
     def save(self, vote: StoredVote) -> None:
         """Saves a vote."""
-        with self.change():
-            query = "insert or replace into votes values (?, ?)"
-            self._db.execute(query, (vote.key, msgspec.json.encode(vote)))
+        query = "insert or replace into votes values (?, ?)"
+        self._write(query, vote.key, msgspec.json.encode(vote))
 
     def update(self, key: str, **fields: Any) -> None:
         """Changes what the site itself notes of a vote, if it still exists."""
@@ -513,8 +507,7 @@ class OfficeStore:
     def replace_members(self, key: str, members: Sequence[Member]) -> None:
         """Replaces the whole list."""
         with self.change():
-            deleted = self._db.execute("delete from members where key = ?", (key,))
-            self._has_deleted |= deleted.rowcount > 0
+            self._has_deleted |= self._write("delete from members where key = ?", key) > 0
             self.save_members(key, members)
 
     # ------------------------------------------------------------ mails
@@ -527,9 +520,8 @@ class OfficeStore:
 
     def update_mail(self, mail: Mail) -> None:
         """Saves what has become of a mail."""
-        with self.change():
-            query = "update mails set state = ?, urgency = ?, due = ?, content = ? where id = ?"
-            self._db.execute(query, (*_row(mail), mail.id))
+        query = "update mails set state = ?, urgency = ?, due = ?, content = ? where id = ?"
+        self._write(query, *_row(mail), mail.id)
 
     def begin_try(self, mail: Mail) -> None:
         """Saves a mail that leaves now, and that it has left in this hour."""
@@ -545,7 +537,7 @@ class OfficeStore:
 
     def mails(self, key: str) -> list[Mail]:
         """Returns the mails of a vote, the oldest first."""
-        return self._mails("select id, content from mails where key = ? order by id", key)
+        return self._mails("key = ? order by id", key)
 
     def has_mail(self, key: str, kind: MailKind) -> bool:
         """Returns whether a mail of this kind was written for a vote."""
@@ -555,15 +547,13 @@ class OfficeStore:
 
     def request_mails(self, key: str) -> list[Mail]:
         """Returns the mails to officers about requests in a vote, the oldest first."""
-        query = """select id, content from mails
-            where key = ? and urgency = 0 and instr(content, '"kind":"request"') order by id"""
-        return self._mails(query, key)
+        where = """key = ? and urgency = 0 and instr(content, '"kind":"request"') order by id"""
+        return self._mails(where, key)
 
     def latest_mails(self, keys: Sequence[str], count: int) -> list[Mail]:
         """Returns the newest mails of these votes, the newest first."""
         some = ", ".join("?" * len(keys))
-        query = f"select id, content from mails where key in ({some}) order by id desc limit ?"
-        return self._mails(query, *keys, count)
+        return self._mails(f"key in ({some}) order by id desc limit ?", *keys, count)
 
     def mail_counts(self, keys: Sequence[str]) -> Counter[str]:
         """Returns how many mails of these votes are in each state."""
@@ -573,8 +563,7 @@ class OfficeStore:
 
     def refused_mails(self, key: str) -> list[Mail]:
         """Returns the mails of a vote that the server does not take, the oldest first."""
-        query = "select id, content from mails where key = ? and state = 'refused' order by id"
-        return self._mails(query, key)
+        return self._mails("key = ? and state = 'refused' order by id", key)
 
     def next_mail(self, now: int, *, after: int = -1) -> Mail | None:
         """Returns the mail to send next, None without one.
@@ -587,8 +576,8 @@ class OfficeStore:
         while (row := self._db.execute(query, (after, now)).fetchone()) is not None:
             for id, mail in self._decoded(Mail, [row]):
                 return replace(mail, id=id)
-            with self.change():  # else it would stand before all others for ever
-                self._db.execute("update mails set state = 'unreadable' where id = ?", row[:1])
+            # Else it would stand before all others for ever.
+            self._write("update mails set state = 'unreadable' where id = ?", row[0])
         return None
 
     def waiting(self) -> int:
@@ -596,8 +585,8 @@ class OfficeStore:
         query = "select count(*) from mails where state = 'waiting'"
         return int(self._db.execute(query).fetchone()[0])
 
-    def _mails(self, query: str, *values: Any) -> list[Mail]:
-        rows = self._db.execute(query, values).fetchall()
+    def _mails(self, where: str, *values: Any) -> list[Mail]:
+        rows = self._db.execute(f"select id, content from mails where {where}", values).fetchall()
         return [replace(mail, id=id) for id, mail in self._decoded(Mail, rows)]
 
     def _all(self, kind: type[T], query: str, *values: Any) -> list[T]:
@@ -622,8 +611,7 @@ class OfficeStore:
         old = [vote.key for vote in self.votes() if _is_over(vote, now)]
         for key in old:
             self.delete(key)
-        with self.change():
-            self._db.execute("delete from sessions where until <= ?", (now,))
+        self._write("delete from sessions where until <= ?", now)
         self._empty_log()
         return old
 

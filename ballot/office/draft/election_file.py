@@ -265,8 +265,5 @@ def _with_rules(question: Any) -> Any:
 
 
 def read_voters(path: Path, notes: list[str] | None = None) -> list[bytes]:
-    """Returns the hashes of the credentials in a file. Raises BadFile."""
-    try:
-        return [credential_hash(credential) for credential in read_credentials(path, notes)]
-    except FileError as error:
-        raise BadFile(str(error)) from None
+    """Returns the hashes of the credentials in a file. Raises FileError."""
+    return [credential_hash(credential) for credential in read_credentials(path, notes)]

@@ -213,8 +213,10 @@ class MailSender:
         store, pace = self._store, self._pace
         if self._tried_at <= now < self._paused_until:
             return (self._paused_until - now) / 1000
-        if (mail := _next(store, pace, now, is_turn_of_others=self._turn >= TURN)) is None:
+        if (mail := store.next_mail(now)) is None:
             return await self._rest(now, POLL_SECONDS)
+        if self._turn >= TURN and not pace.wait_ms(now, is_urgent=False):
+            mail = store.next_mail(now, after=URGENCY[mail.kind]) or mail
         vote, members = store.vote(mail.key), members_of(store, mail)
         if vote is None or _is_outdated(mail, vote, members):
             store.update_mail(replace(mail, state="outdated", at=now))
@@ -313,14 +315,6 @@ def members_of(store: OfficeStore, mail: Mail) -> list[Member]:
             or (member.code and member.link_email.casefold() == mail.address.casefold())
         )
     ]
-
-
-def _next(store: OfficeStore, pace: Pace, now: int, *, is_turn_of_others: bool) -> Mail | None:
-    """Returns the mail that leaves next, perhaps after a pause."""
-    first = store.next_mail(now)
-    if first and is_turn_of_others and not pace.wait_ms(now, is_urgent=False):
-        return store.next_mail(now, after=URGENCY[first.kind]) or first
-    return first
 
 
 def _pause_ms(mail: Mail) -> int:

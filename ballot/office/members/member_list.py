@@ -50,26 +50,18 @@ NUMBER = "member number"
 """The heading that tells members with the same name and address apart."""
 
 
-class WrongLines:
-    """The faults of a list, so that officers see all of them at once."""
+def check_faults(wrong: Sequence[tuple[int, str]]) -> None:
+    """Raises OfficeError with the faults of a list, so that officers see all of them at once.
 
-    def __init__(self) -> None:
-        self._found: list[tuple[int, str]] = []
-
-    def add(self, line: int, problem: str) -> None:
-        """Adds what is wrong with a line, in whole sentences."""
-        self._found.append((line, problem))
-
-    def check(self) -> None:
-        """Raises OfficeError if there are any."""
-        if not self._found:
-            return
-        texts = [
-            say("Line {line}: {problem}", line=str(line), problem=problem)
-            for line, problem in sorted(self._found)[:PROBLEMS_SHOWN]
-        ]
-        if left := len(self._found) - len(texts):
-            texts.append(say_count(left, "{n} more line is wrong.", "{n} more lines are wrong."))
+    `wrong` has each line with what is wrong with it, in whole sentences.
+    """
+    texts = [
+        say("Line {line}: {problem}", line=str(line), problem=problem)
+        for line, problem in sorted(wrong)[:PROBLEMS_SHOWN]
+    ]
+    if left := len(wrong) - len(texts):
+        texts.append(say_count(left, "{n} more line is wrong.", "{n} more lines are wrong."))
+    if texts:
         raise OfficeError("\n".join(texts))
 
 
@@ -85,7 +77,7 @@ def members_of(people: People, notes: list[str]) -> list[Member]:
         text = later("This list needs a column with the heading {name} or {email}.")
         raise OfficeError(say(text, name=NAME, email=EMAIL))
     numbers = number_columns(people)
-    wrong, seen = WrongLines(), dict[tuple[str, ...], int]()
+    wrong, seen = list[tuple[int, str]](), dict[tuple[str, ...], int]()
     members: list[Member] = []
     for line, cells in people.people:
         name = " ".join(" ".join(cells[heading] for heading in names).split())
@@ -99,14 +91,14 @@ def members_of(people: People, notes: list[str]) -> list[Member]:
             text = " ".join(cells[email or ""].split())
             problem = say("“{text}” is no mail address.", text=text[:80])
             more = " " + say("Each member needs one line.") if text.count("@") > 1 else ""
-            wrong.add(line, f"{problem}{more}")
+            wrong.append((line, f"{problem}{more}"))
             continue
         name = name.replace(f"<{address}>", "").strip()
         if fault := length_fault(name):
-            wrong.add(line, fault)
+            wrong.append((line, fault))
             continue
         if not (address or any(map(str.isalnum, name))):
-            wrong.add(line, say("Name and mail address are missing."))
+            wrong.append((line, say("Name and mail address are missing.")))
             continue
         # Father and son can share name and address.
         who = key(name), address.lower(), *(key(cells[heading]) for heading in numbers)
@@ -115,9 +107,9 @@ def members_of(people: People, notes: list[str]) -> list[Member]:
                 "This is the same member as in line {line}. Each member needs one line, or another "
                 "number in a column “{heading}”."
             )
-            wrong.add(line, say(text, line=str(before), heading=NUMBER))
+            wrong.append((line, say(text, line=str(before), heading=NUMBER)))
         members.append(Member(number=len(members) + 1, name=name or address, email=address))
-    wrong.check()
+    check_faults(wrong)
     notes += _surprises(members)
     return members
 

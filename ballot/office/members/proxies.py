@@ -16,7 +16,7 @@ from ballot.files.lists.people import People
 from ballot.files.sheets.cells import key
 from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError, Proxy
-from ballot.office.members.member_list import WrongLines, number_columns
+from ballot.office.members.member_list import check_faults, number_columns
 
 HEADING = "proxy"
 _HEADING = re.compile(
@@ -50,7 +50,7 @@ def with_proxies(
     cells = [" ".join(person.cells[column].split()) for person in people.people]
     if key(column) != HEADING and not any(key(cell) in named for cell in cells):
         return [*members]
-    wrong, found = WrongLines(), list[Member]()
+    wrong, found = list[tuple[int, str]](), list[Member]()
     lines = [person.line for person in people.people]
     represented = {m.number for m, cell in zip(members, cells, strict=True) if cell}
     represented |= {member.number for member in others if member.proxy}
@@ -60,7 +60,7 @@ def with_proxies(
             found.append(member)
             continue
         if fault := _fault(member, cell, named[key(cell)], represented):
-            wrong.add(line, fault)
+            wrong.append((line, fault))
             continue
         (other,) = named[key(cell)]
         votes[other.number] += 1
@@ -71,10 +71,10 @@ def with_proxies(
                 "{name} can vote for at most {n} other members.",
                 name=other.name,
             )
-            wrong.add(line, fault)
+            wrong.append((line, fault))
         proxy = Proxy(other.number, other.name, other.email, other.language)
         found.append(replace(member, proxy=proxy))
-    wrong.check()
+    check_faults(wrong)
     return found
 
 

@@ -13,7 +13,7 @@ from ballot.files.sheets.decimals import AmbiguousNumber, decimal_sign, parts_of
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member, OfficeError
-from ballot.office.members.member_list import WrongLines, totals
+from ballot.office.members.member_list import check_faults, totals
 from ballot.report.shares import votes
 
 HEADING: Final = "share"
@@ -41,15 +41,15 @@ def with_shares(
         cells = [found[1] for found in fractions if found]  # such as 125/1000
     plain = [without_spaces(cell) for cell in cells]
     sign = decimal or decimal_sign(plain)
-    wrong, shares = WrongLines(), dict[int, int]()
+    wrong, shares = list[tuple[int, str]](), dict[int, int]()
     for (member, person), cell, number in zip(rows, cells, plain, strict=True):
         share = parts_of(number, sign)
         if isinstance(share, str):
             text = later("{name} has the share “{share}”: {reason}")
-            wrong.add(person.line, say(text, name=member.name, share=cell[:40], reason=share))
+            wrong.append((person.line, say(text, name=member.name, share=cell[:40], reason=share)))
         else:
             shares[member.number] = share
-    wrong.check()
+    check_faults(wrong)
     return [replace(member, share=shares.get(member.number, 0)) for member in members]
 
 
