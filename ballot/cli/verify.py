@@ -188,7 +188,7 @@ def _communities(
     Keys count, not names: who has one key can sign for communities that know nothing of it.
     """
     found, hash = _Communities(), hash_of(signed.result, data.inputs.salt)
-    basis = basis_of(data.definition.contest, data.choices(), data.inputs, voters)
+    basis = basis_of(data.definition.contest, data.choices, data.inputs, voters)
     owners: dict[str, list[str]] = {}
     for name, each in signed.counts.items():
         if isinstance(each, str):

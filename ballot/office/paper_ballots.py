@@ -159,7 +159,7 @@ def _with_sealed_ids(
         text = later("{names}: not on the ballot of “{title}”. Write names as there.")
         raise FileError(file, None, say(text, names=listing(shown), title=definition.title))
     ballots: dict[Choice, int] = {}
-    for choice, number in data.choices().items():
+    for choice, number in data.choices.items():
         marks = tuple(tuple(found.get(id) or id for id in cell) for cell in choice.marks)
         same = choice if choice.kind == "x" else Choice(choice.kind, marks)
         if choice.kind in ("a", "v") and len(marks[0]) > _most(definition.contest):

@@ -22,7 +22,6 @@ from ballot.election.counting.tally import NO_INPUTS, CountInputs, Shares
 from ballot.election.messages import (
     UNCHANGED,
     Candidate,
-    Choice,
     Contest,
     Definition,
     Holder,
@@ -38,7 +37,7 @@ from ballot.election.validation import (
     name_fault,
     new_rules,
 )
-from ballot.files.dataset import Dataset
+from ballot.files.dataset import Dataset, added_up
 from ballot.files.expected import ExpectedResult
 from ballot.files.export.ballot_lines import BallotLines, ballot_lines
 from ballot.files.reading import FileError, read_text
@@ -157,6 +156,7 @@ def load(
         path=directory,
         id=election.id,
         definition=definition,
+        choices=added_up(groups),
         groups=groups,
         count=count,
         inputs=_inputs(directory, election, definition.contest),
@@ -173,10 +173,7 @@ def _inputs(directory: Path, election: _Election, contest: Contest) -> CountInpu
     file = directory / MEMBERS
     if not file.is_file():
         raise FileError(file, None, "file not found, but members have different numbers of votes")
-    groups = BallotLines(file, contest, by_precinct=False).read()
-    members: dict[Choice, int] = {}
-    for group in groups:
-        members[group.choice] = members.get(group.choice, 0) + group.n
+    members = added_up(BallotLines(file, contest, by_precinct=False).read())
     shares = Shares(members, election.shares.votes, bytes.fromhex(election.shares.salt))
     return CountInputs(**inputs | {"shares": shares})
 
@@ -213,7 +210,7 @@ def encoded(data: Dataset) -> dict[str, bytes]:
         )
     election |= msgspec.to_builtins(replace(inputs, shares=None))
     encode_lines = msgspec.json.Encoder().encode_lines
-    files = {file.file: encode_lines(ballot_lines(contest, data.choices()))}
+    files = {file.file: encode_lines(ballot_lines(contest, data.choices))}
     if (shares := inputs.shares) is not None:
         election["shares"] = _Shares(shares.votes or 0, shares.salt.hex())
         files[MEMBERS] = encode_lines(ballot_lines(contest, shares.members))

@@ -89,7 +89,7 @@ def check_proof(proof: OpeningProof, key: str, data: Dataset, voters: Sequence[V
         raise ProofError("the marks are not those that the communities have reported")
     contest = data.definition.contest
     left = Counter[Choice]()  # the ballots on paper
-    for choice, number in data.choices().items():
+    for choice, number in data.choices.items():
         left[without_order(choice, contest)] += number
     left[INFORMAL] -= cast - opened
     for marks, number in proof.marks:

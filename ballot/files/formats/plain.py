@@ -10,7 +10,7 @@ import msgspec
 from ballot.election.counting.choices import Choices
 from ballot.election.messages import SCORE_MAX, Candidate, Choice, Contest, Definition, Rules
 from ballot.election.validation import KIND_OF_METHOD, definition_fault, new_rules
-from ballot.files.dataset import OVERVOTED, Dataset, WithoutPrecincts
+from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.reading import FileError
 
 
@@ -45,14 +45,8 @@ def plain_dataset(
     """Returns an election with these ballots."""
     if KIND_OF_METHOD[contest.method] in "av":
         choices = Choices((_as_counted(choice, contest), n) for choice, n in choices.items())
-    return Dataset(
-        path=file,
-        id=file.stem,
-        definition=Definition(title, contest),
-        groups=WithoutPrecincts(choices),
-        count=sum(choices.values()),
-        notes=tuple(notes),
-    )
+    definition, count = Definition(title, contest), sum(choices.values())
+    return Dataset(file, file.stem, definition, choices, count, notes=tuple(notes))
 
 
 def _as_counted(choice: Choice, contest: Contest) -> Choice:

@@ -46,12 +46,10 @@ def decimal_sign(cells: Iterable[str]) -> str:
 def parts_of(cell: str, sign: str) -> int | str:
     """Returns a share in parts of `VOTE`, or what is wrong with it."""
     cell = without_spaces(cell)
-    if not _NUMBER.fullmatch(cell):
-        return "it must be a number of votes, such as 85 or 85.25"
     other = "," if sign == "." else "."
     whole, _, decimals = cell.partition(sign)
     first, *groups = whole.split(other)
-    if not decimals.isdecimal() and decimals:
+    if not _NUMBER.fullmatch(cell) or (decimals and not decimals.isdecimal()):
         return "it must be a number of votes, such as 85 or 85.25"
     if groups and (len(first) > GROUP or any(len(group) != GROUP for group in groups)):
         return f"other numbers have “{sign}” before decimals, and this one has “{other}”"

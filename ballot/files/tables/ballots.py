@@ -172,7 +172,7 @@ class TableBallots:
         definition = msgspec.structs.replace(data.definition, roll="shares")
         if fault := definition_fault(definition):
             raise FileError(self._file, line, fault)
-        heads = plain_dataset(self._file, "", contest, members).choices()
+        heads = plain_dataset(self._file, "", contest, members).choices
         return msgspec.structs.replace(
             data,
             definition=definition,

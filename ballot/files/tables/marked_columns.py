@@ -54,7 +54,8 @@ def read_marked(table: SourceTable) -> Reading | None:
             SourceTable(table.sheet.turned(), table.kind, table.told, ties=table.ties)
         )
     pairs = questions_and_names(body.headings)
-    question, several = _question(table, [pairs[j][0] for j in votes])
+    questions = [one for one in dict.fromkeys(pairs[j][0] for j in votes) if one]
+    question = chosen_question(table, questions) if questions else ""
     totals: list[int] = []
     if question:
         votes = [j for j in table.all if pairs[j][0] == question]
@@ -81,7 +82,7 @@ def read_marked(table: SourceTable) -> Reading | None:
         table.first_line(start),
         tuple(columns),
         tuple(pairs[j][1] for j in columns),
-        question=question if several else "",
+        question=question if len(questions) > 1 else "",
         stray=body.stray(columns, lambda cell: kind_of(cell) in VOTES),
         out=out,
     )
@@ -220,14 +221,6 @@ def _heading_row(table: SourceTable, columns: Sequence[int], start: int) -> int:
         return different, sum(map(bool, table.rows[i])) > 1
 
     return max(range(start), key=names)
-
-
-def _question(table: SourceTable, questions: Sequence[str]) -> tuple[str, bool]:
-    """Returns the question that counts, and whether there are several. Raises UnreadableTable."""
-    different = [one for one in dict.fromkeys(questions) if one]
-    if not different:
-        return "", False
-    return chosen_question(table, different), len(different) > 1
 
 
 def chosen_question(table: SourceTable, questions: Sequence[str]) -> str:

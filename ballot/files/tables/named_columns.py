@@ -440,7 +440,7 @@ def _tally(body: Body, reading: Reading, texts: dict[int, list[str]]) -> Reading
         count=count,
         out=frozenset(out),
         cost=0.2,
-        doubts=(about_sum(line, told),) if is_asked else (),
+        doubts=(about_sum(line),) if is_asked else (),
     )
 
 
@@ -492,14 +492,10 @@ def are_surnames(texts: Sequence[str]) -> bool:
     return len(always) > 1 and len(always) * 2 == len(follow)
 
 
-def _about_separator(words: Sequence[str], kind: str, separator: str) -> list[Doubt]:
+def _about_separator(words: Sequence[str], kind: str, separator: str) -> Iterator[Doubt]:
     """Asks whether another sign stands between the names in one cell."""
     if kind == "v" or separator or are_surnames(words):
-        return []
-    return [*_signs(words)]
-
-
-def _signs(words: Sequence[str]) -> Iterator[Doubt]:
+        return
     for sign in ",;\n":
         if sum(sign in word for word in words) > FEW * len(words):
             value = "line" if sign == "\n" else sign

@@ -75,10 +75,6 @@ def told(words: Sequence[str]) -> ReadOptions:
     return ReadOptions(**given)
 
 
-def _same(reading: Any) -> Any:
-    return reading
-
-
 class Answer(NamedTuple):
     """An answer to a question about a table.
 
@@ -89,7 +85,7 @@ class Answer(NamedTuple):
     text: str
     read: str = ""
     method: str = ""
-    change: Callable[[Any], Any] = _same
+    change: Callable[[Any], Any] = lambda reading: reading
 
     @property
     def option(self) -> tuple[str, str]:

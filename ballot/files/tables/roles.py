@@ -213,7 +213,7 @@ class Body:
             if is_sure:
                 out.add(line)
             else:
-                doubts = [about_sum(line, told)] if line not in told.ballots else []
+                doubts = [about_sum(line)] if line not in told.ballots else []
         ballots = [line for line in self.lines if line not in out]
         if out and ballots:  # empty lines above a sum are no blank ballots
             out |= {*range(ballots[-1] + 1, max(out))}
@@ -369,7 +369,7 @@ def about_number(reading: Reading, j: int) -> Doubt:
     )
 
 
-def about_sum(line: int, told: ReadOptions) -> Doubt:
+def about_sum(line: int) -> Doubt:
     """Asks whether a line at the end has votes, or the sum of the others."""
     return Doubt(
         f"Does line {line} have votes, or the sum?",

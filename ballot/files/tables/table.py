@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
+from functools import partial
 from itertools import combinations, islice, product
 from pathlib import Path
 
@@ -92,13 +93,14 @@ def load_table(
     for doubt in reading.doubts:
         if doubt.is_sure:
             raise AmbiguousTable(file, doubt)
+    ballots_of = partial(TableBallots, file, method=method, seats=seats, told=told)
     try:
-        data = TableBallots(file, reading, method, seats, told).dataset(notes)
+        data = ballots_of(reading).dataset(notes)
     except FileError:
-        if found := _doubt(file, reading, None, method, seats, told):
+        if found := _doubt(reading, None, ballots_of):
             raise AmbiguousTable(file, found) from None
         raise
-    if reading.doubts and (found := _doubt(file, reading, _winners(data), method, seats, told)):
+    if reading.doubts and (found := _doubt(reading, _winners(data), ballots_of)):
         raise AmbiguousTable(file, found)
     if reading.shape != "grid":
         data = _check_spelling(file, data, told)
@@ -106,19 +108,14 @@ def load_table(
 
 
 def _doubt(
-    file: Path,
-    reading: Reading,
-    winners: tuple[str, ...] | None,
-    method: str,
-    seats: int,
-    told: ReadOptions,
+    reading: Reading, winners: tuple[str, ...] | None, ballots_of: Callable[[Reading], TableBallots]
 ) -> Doubt | None:
     """Returns the doubt that leads to other winners, or None.
 
     `winners`: None if the likeliest reading has errors. Then another one without any is asked for.
     """
     for doubt, other in islice(_others(reading), READINGS_MAX - 1):
-        ballots = TableBallots(file, other, method, seats, told)
+        ballots = ballots_of(other)
         try:
             if _winners(ballots.dataset([], is_trial=winners is not None)) != winners:
                 return doubt
@@ -150,7 +147,7 @@ def _others(reading: Reading) -> Iterator[tuple[Doubt, Reading]]:
 
 def _winners(data: Dataset) -> tuple[str, ...]:
     """Returns who wins, and whether a lot decides."""
-    result = count_ballots(data.definition, data.choices())
+    result = count_ballots(data.definition, data.choices)
     by_lot = ["(by lot)"] if any(tie.by == "lot" for tie in result.ties) else []
     return (*sorted(map(key, result.winners)), *by_lot)
 
@@ -302,7 +299,7 @@ def _read_lists(table: SourceTable) -> Reading | None:
 
 def _check_spelling(file: Path, data: Dataset, told: ReadOptions) -> Dataset:
     """Adds notes about names that are like others. Raises FileError if they change who wins."""
-    choices = data.choices()
+    choices = data.choices
     assert isinstance(choices, Choices)
     meant = _misspelled(choices, [c.id for c in data.definition.contest.candidates])
     if not meant:

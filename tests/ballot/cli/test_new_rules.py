@@ -13,7 +13,7 @@ from ballot.election.counting.result import Result
 from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Choice, Definition, Rules
 from ballot.election.validation import KIND_NAMES, KIND_OF_METHOD
-from ballot.files.dataset import BallotGroup, Dataset
+from ballot.files.dataset import Dataset
 from ballot.files.export.ballot_lines import ballot_lines
 from ballot.files.export.folder import load, save
 from ballot.files.load import load_election
@@ -66,7 +66,7 @@ def directory(folder: Path, method: str, ballots: Ballots, rules: Any, seats: in
 
 def counted(where: Path, **options: Any) -> Result:
     data = load_election(where, **options)
-    return count(data.definition, data.choices(), CountInputs(lot="seed"))
+    return count(data.definition, data.choices, CountInputs(lot="seed"))
 
 
 # --- new elections -----------------------------------------------------------------------------
@@ -161,11 +161,11 @@ def test_an_exported_election_keeps_its_rules(
 ) -> None:
     read = load(directory(tmp_path / "old", method, ballots, SAVED, seats))
     assert read.definition.contest.rules == Rules()
-    result = count(read.definition, read.choices(), CountInputs(lot="seed"))
-    save(Dataset(tmp_path / "again", "x", read.definition, read.groups, read.count))
+    result = count(read.definition, read.choices, CountInputs(lot="seed"))
+    save(Dataset(tmp_path / "again", "x", read.definition, read.choices, read.count))
     again = load(tmp_path / "again")
     assert again.definition == read.definition
-    assert count(again.definition, again.choices(), CountInputs(lot="seed")) == result
+    assert count(again.definition, again.choices, CountInputs(lot="seed")) == result
     assert counted(tmp_path / "again", method=method) == result
 
 
@@ -178,16 +178,15 @@ def test_without_prescribed_rules_the_count_is_another_one(tmp_path: Path) -> No
 @pytest.mark.parametrize("rules", [Rules(), SCOTTISH_RULES, Rules("skip", tie=SCOTTISH_RULES.tie)])
 def test_saved_rules_are_read_as_they_were(tmp_path: Path, rules: Rules) -> None:
     where = contest(SCOTTISH, "a b c d", rules=rules, seats=2)
-    groups = tuple(BallotGroup(choice, None, n) for choice, n in TIE.items())
     definition = Definition("T", where)
-    save(Dataset(tmp_path / "x", "x", definition, groups, 18))
+    save(Dataset(tmp_path / "x", "x", definition, TIE, 18))
     assert load(tmp_path / "x").definition == definition
 
 
 def test_a_scottish_paper_without_a_first_preference_is_not_valid(tmp_path: Path) -> None:
     (tmp_path / "votes.csv").write_text("Ann,Ben,Carla\n1,,2\n,2,3\n,1,\n,,\n1,2,\n")
     data = load_election(tmp_path / "votes.csv", method="stv-scottish-wigm")
-    result = count(data.definition, data.choices())
+    result = count(data.definition, data.choices)
     assert (result.votes, result.informal, result.blank) == (3, 1, 1)
     folder = directory(
         tmp_path, "irv", {ranked("a"): 3, ranked("- b"): 1}, {"max_skipped_ranks": 0}

@@ -15,7 +15,7 @@ from ballot.cli.command_line import main
 from ballot.election.counting.result import result_fields
 from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
-from ballot.files.dataset import BallotGroup, Dataset
+from ballot.files.dataset import Dataset
 from ballot.files.export.folder import save
 
 ANSWERS = {"yes": "Yes", "no": "No"}
@@ -40,8 +40,7 @@ def test_a_recount_prints_the_same(
     candidates = tuple(Candidate(id, name) for id, name in names.items())
     rules = Rules(overvote="skip" if method == "irv" else "not-counted")
     definition = Definition("A question", Contest("q", method, candidates, rules))
-    groups = tuple(BallotGroup(choice, None, n) for choice, n in choices.items())
-    save(Dataset(tmp_path / "x", "x", definition, groups, count=5, inputs=CountInputs(lot="lot")))
+    save(Dataset(tmp_path / "x", "x", definition, choices, count=5, inputs=CountInputs(lot="lot")))
     assert main(["count", "--json", str(tmp_path / "x")]) == 0
     counted = json.loads(capsys.readouterr().out)
     shown = result_fields(definition, count(definition, choices, CountInputs(lot="lot")))

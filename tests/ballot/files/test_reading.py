@@ -137,7 +137,7 @@ def test_directories_in_any_encoding(tmp_path):
     (tmp_path / "b.jsonl").write_bytes(line.encode("cp1252"))
     data = load_election(tmp_path)
     assert data.definition.contest.candidates[0].name == "Zoë"
-    assert data.choices() == {Choice("r", (("ö",),)): 3}
+    assert data.choices == {Choice("r", (("ö",),)): 3}
     assert data.notes[0].startswith("b.jsonl is not in UTF-8, and was read as Windows-1252")
     (tmp_path / "b.jsonl").write_text('{"n": 3, "r": [["a"]]}\n{"n": 3, "r": []}\n{"n": 0}\n')
     with pytest.raises(FileError) as caught:

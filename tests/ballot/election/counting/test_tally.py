@@ -335,7 +335,7 @@ def counted(directory: Path, **other_rules: Any) -> Result:
     rules = msgspec.structs.replace(of.rules, **other_rules)
     changed = msgspec.structs.replace(of, rules=rules)
     definition = msgspec.structs.replace(dataset.definition, contest=changed)
-    return count(definition, dataset.choices(), CountInputs(lot=SEED))
+    return count(definition, dataset.choices, CountInputs(lot=SEED))
 
 
 def test_the_same_ballots_count_otherwise_under_other_rules() -> None:

@@ -17,7 +17,7 @@ from ballot.election.messages import CastBallot, Choice, Officer, Paper, Rules
 from ballot.election.rules import ballots_counted, evolve
 from ballot.election.state import Election
 from ballot.files import reading
-from ballot.files.dataset import BallotGroup, Dataset, ballots, exported
+from ballot.files.dataset import Dataset, ballots, exported
 from ballot.files.expected import ExpectedResult, ExpectedRound, compare
 from ballot.files.export import folder as module
 from ballot.files.export.folder import SAMPLE, load, save
@@ -111,7 +111,7 @@ def test_no_limit_of_choices_is_not_a_missing_one(
     lines = ['{"n":4,"v":["a","b"]}']
     read = load(write(tmp_path, lines=lines, contest=contest, ballots={"kind": "choice"}))
     assert read.definition.contest.choices_limit == limit
-    overvoted = count(read.definition, read.choices()).overvoted
+    overvoted = count(read.definition, read.choices).overvoted
     assert overvoted == (4 if limit == 1 else 0)
 
 
@@ -287,12 +287,11 @@ def test_whoever_counts_the_saved_ballots_gets_the_same_result(
     tmp_path: Path, method: str, ballots: dict[Choice, int]
 ) -> None:
     what = definition(method, seats=1, roll="listed")
-    groups = tuple(BallotGroup(choice, None, n) for choice, n in ballots.items())
     data = Dataset(
         tmp_path / "new",
         "lake-1",
         what,
-        groups,
+        ballots,
         sum(ballots.values()),
         CountInputs(eligible=9, lot="4-1-6"),
     )
@@ -300,7 +299,7 @@ def test_whoever_counts_the_saved_ballots_gets_the_same_result(
     read = load(data.path)
     assert (read.definition, read.inputs.eligible, read.inputs.lot) == (what, 9, "4-1-6")
     result = count(what, ballots, CountInputs(lot="4-1-6"))
-    assert count(read.definition, read.choices(), read.inputs) == result
+    assert count(read.definition, read.choices, read.inputs) == result
     assert result.ties
     with pytest.raises(FileExistsError):
         save(data)
@@ -333,9 +332,9 @@ def test_a_saved_election_of_officers_has_the_same_definition(tmp_path: Path) ->
 def test_voters_cannot_mark_their_saved_ballots(
     tmp_path: Path, method: str, marked: Choice, plain: Choice
 ) -> None:
-    groups = (BallotGroup(marked, None, 1), BallotGroup(plain, None, 2))
-    save(Dataset(tmp_path / "new", "lake-1", definition(method), groups, 3))
-    assert load(tmp_path / "new").choices() == {plain: 3}
+    choices = {marked: 1, plain: 2}
+    save(Dataset(tmp_path / "new", "lake-1", definition(method), choices, 3))
+    assert load(tmp_path / "new").choices == {plain: 3}
 
 
 # --- compare -----------------------------------------------------------------------------------

@@ -19,7 +19,7 @@ def ballots(data):
     """The ballots with one letter for each candidate: "A BC -"."""
     return {
         " ".join("".join(c[0] for c in cell) or "-" for cell in choice.marks): n
-        for choice, n in data.choices().items()
+        for choice, n in data.choices.items()
     }
 
 

@@ -79,7 +79,7 @@ def ballots(data):
     """The ballots with one letter for each candidate: "A BC -"."""
     return {
         " ".join("".join(sorted(c[0] for c in cell)) or "-" for cell in choice.marks): n
-        for choice, n in data.choices().items()
+        for choice, n in data.choices.items()
     }
 
 
@@ -89,7 +89,7 @@ def test_the_content_decides_and_not_the_ending(load, text, name):
     data = load(text, name, method="schulze")
     assert ballots(data) == {"A C": 7, "C AB": 2, "B": 1}
     assert {c.name for c in data.definition.contest.candidates} == {"Ann", "Ben", "Carla"}
-    assert count(data.definition, data.choices()).winners == ("Ann",)
+    assert count(data.definition, data.choices).winners == ("Ann",)
 
 
 @pytest.mark.parametrize("text", ALL.values(), ids=ALL)
@@ -107,7 +107,7 @@ def test_what_spreadsheets_and_windows_do_to_a_file(load, text):
 def test_equal_ranks_are_an_overvote_without_ties(load, text):
     data = load(text)
     assert data.definition.contest.method == "irv"
-    assert count(data.definition, data.choices()).winners == ("Ann",)
+    assert count(data.definition, data.choices).winners == ("Ann",)
     assert ballots(load(text, method="plurality")) == {"A": 7, "C": 2, "B": 1}
 
 
@@ -118,7 +118,7 @@ def test_titles(load):
 
 def test_scores(load):
     data = load(SCORES, method="star")
-    result = count(data.definition, data.choices())
+    result = count(data.definition, data.choices)
     assert result.rounds[0].tally == {"Ann": 41, "Carla": 17, "Ben": 10}
     assert load(SCORES).notes == ("The ballots have scores, too: --method star counts them.",)
     ten = load("{max_rating: 10}\n3:Ann/10,Ben/9\n", method="star")

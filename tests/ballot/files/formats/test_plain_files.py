@@ -32,7 +32,7 @@ def ballots(data: Dataset) -> dict[str, int]:
     """The ballots with one letter for each candidate: "A BC -"."""
     return {
         " ".join("".join(c[0] for c in cell) or "-" for cell in choice.marks): n
-        for choice, n in data.choices().items()
+        for choice, n in data.choices.items()
     }
 
 
@@ -77,7 +77,7 @@ def test_equal_candidates_are_an_overvote_unless_the_method_has_ties(load: Load)
     data = load("club.blt", text, method="schulze")
     assert ballots(data)["AC B"] == 7
     single = load("club.blt", text)
-    result = count(single.definition, single.choices())
+    result = count(single.definition, single.choices)
     assert (result.ballots, result.overvoted) == (11, 7)
 
 

@@ -75,7 +75,7 @@ def test_the_files_have_the_votes_and_the_winners(method: str, tmp_path: Path, d
         file.write_text(write(what, [(n, choice) for choice, n in box.items()], names))
         read = told(["scores"]) if method == "star" and name.endswith("csv") else None
         found = load_election(file, method=method, seats=1, told=read)
-        result = count(found.definition, found.choices(), CountInputs(lot="x"))
+        result = count(found.definition, found.choices, CountInputs(lot="x"))
         assert result.ballots == expected.ballots, file.read_text()
         if not any(tie.by == "lot" for tie in expected.ties):
             by_name = {

@@ -97,7 +97,7 @@ def write_ods(file, **sheets):
 def test_the_sheet_with_ballots_is_counted(tmp_path, write, name):
     write(tmp_path / name, Notes=NOTES, Paper=VOTES)
     data = load_election(tmp_path / name)
-    assert (data.count, count(data.definition, data.choices()).winners) == (95, ("Ben",))
+    assert (data.count, count(data.definition, data.choices).winners) == (95, ("Ben",))
     assert data.read == (
         "95 ballots in 3 lines of the sheet 'Paper'; 'Votes' says how many; 1 is the best rank"
     )

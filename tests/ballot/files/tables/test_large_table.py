@@ -47,8 +47,8 @@ def test_equal_lines_and_counts_have_the_same_result(tmp_path, method):
     with_ids = [f"{i},{ballot}" for i, ballot in enumerate(lines())]
     other = read(tmp_path, "c.csv", f"Ballot ID,{HEAD}", *with_ids, method=method)
     assert large.count == sum(NUMBERS.values()) > 4 * sheet.SAMPLE_MAX
-    assert small.choices() == large.choices() == other.choices()
-    results = [count(data.definition, data.choices()) for data in (small, large, other)]
+    assert small.choices == large.choices == other.choices
+    results = [count(data.definition, data.choices) for data in (small, large, other)]
     assert results[0].winners == results[1].winners == results[2].winners != ()
     rounds = [[(r.tally, r.exhausted, r.eliminated) for r in one.rounds] for one in results]
     assert rounds[0] == rounds[1] == rounds[2]
@@ -58,7 +58,7 @@ def test_sums_below_a_large_table_are_no_ballot(tmp_path):
     marks = ["1,0,1", "0,1,0", "1,1,0"] * 200
     data = read(tmp_path, "a.csv", "Ann,Ben,Carla", *marks, "400,400,200", method="approval")
     assert data.count == 600
-    assert count(data.definition, data.choices()).tally == {"Ann": 400, "Ben": 400, "Carla": 200}
+    assert count(data.definition, data.choices).tally == {"Ann": 400, "Ben": 400, "Carla": 200}
 
 
 def test_errors_in_a_large_table_name_their_lines(tmp_path):

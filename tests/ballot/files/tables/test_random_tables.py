@@ -25,7 +25,7 @@ def test_no_random_table_names_a_wrong_winner(tmp_path, seeds):
         except AmbiguousTable:
             found["asked about a plain one"] += table.is_plain
             continue
-        winners = count(data.definition, data.choices()).winners
+        winners = count(data.definition, data.choices).winners
         assert table.by_lot or winners == table.winners, f"seed {seed}:\n{table.text}"
         found["right"] += 1
     assert found["right"] > 0.9 * len(seeds)

@@ -31,7 +31,7 @@ def load(tmp_path):
 
 
 def winners(data):
-    return count(data.definition, data.choices()).winners
+    return count(data.definition, data.choices).winners
 
 
 def asked(load, *given):
@@ -137,7 +137,7 @@ def test_a_doubt_about_the_winner_is_a_question_about_the_table(
 )
 def test_each_part_of_a_meaning_can_be_told(load, text, read, winner):
     data = load(text, "irv", read)
-    result = count(data.definition, data.choices())
+    result = count(data.definition, data.choices)
     assert result.winners == (winner,) or (not winner and result.ties)
 
 

@@ -26,12 +26,12 @@ def ballots(data):
     """The ballots with one letter for each candidate: "A BC -"."""
     return {
         " ".join("".join(c[0] for c in cell) or "-" for cell in choice.marks): n
-        for choice, n in data.choices().items()
+        for choice, n in data.choices.items()
     }
 
 
 def winners(data):
-    return count(data.definition, data.choices()).winners
+    return count(data.definition, data.choices).winners
 
 
 HEAD = "Ann,Ben,Carla\n"

@@ -126,7 +126,7 @@ def test_who_reads_an_export_finds_the_signed_ballots(method: str, data: st.Data
         save(exported(path, "lake/site", what, pairs, CountInputs(eligible=None, lot="dd")))
         read = load(path)
     signed = basis_of(what.contest, ballots, CountInputs(lot="dd"))
-    assert basis_of(read.definition.contest, read.choices(), read.inputs) == signed
+    assert basis_of(read.definition.contest, read.choices, read.inputs) == signed
 
 
 def test_a_community_keeps_its_key(tmp_path: Path) -> None:
