@@ -102,15 +102,13 @@ def _exit_code(error: Exception) -> int | None:
     from ballot.cluster.records import CoordinationError
     from ballot.cluster.topology import TopologyError
     from ballot.demo.demo import DemoError
+    from ballot.office.database import OfficeError
     from ballot.office.draft.election_file import BadFile
 
     if isinstance(error, BadFile | otp.SpecError | TopologyError):
         return EXIT_USAGE
-    if isinstance(
-        error, ClusterError | ConsoleError | CoordinationError | DemoError | otp.OtpError
-    ):
-        return EXIT_FAILURE
-    return None
+    known = (ClusterError, ConsoleError, CoordinationError, DemoError, OfficeError, otp.OtpError)
+    return EXIT_FAILURE if isinstance(error, known) else None
 
 
 def _discard_output() -> None:

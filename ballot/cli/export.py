@@ -8,6 +8,7 @@ import itertools
 import shlex
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from ballot.actors.counting import CountedLog
@@ -16,7 +17,7 @@ from ballot.client import RETRYABLE
 from ballot.election.opening import OPENS_ENVELOPES
 from ballot.files.export.folder import save
 from ballot.i18n.numbers import count
-from ballot.replication.messages import Entry, EntryId, verified
+from ballot.replication.messages import verified
 
 LOG_SECONDS_MAX = 120.0
 """Limit for reading the whole log."""
@@ -56,27 +57,18 @@ async def _closed_election(session: ConsoleSession, key: str) -> CountedLog:
             f"{key}: the election is {figures.status}; ballots are exported after it has closed"
         )
     nodes = dict((await session.records()).records)[key].members
-    counted = CountedLog()
+    counted, log_part = CountedLog(), session.elections.log_part
     deadline = time.monotonic() + LOG_SECONDS_MAX
     for node in itertools.cycle(nodes):
-        while entries := await _entries(session, key, node, counted.last):
-            for entry in entries:
-                if not verified(entry, counted.last):
-                    raise ConsoleError(f"{key}: entry {entry.position} on {node} is damaged")
-                counted.add(entry)
+        with suppress(*RETRYABLE):  # the next copy continues if this one does not answer
+            while entries := (await log_part(key, node, counted.last.position)).entries:
+                for entry in entries:
+                    if not verified(entry, counted.last):
+                        raise ConsoleError(f"{key}: entry {entry.position} on {node} is damaged")
+                    counted.add(entry)
         if counted.election.version >= figures.version:
             return counted
         if time.monotonic() > deadline:
             raise ConsoleError(f"{key}: no copy has sent its whole log; try again")
         await asyncio.sleep(POLL_SECONDS)
     raise AssertionError("an election has copies")
-
-
-async def _entries(
-    session: ConsoleSession, key: str, node: str, last: EntryId
-) -> tuple[Entry, ...]:
-    """Returns the next entries; none if there are no more, or the copy does not answer."""
-    try:
-        return (await session.elections.log_part(key, node, last.position)).entries
-    except RETRYABLE:
-        return ()

@@ -51,10 +51,10 @@ def _run(arguments: argparse.Namespace) -> int:
                 state.repeat_last()  # files may be missing, or from an earlier version
                 follow(sites, state, partial(_write, arguments.folder, sites))
                 return 0
-            from ballot.follow.shell_command import ShellCommand
+            from ballot.follow.shell_command import shell_command
 
-            with ShellCommand(arguments.shell) as commands:
-                follow(sites, state, lambda change: commands.run(sites.about(change)))
+            with shell_command(arguments.shell) as run:
+                follow(sites, state, lambda change: run(sites.about(change)))
     except (BadAddress, StateError) as error:
         raise ConsoleError(str(error)) from None
     return 0

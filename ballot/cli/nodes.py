@@ -81,7 +81,7 @@ async def node_states(
     nodes = _nodes_of(changes)
     names = sorted(nodes.addresses)
     probes = (_is_up(session, name, changes.version) for name in names)
-    asked, up = await asyncio.gather(ask_nodes(session), asyncio.gather(*probes))
+    asked, up = await asyncio.gather(ask_nodes(session, names), asyncio.gather(*probes))
     columns = ("node", "address", "state", "writes", "follows", "version")
     table = Table(*columns, box=None, pad_edge=False)
     answer = {}
@@ -149,8 +149,8 @@ class NodeAnswer(NamedTuple):
     expires_at: float = 0
 
 
-async def ask_nodes(session: ConsoleSession) -> dict[str, NodeAnswer | None]:
-    """Asks all nodes about themselves. Those that do not answer have None."""
+async def ask_nodes(session: ConsoleSession, names: Sequence[str]) -> dict[str, NodeAnswer | None]:
+    """Asks these nodes about themselves. Those that do not answer have None."""
 
     async def ask(node: str) -> NodeAnswer | None:
         start = time.time()
@@ -163,8 +163,6 @@ async def ask_nodes(session: ConsoleSession) -> dict[str, NodeAnswer | None]:
         ahead = info.now / 1000 - (start + time.time()) / 2
         return NodeAnswer(info.version, ahead, info.certificate_expires_at)
 
-    changes, _ = await session.known_records()
-    names = sorted(_nodes_of(changes).addresses)
     return dict(zip(names, await asyncio.gather(*map(ask, names)), strict=True))
 
 

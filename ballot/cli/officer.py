@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
 from ballot.authorization import TOKEN_BYTES
@@ -15,7 +15,7 @@ from ballot.cluster.topology import parse_node
 from ballot.election.messages import ChangeOfficers, Officer, credential_hash
 from ballot.election.officers import officers_fault
 from ballot.i18n.numbers import count
-from ballot.office.database import OfficeError, OfficeStore, office_file
+from ballot.office.database import OfficeStore, office_file
 from ballot.office.members.member_list import mail_address
 from ballot.requests import OfficeStatus
 
@@ -50,25 +50,22 @@ async def _officer(session: ConsoleSession, arguments: argparse.Namespace) -> No
     community = parse_node(node.name).data_centre
     token = secrets.token_urlsafe(TOKEN_BYTES)
     officer = Officer(name, credential_hash(token))
-    try:
-        store = OfficeStore(office_file(Path(node.disk_dir), community))
-        if arguments.remove:
-            if name not in [each.name for each in store.officers()]:
-                raise ConsoleError(f"{community} has no officer {name!r}")
-            done = await _change(session, store, name, lambda others: others)
-            store.remove_officer(name)
-            text = f"{name} is no officer of {community} any more"
-            session.show({"name": name, "community": community}, f"{text}{_votes(done)}")
-            return
-        others = [each for each in store.officers() if each.name != name]
-        if fault := officers_fault([*others, officer]):
-            raise ConsoleError(fault)
-        store.set_officer(officer)  # first: a repetition gives all votes the same link again
-        if email is not None:
-            store.set_officer_email(name, email)
-        done = await _change(session, store, name, lambda others: [*others, officer])
-    except OfficeError as error:
-        raise ConsoleError(str(error)) from None
+    store = OfficeStore(office_file(Path(node.disk_dir), community))
+    if arguments.remove:
+        if name not in [each.name for each in store.officers()]:
+            raise ConsoleError(f"{community} has no officer {name!r}")
+        done = await _change(session, store, name)
+        store.remove_officer(name)
+        text = f"{name} is no officer of {community} any more"
+        session.show({"name": name, "community": community}, f"{text}{_votes(done)}")
+        return
+    others = [each for each in store.officers() if each.name != name]
+    if fault := officers_fault([*others, officer]):
+        raise ConsoleError(fault)
+    store.set_officer(officer)  # first: a repetition gives all votes the same link again
+    if email is not None:
+        store.set_officer_email(name, email)
+    done = await _change(session, store, name, officer)
     link = f"{site_addresses(node)[0].rstrip('/')}/office#{token}"
     session.show(
         {"name": name, "community": community, "link": link},
@@ -81,13 +78,8 @@ def _votes(number: int) -> str:
     return f" ({count(number, 'running vote')} changed)" if number else ""
 
 
-async def _change(
-    session: ConsoleSession,
-    store: OfficeStore,
-    name: str,
-    new: Callable[[Sequence[Officer]], Sequence[Officer]],
-) -> int:
-    """Changes an officer in all votes that are not over. Returns their number."""
+async def _change(session: ConsoleSession, store: OfficeStore, name: str, *new: Officer) -> int:
+    """Removes an officer from all votes that are not over, for the `new` one. Returns how many."""
     changed = set()
     for vote in store.votes():
         for key in vote.sealed if not vote.ended_at else ():
@@ -97,7 +89,7 @@ async def _change(
             others = [officer for officer in status.officers if officer.name != name]
             if len(others) == len(status.officers):
                 continue
-            officers = tuple(new(others))
+            officers = (*others, *new)
             if not officers:
                 raise ConsoleError(
                     f"{name} is the only officer of {vote.key}; add another one to it"

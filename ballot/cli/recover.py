@@ -5,7 +5,9 @@ from __future__ import annotations
 import argparse
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import datetime
+from typing import Any
 
 from rich.table import Table
 
@@ -75,15 +77,11 @@ class Found:
     async def read(cls, session: ConsoleSession, key: str) -> Found:
         """Asks all nodes; with `key`, for one election."""
 
-        async def logs(node: str) -> list[NodeLog] | None:
+        async def logs(node: str) -> Any:
             request = GetNodeLogs(key)
-            try:
-                answer: list[NodeLog] = await session.ask(
-                    f"{JOURNAL}@{node}", request, timeout=LOGS_SECONDS
-                )
-            except (ConsoleError, JournalError):
-                return None
-            return answer
+            with suppress(ConsoleError, JournalError):
+                return await session.ask(f"{JOURNAL}@{node}", request, timeout=LOGS_SECONDS)
+            return None
 
         changes, store_problem = await session.known_records()
         nodes = sorted(changes.members.addresses) if changes.members is not None else []

@@ -88,14 +88,10 @@ async def lost_elections(
     `records` are the elections that have one.
     """
 
-    async def logs(node: str) -> list[str]:
-        try:
-            found: list[str] = await session.ask(
-                f"{JOURNAL}@{node}", GetLogKeys(), timeout=ANSWER_SECONDS
-            )
-        except (ConsoleError, otp.Undecodable):  # away, or an older version
-            return []
-        return found
+    async def logs(node: str) -> Any:
+        with suppress(ConsoleError, otp.Undecodable):  # away, or an older version
+            return await session.ask(f"{JOURNAL}@{node}", GetLogKeys(), timeout=ANSWER_SECONDS)
+        return []
 
     names = sorted(nodes)
     holders: dict[str, list[str]] = {}

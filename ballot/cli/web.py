@@ -1,4 +1,4 @@
-"""`ballot web`: the web site of a community."""
+"""Commands that serve pages: `ballot web` for a community, and `ballot count --page`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import argparse
 import os
 import socket
 import sys
+import threading
+import webbrowser
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -25,7 +27,8 @@ if TYPE_CHECKING:
 
 CONNECTIONS_WAITING_MAX = 128
 """Connections that the kernel keeps until the site accepts them."""
-
+SCREENS = ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
+"""One of these is set where a browser can open a window."""
 EXAMPLES = """examples:
   ballot web --config node.yaml            beside a node
   ballot web --community MI --port 8080    for a cluster of `ballot cluster`
@@ -95,15 +98,11 @@ def _language(code: str) -> str:
 
 def _office(file: NodeFile, community: str) -> OfficeProcess:
     """Returns the process with the officers' pages of this community."""
-    from ballot.office.database import OfficeError
     from ballot.office.mail.smtp import mail_server
     from ballot.web.base.office_process import OfficeProcess
     from ballot.web.base.office_socket import Settings
 
-    try:
-        mail_server(os.environ)  # the process reads it again; a mistake must end the start
-    except OfficeError as error:
-        raise ConsoleError(str(error)) from None
+    mail_server(os.environ)  # the process reads it again; a mistake must end the start
     return OfficeProcess(
         Settings(
             community=community,
@@ -166,3 +165,25 @@ def node_file(config: Path | None, run_dir: Path | None, community: str | None =
     if not files:
         raise ConsoleError(f"the cluster has no community {community}")
     return load_node(files[0])
+
+
+def serve_page(file: Path | None) -> int:
+    """Opens the page that counts files, and answers it until Ctrl-C or the end of the terminal.
+
+    Raises ConsoleError for a `file`, which belongs on the page.
+    """
+    if file is not None:
+        raise ConsoleError("--page takes no file: drop it on the page")
+    if not installed():
+        raise ConsoleError("the page needs the extra `web`: pip install '.[web]'")
+    from ballot.web.base.server import serve
+    from ballot.web.office.count_page import PATH, own_page
+
+    listener = socket.create_server(("127.0.0.1", 0))
+    address = f"http://127.0.0.1:{listener.getsockname()[1]}{PATH}"
+    print(f"{address} (Ctrl-C ends the page)", flush=True)
+    if any(name in os.environ for name in SCREENS):  # else a text browser would take the terminal
+        threading.Thread(target=webbrowser.open, args=[address], daemon=True).start()
+    with suppress(KeyboardInterrupt):
+        serve(own_page(), listener, on_stop=lambda: None)
+    return 0

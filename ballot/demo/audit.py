@@ -53,12 +53,12 @@ class LogAuditor:
         self._count = 0
         self._choices: Counter[Choice] = Counter()
         self._credentials: set[str] = set()
-        self._faults: list[str] = []
+        self.faults: list[str] = []
 
     def add(self, entry: Entry) -> None:
         """Checks the next entry."""
         if not verified(entry, self.last):
-            self._faults.append(f"entry {entry.position} of the log does not match its hash")
+            self.faults.append(f"entry {entry.position} of the log does not match its hash")
         self.last = entry.id
         for leaf, raw in enumerate(events_of(entry)):
             event = _decode(raw)
@@ -68,10 +68,6 @@ class LogAuditor:
                 self._credentials.add(event.ballot.credential)
                 self._choices[event.ballot.choice] += 1
 
-    def fault(self, text: str) -> None:
-        """Adds an error that is not in an entry, such as an incomplete log."""
-        self._faults.append(text)
-
     def audit(self, receipts: Mapping[bytes, Receipt]) -> Audit:
         """Compares the ballots in the log with the receipts."""
         lost = sum(
@@ -79,7 +75,7 @@ class LogAuditor:
             for id, receipt in receipts.items()
         )
         duplicated = self._count - min(len(self._ballots), len(self._credentials))
-        faults, choices = tuple(self._faults), dict(self._choices)
+        faults, choices = tuple(self.faults), dict(self._choices)
         return Audit(self._count, lost, duplicated, faults, choices, self.last.hash)
 
 
@@ -91,7 +87,8 @@ async def audit(
     deadline = time.monotonic() + LOG_SECONDS_MAX
     while auditor.last.position < closed.position:
         if time.monotonic() > deadline:
-            auditor.fault(f"{node} returned its log only up to position {auditor.last.position}")
+            end = auditor.last.position
+            auditor.faults.append(f"{node} returned its log only up to position {end}")
             break
         entries: tuple[Entry, ...] = ()
         with suppress(*RETRYABLE):

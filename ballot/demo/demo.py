@@ -200,45 +200,32 @@ class Demo:
         return reply
 
     async def _cast(self, load: Load, killer: Killer) -> list[KillResult]:
-        killed: list[KillResult] = []
+        """Casts all ballots, and spreads the kills evenly over them.
+
+        The load pauses before the ballots after the next kill. So each kill happens under load, and
+        the load lasts until the process has recovered.
+        """
+        kills, killed = self._options.kills, list[KillResult]()
+        shares = [load.total * (i + 1) // (len(kills) + 1) for i in range(len(kills) + 1)]
         with self._view.casting(load):
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(load.run())
-                tasks.create_task(self._kill(load, killer, killed))
+                for i, what in enumerate(kills):
+                    load.allow(shares[i + 1])
+                    await load.answered(shares[i])
+                    node = await killer.choose(what)
+                    self._view.killing(node)
+                    killed.append(await killer.kill(what, node))
+                    self._view.recovered(killed[-1])
+                load.allow(load.total)
         return killed
 
     async def _play(self, load: Load, killer: Killer) -> list[KillResult]:
         from ballot.demo.play import play
 
-        await play(
-            self._cluster,
-            load,
-            killer,
-            key=self._key,
-            title=self._data.definition.title,
-            about=self._view.about_play,
-            announce=self._view.playing,
-        )
+        await play(self._cluster, load, killer, self._view, self._key, self._data.definition.title)
         self._total = load.total
         return []
-
-    async def _kill(self, load: Load, killer: Killer, killed: list[KillResult]) -> None:
-        """Spreads the kills evenly over the ballots.
-
-        The load pauses before the ballots after the next kill. So each kill happens under load, and
-        the load lasts until the process has recovered.
-        """
-        kills = self._options.kills
-        shares = [load.total * (i + 1) // (len(kills) + 1) for i in range(len(kills) + 1)]
-        milestones = [load.milestone(share) for share in shares[:-1]]
-        for i, what in enumerate(kills):
-            load.allow(shares[i + 1])
-            await milestones[i].wait()
-            node = await killer.choose(what)
-            self._view.killing(node)
-            killed.append(await killer.kill(what, node))
-            self._view.recovered(killed[-1])
-        load.allow(load.total)
 
     def _count_processes(self) -> int:
         """Number of OS processes of the cluster, including the host's."""

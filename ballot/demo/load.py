@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator
+from math import inf
 
 import msgspec
 
@@ -39,8 +40,9 @@ class Load:
         self._clients = clients
         self._limit = total
         self._allowed = asyncio.Event()
-        self._ack_waiters: list[tuple[float, asyncio.Future[None]]] = []
-        self._milestones: list[tuple[int, asyncio.Event]] = []
+        self._replied = asyncio.Event()
+        self._last_sent = -inf
+        """When the newest of the acknowledged ballots was submitted."""
 
     @property
     def acknowledged(self) -> int:
@@ -79,16 +81,9 @@ class Load:
             else:
                 receipt = Receipt(ballot, reply.position, reply.leaf)
                 self.receipts[command.command_id] = receipt
-                for waiter in [waiter for waiter in self._ack_waiters if waiter[0] <= sent]:
-                    self._ack_waiters.remove(waiter)
-                    if not waiter[1].done():
-                        waiter[1].set_result(None)
-            while self._milestones and self._reached(self._milestones[0][0]):
-                self._milestones.pop(0)[1].set()
+                self._last_sent = max(self._last_sent, sent)
+            self._replied.set()
             self.on_progress()
-
-    def _reached(self, replies: int) -> bool:
-        return self.acknowledged + len(self.refused) >= replies
 
     def allow(self, limit: int) -> None:
         """Lets the clients submit up to `limit` ballots in total."""
@@ -100,17 +95,15 @@ class Load:
         self.total = self.submitted
         self._allowed.set()
 
-    def milestone(self, replies: int) -> asyncio.Event:
-        """Returns an event that is set after `replies` replies; call it in ascending order."""
-        event = asyncio.Event()
-        if self._reached(replies):
-            event.set()
-        else:
-            self._milestones.append((replies, event))
-        return event
+    async def answered(self, replies: int) -> None:
+        """Waits until so many ballots have a reply."""
+        await self._until(lambda: self.acknowledged + len(self.refused) >= replies)
 
     async def next_ack(self, since: float) -> None:
         """Waits for the acknowledgement of a ballot submitted after `since` (perf_counter)."""
-        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._ack_waiters.append((since, future))
-        await future
+        await self._until(lambda: self._last_sent >= since)
+
+    async def _until(self, is_reached: Callable[[], bool]) -> None:
+        while not is_reached():
+            self._replied.clear()
+            await self._replied.wait()

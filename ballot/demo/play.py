@@ -11,7 +11,7 @@ import signal
 import socket
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any
 
@@ -24,6 +24,7 @@ from ballot.cluster.embedded import Cluster
 from ballot.cluster.topology import DATA_CENTRES
 from ballot.demo.kills import Killer
 from ballot.demo.load import Load
+from ballot.demo.view import DemoView
 from ballot.report.html import Site
 from ballot.web.app import application
 from ballot.web.base.cluster_reader import ClusterReader
@@ -101,16 +102,9 @@ def routes(game: Game, reader: ClusterReader) -> list[Any]:
 
 
 async def play(
-    cluster: Cluster,
-    load: Load,
-    killer: Killer,
-    *,
-    key: str,
-    title: str,
-    about: str,
-    announce: Callable[[str], None],
+    cluster: Cluster, load: Load, killer: Killer, view: DemoView, key: str, title: str
 ) -> None:
-    """Casts ballots until Ctrl-C. `announce` gets the address of the map."""
+    """Casts ballots until Ctrl-C. `view` shows the address of the map."""
     reader = ClusterReader(DATA_CENTRES[0], cluster.sockets, live=True)
     map = MapWatcher(
         [cluster.socket_dir(name) for name in cluster.nodes],
@@ -122,7 +116,7 @@ async def play(
         counts=lambda: (load.acknowledged, load.submitted - load.acknowledged),
     )
     await map.look()
-    game = Game(killer, map, about)
+    game = Game(killer, map, view.about_play)
     site = application(reader, routes=routes(game, reader))
     listener = socket.create_server(("127.0.0.1", 0))
 
@@ -134,7 +128,7 @@ async def play(
         watching = tasks.create_task(watch())
         casting = tasks.create_task(load.run())
         with interrupted() as stop:
-            announce(f"http://127.0.0.1:{listener.getsockname()[1]}{game.path}")
+            view.playing(f"http://127.0.0.1:{listener.getsockname()[1]}{game.path}")
             while not stop.is_set() and not casting.done():
                 load.allow(load.submitted + 1)
                 with suppress(TimeoutError):

@@ -244,9 +244,8 @@ class DemoView:
         return ", ".join(self._names.get(id, id) for id in ids) or "none"
 
     def _copies(self, copies: list[CopyStatus]) -> Table:
-        table = Table(box=None, pad_edge=False)
-        for column in ("copy", "node", "position", "committed", "last hash"):
-            table.add_column(column)
+        columns = ("copy", "node", "position", "committed", "last hash")
+        table = Table(*columns, box=None, pad_edge=False)
         for copy in copies:
             position, commit = f"{copy.position:,}", f"{copy.commit:,}"
             table.add_row(copy.role, copy.node, position, commit, copy.head[:16])

@@ -7,7 +7,8 @@ import signal
 import subprocess
 import sys
 import tempfile
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 
 import otp
 
@@ -43,29 +44,23 @@ def _run(command: str, content: bytes, seconds: float) -> tuple[str, bytes]:
         return problem, output.read()
 
 
-class ShellCommand:
-    """Runs one command again and again."""
+@contextmanager
+def shell_command(
+    command: str, *, seconds_max: float = COMMAND_SECONDS_MAX
+) -> Iterator[Callable[[bytes], str]]:
+    """Yields a function that runs one command again and again."""
 
-    _node: otp.StartedNode
-
-    def __init__(self, command: str, *, seconds_max: float = COMMAND_SECONDS_MAX) -> None:
-        self._command, self._seconds = command, seconds_max
-
-    def __enter__(self) -> ShellCommand:
-        tree = otp.Supervisor("follow", [otp.task_supervisor("tasks")])
-        self._node = otp.start(tree, log="none")
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._node.close()
-
-    def run(self, content: bytes) -> str:
+    def run(content: bytes) -> str:
         """Runs the command with this standard input. Returns what was wrong, or nothing."""
         try:
-            task = self._node.start_task(_run, self._command, content, self._seconds)
-            problem, output = task.result(self._seconds + START_SECONDS_MAX)
+            task = node.start_task(_run, command, content, seconds_max)
+            problem, output = task.result(seconds_max + START_SECONDS_MAX)
         except otp.OtpError as error:
             return f"the command was stopped: {error}"
         sys.stdout.buffer.write(output)
         sys.stdout.flush()
         return problem
+
+    tree = otp.Supervisor("follow", [otp.task_supervisor("tasks")])
+    with closing(otp.start(tree, log="none")) as node:
+        yield run

@@ -123,16 +123,16 @@ def test_milestones_count_what_is_answered_and_may_be_behind_us() -> None:
     async def test() -> None:
         load = Load(Writer(refuse=("v0",)), KEY, papers(6), 6, 1)
         load.allow(3)
-        none, two, four = load.milestone(0), load.milestone(2), load.milestone(4)
-        assert none.is_set()
+        two, four = (asyncio.ensure_future(load.answered(replies)) for replies in (2, 4))
+        await load.answered(0)
         running = asyncio.ensure_future(load.run())
-        await two.wait()
+        await two
         await settle()
-        assert not four.is_set()
+        assert not four.done()
         load.allow(6)
-        await four.wait()
+        await four
         await running
-        assert load.milestone(6).is_set()
+        await load.answered(6)
 
     in_time(test)
 

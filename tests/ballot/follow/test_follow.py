@@ -20,7 +20,7 @@ from ballot.cli.command_line import main
 from ballot.follow import following
 from ballot.follow.folder import write_folder
 from ballot.follow.following import StateError, StateFile, follow, opened
-from ballot.follow.shell_command import ShellCommand
+from ballot.follow.shell_command import shell_command
 from ballot.follow.site_client import BadAddress, SiteClient, Unavailable
 from otp.testing import eventually
 from tests.ballot.follow.fake_site import KEY, FakeSite
@@ -142,8 +142,8 @@ def test_the_state_belongs_to_one_program_and_survives_a_full_disk(tmp_path, mon
 
 def test_a_command_that_hangs_is_killed_with_all_that_it_has_started(capsysbinary):
     sleep = f"sleep {987_000_000 + os.getpid()}"  # other runs have their own
-    with ShellCommand(f"cat; {sleep} & {sleep}", seconds_max=0.5) as commands:
-        assert "longer than" in commands.run(b"some text")
+    with shell_command(f"cat; {sleep} & {sleep}", seconds_max=0.5) as run:
+        assert "longer than" in run(b"some text")
         assert b"some text" in capsysbinary.readouterr().out
         assert sleep not in processes()
 
