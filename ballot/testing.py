@@ -15,28 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 import cloudpickle
 import msgspec
 
-from ballot.election.messages import (
-    AddVoters,
-    Ballot,
-    Candidate,
-    CastBallot,
-    Choice,
-    CloseElection,
-    Command,
-    Contest,
-    CreateElection,
-    Definition,
-    ElectionInvalidated,
-    Event,
-    InvalidateBallot,
-    InvalidateElection,
-    OpenElection,
-    Rules,
-    ValidateBallot,
-    ValidateElection,
-    credential_hash,
-    payload_hash,
-)
+from ballot.election import messages as m
 from ballot.election.projections import ABOUT_BALLOTS, Projection
 from ballot.election.rules import decide, evolve
 from ballot.election.state import Election
@@ -63,7 +42,7 @@ def check_projection(projection: Callable[[], Projection]) -> None:
     be sent.
     """
     events = sample_events()
-    void = next(n for n, event in enumerate(events) if isinstance(event, ElectionInvalidated))
+    void = next(n for n, event in enumerate(events) if isinstance(event, m.ElectionInvalidated))
     first = [event for event in events[:void] if not isinstance(event, ABOUT_BALLOTS)]
     values = []
     for seed, step, given in (("1", len(events), events), ("2", 7, [*first, *events[void:]])):
@@ -86,11 +65,11 @@ def check_projection(projection: Callable[[], Projection]) -> None:
     assert len(values[0]) <= VALUE_BYTES_MAX, f"the value has {len(values[0]):,} bytes"
 
 
-def value_of(create: Callable[[], Projection], events: list[Event], step: int) -> bytes:
+def value_of(create: Callable[[], Projection], events: list[m.Event], step: int) -> bytes:
     """Returns the value after all events, encoded. Reads it after each `step` events, too."""
-    projection, others = create(), list[Event]()
+    projection, others = create(), list[m.Event]()
     for number, event in enumerate(events, start=1):
-        if isinstance(event, ElectionInvalidated):  # as in a cluster
+        if isinstance(event, m.ElectionInvalidated):  # as in a cluster
             projection = create()
             for other in others:
                 _handle(projection, other)
@@ -102,7 +81,7 @@ def value_of(create: Callable[[], Projection], events: list[Event], step: int) -
     return msgspec.msgpack.encode(msgspec.to_builtins(projection.value()))
 
 
-def _handle(projection: Projection, event: Event) -> None:
+def _handle(projection: Projection, event: m.Event) -> None:
     if (handle := getattr(projection, event.kind, None)) is not None:
         handle(event)
 
@@ -112,27 +91,29 @@ def _short(value: object) -> str:
     return text if len(text) < 200 else f"{text[:200]}..."
 
 
-def sample_events() -> list[Event]:
+def sample_events() -> list[m.Event]:
     """Returns the events of a small election with ranked ballots, some of them judged.
 
     The first vote is declared void, and repeated.
     """
-    people = tuple(Candidate(id, name) for id, name in (("a", "Ann"), ("b", "Ben"), ("c", "Cleo")))
-    contest = Contest("question", "irv", people, Rules(overvote="skip"))
+    people = tuple(
+        m.Candidate(id, name) for id, name in (("a", "Ann"), ("b", "Ben"), ("c", "Cleo"))
+    )
+    contest = m.Contest("question", "irv", people, m.Rules(overvote="skip"))
     voters = [f"voter {number}" for number in range(BALLOTS)]
-    commands: list[tuple[type[Command], dict[str, object]]] = [
-        (CreateElection, {"definition": Definition("A sample", contest, roll="listed")}),
-        (AddVoters, {"credentials": tuple(map(credential_hash, voters))}),
+    commands: list[tuple[type[m.Command], dict[str, object]]] = [
+        (m.CreateElection, {"definition": m.Definition("A sample", contest, roll="listed")}),
+        (m.AddVoters, {"credentials": tuple(map(m.credential_hash, voters))}),
         *_vote(voters[: BALLOTS // 3]),
-        (InvalidateElection, {}),
+        (m.InvalidateElection, {}),
         *_vote(voters),
-        (ValidateElection, {}),
+        (m.ValidateElection, {}),
     ]
-    state, events = Election(), list[Event]()
+    state, events = Election(), list[m.Event]()
     for number, (kind, fields) in enumerate(commands):
         common = {"command_id": number.to_bytes(16, "big"), "key": KEY, "actor": "officer"}
         command = kind(**common, **fields)  # type: ignore[arg-type]
-        digest = payload_hash(command)
+        digest = m.payload_hash(command)
         assert isinstance(digest, bytes)
         decided = decide(state, command, 1_700_000_000_000 + number * 1000, digest)
         assert isinstance(decided, list), decided
@@ -141,13 +122,13 @@ def sample_events() -> list[Event]:
     return events
 
 
-def _vote(voters: Sequence[str]) -> Iterator[tuple[type[Command], dict[str, object]]]:
+def _vote(voters: Sequence[str]) -> Iterator[tuple[type[m.Command], dict[str, object]]]:
     """Yields the commands from the opening to the close, and judges two ballots."""
-    yield OpenElection, {}
+    yield m.OpenElection, {}
     for number, voter in enumerate(voters):
         order = ("abc", "bca", "cab", "b", "ac")[number % 5]
-        choice = Choice("r", tuple((id,) for id in order))
-        yield CastBallot, {"ballot": Ballot(voter, choice, f"Precinct {number % 4}")}
-    yield CloseElection, {}
-    yield ValidateBallot, {"credential": voters[0]}
-    yield InvalidateBallot, {"credential": voters[1]}
+        choice = m.Choice("r", tuple((id,) for id in order))
+        yield m.CastBallot, {"ballot": m.Ballot(voter, choice, f"Precinct {number % 4}")}
+    yield m.CloseElection, {}
+    yield m.ValidateBallot, {"credential": voters[0]}
+    yield m.InvalidateBallot, {"credential": voters[1]}

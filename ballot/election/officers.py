@@ -21,25 +21,7 @@ import re
 from collections.abc import Sequence
 from typing import Final, get_args
 
-from ballot.election.messages import (
-    CREDENTIAL_HASH_BYTES,
-    MAILS,
-    Action,
-    AddVoters,
-    CastBallot,
-    CastEnvelope,
-    ChangeOfficers,
-    Command,
-    ConfirmAction,
-    CreateElection,
-    DeclineAction,
-    GiveSlips,
-    OfCommunity,
-    Officer,
-    ReportDownload,
-    SendMails,
-    credential_hash,
-)
+from ballot.election import messages as m
 from ballot.election.state import Election
 from ballot.election.validation import NAME_CHARS_MAX, Fault, folded, name_fault
 
@@ -59,22 +41,22 @@ SCHEDULE = "schedule"
 """The actor of commands by the schedule. No other sender may use it."""
 CLUSTER = "cluster"
 """The actor of commands with the token of the cluster, in elections with officers."""
-_LIKE_A_CODE = re.compile(f"[0-9a-f]{{{2 * CREDENTIAL_HASH_BYTES}}}")
+_LIKE_A_CODE = re.compile(f"[0-9a-f]{{{2 * m.CREDENTIAL_HASH_BYTES}}}")
 """The actor of a ballot."""
 
-NEEDS_OFFICERS = (ChangeOfficers, ReportDownload, SendMails, ConfirmAction, DeclineAction)
-NEEDS_NO_OFFICER: Final = (CastBallot, CastEnvelope, *get_args(OfCommunity))
+NEEDS_OFFICERS = (m.ChangeOfficers, m.ReportDownload, m.SendMails, m.ConfirmAction, m.DeclineAction)
+NEEDS_NO_OFFICER: Final = (m.CastBallot, m.CastEnvelope, *get_args(m.OfCommunity))
 """Commands that prove by themselves who sends them, or need no proof."""
-ONE_IS_ENOUGH = (GiveSlips, ReportDownload, ConfirmAction, DeclineAction)
+ONE_IS_ENOUGH = (m.GiveSlips, m.ReportDownload, m.ConfirmAction, m.DeclineAction)
 
 
 def officer_name(state: Election, token: str) -> str | None:
     """Returns whose token this is, None for an unknown one."""
-    hashed = credential_hash(token)
+    hashed = m.credential_hash(token)
     return next((name for name, known in state.officers.items() if known == hashed), None)
 
 
-def officers_fault(officers: Sequence[Officer]) -> str | None:
+def officers_fault(officers: Sequence[m.Officer]) -> str | None:
     """Returns what is wrong with a list of officers, or None."""
     if not 1 <= len(officers) <= OFFICERS_MAX:
         return f"{len(officers)} officers; expected 1 to {OFFICERS_MAX}"
@@ -86,17 +68,17 @@ def officers_fault(officers: Sequence[Officer]) -> str | None:
             return f"no officer can have the name {officer.name!r}"
         if names.count(name) > 1:
             return f"{officer.name!r} is there twice"
-        if len(officer.token) != CREDENTIAL_HASH_BYTES:
-            return f"the hash of a token has {CREDENTIAL_HASH_BYTES} bytes"
+        if len(officer.token) != m.CREDENTIAL_HASH_BYTES:
+            return f"the hash of a token has {m.CREDENTIAL_HASH_BYTES} bytes"
     if len({officer.token for officer in officers}) < len(officers):
         return "two officers have the same token"
     return None
 
 
-def mail_fault(command: SendMails) -> str | None:
+def mail_fault(command: m.SendMails) -> str | None:
     """Returns what is wrong with a mail to the members, or None."""
-    if command.mail not in MAILS:
-        return f"the mail {command.mail[:NAME_CHARS_MAX]!r} is not known; use {', '.join(MAILS)}"
+    if command.mail not in m.MAILS:
+        return f"the mail {command.mail[:NAME_CHARS_MAX]!r} is not known; use {', '.join(m.MAILS)}"
     if not 1 <= command.members <= MAIL_MEMBERS_MAX:
         return f"a mail to {command.members:,} members; expected 1 to {MAIL_MEMBERS_MAX:,}"
     if len(command.subject) > SUBJECT_CHARS_MAX:
@@ -108,17 +90,17 @@ def mail_fault(command: SendMails) -> str | None:
     return None
 
 
-def officer_refusal(state: Election, command: Command) -> Fault | None:
+def officer_refusal(state: Election, command: m.Command) -> Fault | None:
     """Returns why the sender may not send a command now, or None."""
     actor = command.actor
     if not state.officers:
         if isinstance(command, NEEDS_OFFICERS):
             return "bad_state", "this election has no officers"
         return None
-    if isinstance(command, (*NEEDS_NO_OFFICER, CreateElection)) or actor == SCHEDULE:
+    if isinstance(command, (*NEEDS_NO_OFFICER, m.CreateElection)) or actor == SCHEDULE:
         return None
     if actor == CLUSTER:
-        if isinstance(command, ChangeOfficers):
+        if isinstance(command, m.ChangeOfficers):
             return None
         paper = state.definition.paper if state.definition is not None else None
         key = paper.key if paper else state.key
@@ -127,31 +109,31 @@ def officer_refusal(state: Election, command: Command) -> Fault | None:
         return "not_authorized", "only officers of this election may do this"
     if command.reason and len(command.reason) > REASON_CHARS_MAX:
         return "bad_command", f"the reason has more than {REASON_CHARS_MAX:,} characters"
-    is_first_list = isinstance(command, AddVoters) and not state.complete
+    is_first_list = isinstance(command, m.AddVoters) and not state.complete
     # Several desks mark members at the same time, while others change the vote.
-    needs_look = not (is_first_list or isinstance(command, GiveSlips))
+    needs_look = not (is_first_list or isinstance(command, m.GiveSlips))
     if needs_look and (not command.seen or command.seen < state.changed):
         return "wrong_version", "something has changed since you opened the page; look again"
     return None
 
 
-def needs_second(state: Election, command: Command) -> bool:
+def needs_second(state: Election, command: m.Command) -> bool:
     """Returns whether a command of an officer is only a request."""
     if len(state.officers) < 2 or command.actor not in state.officers:
         return False
-    if isinstance(command, AddVoters):
+    if isinstance(command, m.AddVoters):
         return state.complete  # until then, only the sealed list fits
     return is_for_two(command)
 
 
-def is_for_two(command: Command) -> bool:
+def is_for_two(command: m.Command) -> bool:
     """Returns whether a command of a sealed vote needs two officers, if there are several."""
-    if isinstance(command, SendMails):
+    if isinstance(command, m.SendMails):
         return any(secret in command.text for secret in SECRETS)
     return not isinstance(command, ONE_IS_ENOUGH)
 
 
-def request_of(state: Election, command: ConfirmAction) -> Action | Fault:
+def request_of(state: Election, command: m.ConfirmAction) -> m.Action | Fault:
     """Returns the request that an officer confirms, or why that is not possible."""
     request = state.requests.get(command.command_id)
     if request is None:
