@@ -64,7 +64,7 @@ async def _status(session: ConsoleSession, arguments: argparse.Namespace) -> Non
     records = dict(changes.records)
     if arguments.key is None:
         sites = node_file(arguments.config, arguments.run_dir).web.sites
-        await _show_all(session, records, changes, store_problem, sites)
+        await _show_all(session, changes, store_problem, sites)
     elif arguments.key in records:
         answer, *lines = await _copies_of(session, arguments.key, records[arguments.key])
         session.show(answer, *lines)
@@ -112,11 +112,7 @@ def _about_lost(keys: Collection[str]) -> str:
 
 
 async def _show_all(
-    session: ConsoleSession,
-    records: dict[str, Record],
-    changes: Changes,
-    store_problem: str,
-    sites: Mapping[str, str],
+    session: ConsoleSession, changes: Changes, store_problem: str, sites: Mapping[str, str]
 ) -> None:
     """Shows nodes, sites and elections. Raises ConsoleError if an election cannot go on."""
     (nodes, node_table, asked), (site_answer, site_table) = await asyncio.gather(
@@ -132,6 +128,7 @@ async def _show_all(
         async with limit:
             return await _election(session, key, record, up)
 
+    records = dict(changes.records)
     rows = sorted(records.items())
     found = await asyncio.gather(*(look(key, record) for key, record in rows))
     lost = {} if store_problem else await lost_elections(session, up, records)

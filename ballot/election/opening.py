@@ -147,25 +147,19 @@ def notes(opening: Opening, ballots: int) -> tuple[str, ...]:
 # --- commands ------------------------------------------------------------------------------------
 
 
-def cast_fault(state: Election, command: m.CastEnvelope, voter: str) -> Fault | None:
-    """Returns why an envelope cannot be a ballot. `voter` is the hash of its key."""
+def cast(state: Election, command: m.CastEnvelope, header: EventHeader) -> m.Event | Fault:
+    """Returns the event of a secret ballot, or why it is none. The actor is the hash of its key."""
     assert state.definition is not None
     size = envelope_bytes(state.definition.contest)
     if len(command.envelope) != size:
         return "bad_ballot", f"an envelope of this election has {size} bytes"
-    if command.replaces != state.present.get(voter, b""):
+    if command.replaces != state.present.get(header[3], b""):
         return "other_ballot", "another ballot of this voter counts now"
-    event = casted((0, 0, command.command_id, voter, b""), command)
+    fields = command.envelope, command.voter, command.signature, command.replaces
+    event = m.EnvelopeCasted(*header, *fields)
     if not is_cast_by_voter(command.key, event):
         return "bad_ballot", "the signature does not fit to the envelope"
-    return None
-
-
-def casted(header: EventHeader, command: m.CastEnvelope) -> m.EnvelopeCasted:
-    """Returns the event of a secret ballot."""
-    return m.EnvelopeCasted(
-        *header, command.envelope, command.voter, command.signature, command.replaces
-    )
+    return event
 
 
 def carry_out(

@@ -68,17 +68,6 @@ StatusCommand: TypeAlias = (
     m.OpenElection | m.CloseElection | m.ValidateElection | m.InvalidateElection
 )
 JudgeCommand: TypeAlias = m.ValidateBallot | m.InvalidateBallot
-CommandOfOne: TypeAlias = (
-    m.CastBallot
-    | m.CastEnvelope
-    | m.CreateElection
-    | m.Action
-    | m.GiveSlips
-    | m.ReportDownload
-    | m.DeclineAction
-    | m.OfCommunity
-)
-"""All commands but `ConfirmAction`."""
 
 
 ALLOWED_FROM: dict[type[StatusCommand], tuple[Status, ...]] = {
@@ -112,23 +101,22 @@ def decide(
         return _refuse(command, fault)
     actor = recorded_actor(state, command) if voter is None else voter.hex()
     header = (state.version + 1, at, command.command_id, actor, payload_hash)
-    if isinstance(command, m.ConfirmAction):
-        request = request_of(state, command)
-        if isinstance(request, tuple):
-            return _refuse(command, request)
-        outcome = _carry_out(state, request, header, absent_ms)
-    else:
-        outcome = _carry_out(state, command, header, absent_ms)
-        is_possible = not isinstance(outcome, tuple)
-        if is_possible and needs_second(state, command) and isinstance(command, m.Action):
-            outcome = _request(state, command, header)
-    return _refuse(command, outcome) if isinstance(outcome, tuple) else [outcome]
+    outcome = _carry_out(state, command, header, absent_ms)
+    if isinstance(outcome, tuple):
+        return _refuse(command, outcome)
+    if not (needs_second(state, command) and isinstance(command, m.Action)):
+        return [outcome]
+    # The action would be possible now. It is recorded, until another officer confirms it.
+    if len(state.requests) >= REQUESTS_MAX:
+        text = f"{REQUESTS_MAX} requests wait; confirm or decline some of them first"
+        return _refuse(command, ("bad_state", text))
+    return [(m.RequestAdded if command.lasting else m.ActionRequested)(*header, command)]
 
 
 def _carry_out(
-    state: Election, command: CommandOfOne, header: EventHeader, absent_ms: int
+    state: Election, command: m.Command, header: EventHeader, absent_ms: int
 ) -> m.Event | Fault:
-    """Returns the event of a command for which the sender needs nobody else."""
+    """Returns the event of a command, as if its sender needed nobody else."""
     match command:
         case m.CastBallot() | m.CastEnvelope():
             return _cast(state, command, header)
@@ -163,19 +151,16 @@ def _carry_out(
             return _on_paper(state, command, header)
         case m.DecideTie():
             return _decide_tie(state, command, header)
+        case m.ConfirmAction():
+            if isinstance(request := request_of(state, command), tuple):
+                return request
+            return _carry_out(state, request, header, absent_ms)
         case m.DeclineAction():
             if command.request not in state.requests:
                 return "bad_state", "this request does not wait any more"
             return m.ActionDeclined(*header, command.request)
         case _:
             return opening.carry_out(state, command, header, absent_ms)
-
-
-def _request(state: Election, action: m.Action, header: EventHeader) -> m.Event | Fault:
-    """Records an action that would be possible now, until another officer confirms it."""
-    if len(state.requests) >= REQUESTS_MAX:
-        return "bad_state", f"{REQUESTS_MAX} requests wait; confirm or decline some of them first"
-    return (m.RequestAdded if action.lasting else m.ActionRequested)(*header, action)
 
 
 def has_codes(state: Election) -> bool:
@@ -475,7 +460,7 @@ def _cast(
     if isinstance(command, m.CastEnvelope):
         if bytes.fromhex(header[3]) not in state.roll:
             return "not_authorized", WRONG_CODE
-        return opening.cast_fault(state, command, header[3]) or opening.casted(header, command)
+        return opening.cast(state, command, header)
     if has_codes(state):
         return _cast_with_code(state, command, header)
     definition, credential = state.definition, command.ballot.credential
