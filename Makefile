@@ -67,7 +67,7 @@ demo: $(DEMO)
 lint: $(READY)
 	$(BIN)/ruff check
 	$(BIN)/mypy
-	$(BIN)/lint-imports --no-cache
+	$(BIN)/lint-imports
 
 # Lint runs beside pytest, and its output follows that of pytest. Both must pass.
 test: $(READY)
