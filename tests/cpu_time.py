@@ -14,13 +14,15 @@ from contextlib import suppress
 import psutil
 import pytest
 
+from otp.core.system.linux import subtree
+
 
 def cpu_seconds() -> float:
     """Returns the CPU time of this process and its descendants, running or ended."""
     seconds = sum(os.times()[:4])
-    for process in psutil.Process().children(recursive=True):
+    for pid in set(subtree(os.getpid())) - {os.getpid()}:
         with suppress(psutil.NoSuchProcess):
-            seconds += sum(process.cpu_times()[:4])
+            seconds += sum(psutil.Process(pid).cpu_times()[:4])
     return seconds
 
 
