@@ -11,6 +11,7 @@ import json
 import random
 import sys
 from collections import Counter
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -99,6 +100,7 @@ def ballots() -> list[dict[str, Any]]:
     return [{"n": n, **json.loads(text)} for text, n in ordered]
 
 
+@cache
 def files() -> dict[str, str]:
     """The text of each file of the sample, by name."""
     lines = ballots()

@@ -152,8 +152,8 @@ def test_ten_million_equal_ballots_are_one_line(run: Run, tmp_path: Path) -> Non
     ("lines", "says"),
     [
         ('{"n":1,"r":[["a"]]}\n{"n":1,"r":[' + "[]," * 500_000 + "]}\n", "x.jsonl:2: line is long"),
-        (gzip.compress(bytes(30_000_000)), "x.jsonl.gz:1: line is longer than 1048576 bytes"),
-        (gzip.compress(b"\n" * 30_000_000), "x.jsonl.gz:"),
+        (b"\0", "x.jsonl.gz:1: line is longer than 1048576 bytes"),
+        (b"\n", "x.jsonl.gz:"),
         ('{"n":1,"r":[["a"]]}\n{"n":1,"r":[["z"]]}', "x.jsonl:2: unknown candidate 'z' at rank 1"),
     ],
     ids=["long-line", "bomb", "bomb-of-lines", "unknown"],
@@ -161,6 +161,8 @@ def test_ten_million_equal_ballots_are_one_line(run: Run, tmp_path: Path) -> Non
 def test_bad_ballots_are_one_line_with_the_next_step(
     run: Run, tmp_path: Path, lines: str | bytes, says: str
 ) -> None:
+    if isinstance(lines, bytes):
+        lines = gzip.compress(lines * 30_000_000)
     code, out, error = run(directory(tmp_path, lines))
     assert (code, out, error.count("\n")) == (2, "", 1)
     assert error.startswith(f"ballot: {tmp_path}/{says}")

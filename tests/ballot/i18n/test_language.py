@@ -21,6 +21,8 @@ from ballot.web.voting.voter_texts import your_share
 from tests.ballot.i18n.marked import marked
 from tests.ballot.messages import ROOT
 
+pytestmark = pytest.mark.xdist_group("marked")  # only one worker extracts the texts
+
 FILES = sorted((ROOT / FOLDER).glob("*.po"))
 FEW = [("{n} vote", "{n} votes"), "Yes", "Questions? {contact}"]
 

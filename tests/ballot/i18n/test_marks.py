@@ -12,6 +12,8 @@ import pytest
 from tests.ballot.i18n.marked import marked
 from tests.ballot.messages import ROOT
 
+pytestmark = pytest.mark.xdist_group("marked")  # only one worker extracts the texts
+
 TEXTS = {"say": slice(1), "later": slice(1), "Phrase": slice(1), "say_count": slice(1, 3)}
 """The arguments that are texts."""
 
@@ -45,11 +47,12 @@ def assigned(statements):
 def unmarked(source, known):
     """Returns the lines with a text that `say` can get, but no translator."""
     module, found = ast.parse(source), set()
+    constants = [*assigned(module.body)]
     for function in ast.walk(module):
         if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
             continue
         nodes = [*ast.walk(function)]
-        values = [*assigned(module.body), *assigned(nodes)]
+        values = [*constants, *assigned(nodes)]
         for call in nodes:
             if isinstance(call, ast.Call) and (part := TEXTS.get(getattr(call.func, "id", ""))):
                 texts = [each for text in call.args[part] for each in choices(text)]
