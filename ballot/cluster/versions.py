@@ -7,13 +7,11 @@ asks all of them before it sends a command that needs more than level 0.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from ballot.cluster.site_answer import ANSWER_SECONDS_MAX, fetch
 from ballot.election.action_rules import ACTION_RULES
 from ballot.election.messages import (
     BackupMade,
@@ -112,6 +110,10 @@ async def ask_site(url: str) -> tuple[int, SiteInfo | None]:
 
     The status is 0 if it does not answer, or not as a site does.
     """
+    import asyncio  # only here: each node loads this module, and none of them asks a site
+
+    from ballot.cluster.site_answer import ANSWER_SECONDS_MAX, fetch
+
     try:
         async with asyncio.timeout(ANSWER_SECONDS_MAX):
             status, body, _ = await fetch(f"{url.rstrip('/')}/api/community")
