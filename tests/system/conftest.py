@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     from tests.system.elections.memory_cluster import MemoryCluster
 
 RUNNING = pytest.StashKey["RealCluster | MemoryCluster"]()
-NEXT_KIND = pytest.StashKey[str | None]()
+NEXT_GROUP = pytest.StashKey[str | None]()
+STAGES = ("shared", "shared nodes", "kills nodes")
+"""The kinds that use one cluster, in the order in which their tests run."""
 
 
 @pytest.fixture(scope="session")
@@ -30,14 +32,20 @@ def _kind(item: pytest.Item | None) -> str | None:
     return mark.args[0] if mark else None
 
 
+def _group(item: pytest.Item | None) -> str | None:
+    """Returns the same name for all tests that use one cluster."""
+    kind = _kind(item)
+    return STAGES[0] if kind in STAGES else kind
+
+
 def _start(kind: str, folder: Path) -> RealCluster | MemoryCluster:
     from tests.system.elections.clusters import RealCluster
 
     match kind:
         case "shared":
             return RealCluster(folder)
-        case "kills nodes":
-            return RealCluster(folder, web=False, kills=True)
+        case "shared nodes" | "kills nodes":
+            return RealCluster(folder, web=False)
         case "kills sites":  # officers need not wait a day for a community that is lost
             return RealCluster(folder, kills=True, BALLOT_ABSENT_SECONDS="1")
     pytest.importorskip("litestar")
@@ -51,7 +59,7 @@ def _stop_cluster(request: pytest.FixtureRequest) -> Iterator[None]:
     """Stops a cluster after its last test: an idle one would slow down all later tests."""
     yield
     stash = request.config.stash
-    if RUNNING in stash and stash[NEXT_KIND] != _kind(request.node):
+    if RUNNING in stash and stash[NEXT_GROUP] != _group(request.node):
         running = stash[RUNNING]
         del stash[RUNNING]
         running.close()
@@ -64,8 +72,12 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     assert kind, "choose a cluster with a mark of tests/system/elections/clusters.py"
     if RUNNING not in stash:
         stash[RUNNING] = _start(kind, tmp_path_factory.mktemp("cluster"))
-    stash[RUNNING].prepare()
-    return stash[RUNNING]
+    running = stash[RUNNING]
+    if kind in STAGES[1:]:
+        running.stop_sites()
+        running.kills = kind == "kills nodes"
+    running.prepare()
+    return running
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -74,19 +86,20 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     Those of sites come first, since sites keep reading each election that a test leaves behind.
     """
 
-    def place(item: pytest.Item) -> tuple[str, bool]:
-        kind = _kind(item)
-        return (kind, item.path.parent.name != "sites") if kind else ("", False)
+    def place(item: pytest.Item) -> tuple[str, int, bool]:
+        kind, group = _kind(item), _group(item)
+        stage = STAGES.index(kind) if kind in STAGES else 0
+        return (group, stage, item.path.parent.name != "sites") if group else ("", 0, False)
 
     items.sort(key=place)
     for item in items:
-        if kind := _kind(item):
-            item.add_marker(pytest.mark.xdist_group(kind.replace(" ", "-")))
+        if group := _group(item):
+            item.add_marker(pytest.mark.xdist_group(group.replace(" ", "-")))
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
-    item.config.stash[NEXT_KIND] = _kind(nextitem)
+    item.config.stash[NEXT_GROUP] = _group(nextitem)
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -2,6 +2,10 @@
 
 A mark chooses what the fixture `cluster` is. All tests with the same mark run in one process, one
 after the other. Their cluster starts before the first of them, and stops after the last one.
+
+A start costs as much as ten tests, so `SHARED`, `SHARED_NODES` and `KILLS_NODES` use one cluster,
+in this order. Its sites stop after the last test that needs them: they read each election once a
+second.
 """
 
 from __future__ import annotations
@@ -38,6 +42,8 @@ IN_MEMORY = pytest.mark.cluster("in memory")
 """Nodes and sites inside the test process. The first choice: see `MemoryCluster`."""
 SHARED = pytest.mark.cluster("shared")
 """Real nodes and sites, for one journey of each feature. No test may stop their processes."""
+SHARED_NODES = pytest.mark.cluster("shared nodes")
+"""The same without sites."""
 KILLS_NODES = pytest.mark.cluster("kills nodes")
 """Real nodes without sites. Each test begins when all of them run again."""
 KILLS_SITES = pytest.mark.cluster("kills sites")
@@ -143,8 +149,8 @@ class RealCluster(AnyCluster):
         self, folder: Path, *, web: bool = True, kills: bool = False, **environ: str
     ) -> None:
         port, web = ports_in_a_row(HOST_NODES_AND_SITES), web and installed()
-        self._runs, self._kills = folder / "runs", kills
-        packages = [install(folder / "packages", "leader" if web else "voters")]
+        self._runs, self.kills = folder / "runs", kills
+        packages = [install(folder / "packages")]
         packages += filter(None, [os.environ.get("PYTHONPATH")])
         self._process = subprocess.Popen(
             [
@@ -181,7 +187,7 @@ class RealCluster(AnyCluster):
 
     def node(self, name: str) -> otp.Node:
         """Returns a handle for one node, or for the host."""
-        return (otp.Node if self._kills else _SharedNode)(self.socket_dir(name))
+        return (otp.Node if self.kills else _SharedNode)(self.socket_dir(name))
 
     def kill(self, node: str, path: str) -> None:
         """Kills a process of a node or of the host, and waits until its supervisor knows it."""
@@ -203,6 +209,13 @@ class RealCluster(AnyCluster):
             finally:
                 for path in reversed(paths):
                     host.restart_child(*path.split("/"))
+
+    def stop_sites(self) -> None:
+        """Switches all sites off for the rest of the run."""
+        with otp.Node(self.socket_dir(HOST)) as host:
+            for name in self.sites.urls:
+                host.terminate_child("sites", name)
+        self.sites = Sites({})
 
     def wait_until_whole(self) -> None:
         """Waits until all nodes are connected, and all sites answer."""

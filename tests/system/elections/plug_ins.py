@@ -19,7 +19,7 @@ class Leader(Projection):
     def value(self):
         return max(sorted(self.votes), key=self.votes.get, default="")
 """
-"""A plug-in of clusters with sites: who has the most first preferences."""
+"""A plug-in that tells who has the most first preferences."""
 VOTERS = """
 from ballot.election.projections import Projection
 
@@ -37,19 +37,20 @@ class Voters(Projection):
     def value(self):
         return self.names
 """
-"""A plug-in of clusters without sites. It fails at one ballot."""
+"""A plug-in that fails at one ballot."""
 SOURCES = {"leader": LEADER, "voters": VOTERS}
 
 
-def install(folder: Path, name: str) -> str:
-    """Installs a package as pip does, and returns the folder for PYTHONPATH.
+def install(folder: Path) -> str:
+    """Installs the packages as pip does, and returns the folder for PYTHONPATH.
 
-    Its projection is the class with this name, capitalized.
+    The projection of a package is the class with its name, capitalized.
     """
-    about = folder / f"{name}-1.0.dist-info"
-    about.mkdir(parents=True)
-    (folder / f"{name}.py").write_text(SOURCES[name])
-    (about / "METADATA").write_text(ABOUT.format(name=name))
-    entry_point = f"[ballot.projections]\n{name} = {name}:{name.capitalize()}\n"
-    (about / "entry_points.txt").write_text(entry_point)
+    for name, source in SOURCES.items():
+        about = folder / f"{name}-1.0.dist-info"
+        about.mkdir(parents=True)
+        (folder / f"{name}.py").write_text(source)
+        (about / "METADATA").write_text(ABOUT.format(name=name))
+        entry_point = f"[ballot.projections]\n{name} = {name}:{name.capitalize()}\n"
+        (about / "entry_points.txt").write_text(entry_point)
     return str(folder)

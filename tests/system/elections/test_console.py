@@ -9,10 +9,15 @@ from typing import Any
 
 import pytest
 
-from tests.system.elections.clusters import KILLS_NODES, SHARED, Done, RealCluster
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+    KILLS_NODES,
+    SHARED_NODES,
+    AnyCluster,
+    Done,
+    RealCluster,
+)
 from tests.system.elections.clusters import ballot as run
-
-pytestmark = SHARED
 
 ELECTION = """
 key: lake/site
@@ -28,7 +33,7 @@ Ballot = Callable[..., Done]
 
 
 @pytest.fixture
-def ballot(cluster: RealCluster) -> Ballot:
+def ballot(cluster: AnyCluster) -> Ballot:
     """Runs one command of `ballot` for the cluster."""
     return cluster.ballot
 
@@ -49,6 +54,7 @@ def test_without_a_cluster_a_command_says_how_to_start_one(tmp_path: Path) -> No
     assert "no cluster is running; start one with `ballot cluster`" in error
 
 
+@SHARED_NODES
 def test_the_next_command_finds_its_cluster(
     cluster: RealCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -60,6 +66,7 @@ def test_the_next_command_finds_its_cluster(
     assert cluster.nodes[0] in run("status").stdout
 
 
+@SHARED_NODES
 def test_an_election_from_its_creation_to_its_result(ballot: Ballot, tmp_path: Path) -> None:
     file = str(tmp_path / "election.yaml")
     Path(file).write_text(ELECTION)
@@ -124,6 +131,7 @@ def test_a_node_is_drained_before_it_is_switched_off(ballot: Ballot, tmp_path: P
     assert " up " in done(ballot(*nodes))
 
 
+@IN_MEMORY
 @pytest.mark.parametrize(
     ("change", "problem"),
     [
@@ -149,6 +157,7 @@ def test_a_wrong_file_is_one_clear_error(
     assert problem in error.replace(f"{tmp_path}/election.yaml", "election file")
 
 
+@SHARED_NODES
 def test_unknown_elections_and_nodes_are_named(ballot: Ballot) -> None:
     assert "there is no election 'x/y'" in refused(ballot("status", "x/y"))
     assert "there is no election 'x/y'; create it first" in refused(ballot("open", "x/y"))

@@ -17,7 +17,7 @@ from ballot.election import messages as m
 from ballot.election.codes import code_hash, new_code, normal_code
 from ballot.replication.messages import START, verified
 from tests.ballot.samples import definition, ranked
-from tests.system.elections.clusters import IN_MEMORY, SHARED, AnyCluster
+from tests.system.elections.clusters import IN_MEMORY, SHARED_NODES, AnyCluster
 from tests.system.elections.polls import until
 
 KEY = "contract/1"
@@ -30,7 +30,7 @@ BALLOTS = 2 * REQUESTS_BEFORE_LANE
 """So many that the client opens a lane."""
 
 pytestmark = pytest.mark.parametrize(
-    "nodes", [pytest.param("in memory", marks=IN_MEMORY), pytest.param("real", marks=SHARED)]
+    "nodes", [pytest.param("in memory", marks=IN_MEMORY), pytest.param("real", marks=SHARED_NODES)]
 )
 
 

@@ -32,7 +32,7 @@ from tests.ballot.samples import definition, ranked
 from tests.system.elections.clusters import (
     KILLS_NODES,
     SECONDS_MAX,
-    SHARED,
+    SHARED_NODES,
     RealCluster,
 )
 from tests.system.elections.polls import Poll
@@ -57,7 +57,7 @@ def test_several_elections_at_once_do_not_disturb_each_other(cluster: RealCluste
     cluster.run(test)
 
 
-@SHARED
+@SHARED_NODES
 def test_one_command_at_all_nodes_at_once_is_one_ballot(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()
@@ -281,7 +281,7 @@ def test_a_long_count_delays_nobody_else(cluster: RealCluster) -> None:
 # --- wrong input -------------------------------------------------------------------------------
 
 
-@SHARED
+@SHARED_NODES
 def test_wrong_commands_are_refused_with_their_reason(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
         poll = Poll(cluster, elections)
@@ -316,7 +316,7 @@ def test_wrong_commands_are_refused_with_their_reason(cluster: RealCluster) -> N
     cluster.run(test)
 
 
-@SHARED
+@SHARED_NODES
 def test_a_command_for_an_election_that_does_not_exist_starts_nothing(
     cluster: RealCluster,
 ) -> None:
@@ -341,7 +341,7 @@ def test_a_command_for_an_election_that_does_not_exist_starts_nothing(
     cluster.run(test)
 
 
-@SHARED
+@SHARED_NODES
 def test_nothing_of_an_open_election_is_shown(cluster: RealCluster) -> None:
     """I7: neither its log nor a count, at no copy."""
 
@@ -368,7 +368,7 @@ class Junk(otp.Request[int], frozen=True):
     x: int
 
 
-@SHARED
+@SHARED_NODES
 def test_what_a_copy_does_not_understand_harms_nobody(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
         poll = await Poll(cluster, elections).opened()

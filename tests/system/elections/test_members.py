@@ -17,10 +17,15 @@ from ballot.cli.console import ConsoleSession
 from ballot.cluster.versions import LEVEL, site_version
 from ballot.election.messages import EVENT_KINDS
 from ballot.requests import GetLog, GetNodeInfo
-from tests.system.elections.clusters import SHARED, Done, RealCluster
+from tests.system.elections.clusters import (
+    IN_MEMORY,
+    SHARED,
+    SHARED_NODES,
+    AnyCluster,
+    Done,
+    RealCluster,
+)
 from tests.system.elections.clusters import ballot as run
-
-pytestmark = SHARED
 
 PAPER = """
 key: lake/{key}
@@ -62,6 +67,7 @@ def links(folder: Path) -> dict[str, dict[str, str]]:
         return {row["Email"]: row for row in csv.DictReader(file)}
 
 
+@SHARED_NODES
 def test_a_vote_of_members_from_its_file_to_its_results(
     cluster: RealCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -130,8 +136,9 @@ def test_a_vote_of_members_from_its_file_to_its_results(
     done(ballot("certify", key))
 
 
+@IN_MEMORY
 def test_create_continues_after_an_interruption(
-    cluster: RealCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cluster: AnyCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each command to the cluster is once the one that is not sent any more."""
     file, key = paper(tmp_path, "late"), "lake/late"
@@ -170,6 +177,7 @@ def test_create_continues_after_an_interruption(
     assert "voided, not sealed" in refused(cluster.ballot("open", key))
 
 
+@IN_MEMORY
 @pytest.mark.parametrize(
     ("people", "problem"),
     [
@@ -184,14 +192,15 @@ def test_create_continues_after_an_interruption(
     ],
 )
 def test_a_wrong_list_is_one_clear_error(
-    cluster: RealCluster, tmp_path: Path, people: str, problem: str
+    cluster: AnyCluster, tmp_path: Path, people: str, problem: str
 ) -> None:
     error = refused(cluster.ballot("create", paper(tmp_path, "wrong", people)), 2)
     assert problem in error and error.count("\n") == 1
     assert not (tmp_path / "members-links.csv").exists()
 
 
-def test_what_create_and_add_voters_refuse(cluster: RealCluster, tmp_path: Path) -> None:
+@IN_MEMORY
+def test_what_create_and_add_voters_refuse(cluster: AnyCluster, tmp_path: Path) -> None:
     file = paper(tmp_path, "refused")
     text = Path(file).read_text()
     Path(file).write_text(text.replace("2100", "2020"))
@@ -213,6 +222,7 @@ def test_what_create_and_add_voters_refuse(cluster: RealCluster, tmp_path: Path)
     assert f"no file {tmp_path.resolve()}/*-links.csv has the links of lake/refused" in error
 
 
+@SHARED
 def test_nodes_and_sites_tell_what_they_can_do(cluster: RealCluster) -> None:
     """An older node does not know the question, as here another one."""
     with cluster.node(cluster.nodes[0]) as node:

@@ -28,9 +28,9 @@ from ballot.office.loops import Loops
 from ballot.office.mail.smtp import MailSender
 from tests.ballot.office.mails import SITES, Inbox, member, sample_vote, serving
 from tests.ballot.samples import chosen, definition
-from tests.system.elections.clusters import SHARED
+from tests.system.elections.clusters import SHARED_NODES
 
-pytestmark = SHARED
+pytestmark = SHARED_NODES
 
 
 def test_a_ballot_gets_a_mail_and_the_end_of_the_vote_is_seen(cluster, tmp_path):

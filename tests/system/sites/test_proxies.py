@@ -18,18 +18,14 @@ from tests.system.visitors.officers import Browser, officer
 from tests.system.visitors.pages import hidden
 from tests.system.visitors.voters import Box
 
-SITE = "CA"
+SITE = "MI"
 IN_THE_HALL, AT_ONCE = 80, 16
 LINES, NOTE_CHARS = 40, 50_000
 """As large as a backup with 1,000 members."""
+CADDY = pytest.param("caddy", marks=[IN_MEMORY, pytest.mark.long])
 
 
-@pytest.fixture(
-    params=[
-        pytest.param("nginx", marks=SHARED),
-        pytest.param("caddy", marks=[IN_MEMORY, pytest.mark.long]),
-    ]
-)
+@pytest.fixture
 def proxy(
     request: pytest.FixtureRequest, cluster: AnyCluster, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[str]:
@@ -41,6 +37,7 @@ def proxy(
         yield address
 
 
+@pytest.mark.parametrize("proxy", [pytest.param("nginx", marks=IN_MEMORY), CADDY], indirect=True)
 def test_all_members_in_a_hall_see_their_ballot(cluster: AnyCluster, proxy: str) -> None:
     box = Box(cluster).open(IN_THE_HALL)
 
@@ -59,6 +56,7 @@ def test_all_members_in_a_hall_see_their_ballot(cluster: AnyCluster, proxy: str)
     assert texts.IN_THE_BOX in member.send(path, {**hidden(check), "action": "cast"}).page
 
 
+@pytest.mark.parametrize("proxy", [pytest.param("nginx", marks=SHARED), CADDY], indirect=True)
 def test_a_large_list_arrives(cluster: AnyCluster, proxy: str) -> None:
     ann = Browser(cluster, SITE, officer(cluster, "Ann", SITE), proxy=proxy)
     path = ann.new_vote("Large list")

@@ -138,7 +138,7 @@ def test_one_community_connects_nobody_with_a_choice(cluster):
     eventually(lambda: connected(cluster, vote, everyone) == {}, within=SECONDS_MAX)
 
 
-@SHARED
+@IN_MEMORY
 def test_a_secret_vote_in_a_browser(cluster, browser):
     """A member votes at one site, looks at a second one, and votes again at a third."""
     vote, sent = SecretVote(cluster, 6).open(), []
