@@ -27,6 +27,7 @@ POINTS: Final = 256  # of each name on its ring; shares differ by about 1/sqrt(2
 LISTS_CACHED_MAX: Final = 8  # the current member list and a few old ones
 RINGS_CACHED_MAX: Final = 32  # a new list shares most of its rings with the one before
 PLACES_CACHED_MAX: Final = 4_096
+NAMES_CACHED_MAX: Final = 1_024  # a site sorts the nodes by data centre for each request
 
 _NAME: Final = re.compile(r"([A-Z][A-Z0-9]{1,7})-([A-Z])-([1-9][0-9]?)")
 
@@ -54,6 +55,7 @@ class NodeName(msgspec.Struct, frozen=True):
         return f"{self.data_centre}-{self.zone}-{self.number}"
 
 
+@lru_cache(maxsize=NAMES_CACHED_MAX)
 def parse_node(text: str) -> NodeName:
     """Parses a node name. Raises `TopologyError`."""
     match = _NAME.fullmatch(text)
