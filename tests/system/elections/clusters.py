@@ -200,15 +200,16 @@ class RealCluster(AnyCluster):
 
     @contextmanager
     def without(self, *paths: str) -> Iterator[None]:
-        """Switches nodes and sites off for a block: `nodes/CA-A-1`, `sites/CA`."""
+        """Switches nodes and sites off for a block: `nodes/CA-A-1`, `sites/CA`, or all `nodes`."""
+        children = [(group or "/", id) for group, _, id in (path.rpartition("/") for path in paths)]
         with self.node(HOST) as host:
-            for path in paths:
-                host.terminate_child(*path.split("/"))
+            for child in children:
+                host.terminate_child(*child)
             try:
                 yield
             finally:
-                for path in reversed(paths):
-                    host.restart_child(*path.split("/"))
+                for child in reversed(children):
+                    host.restart_child(*child)
 
     def stop_sites(self) -> None:
         """Switches all sites off for the rest of the run."""

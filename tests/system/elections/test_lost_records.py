@@ -5,23 +5,27 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import time
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from ballot.actors.journal_file import JournalFile
 from ballot.cli.command_line import main
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.records import EtcdOptions, SqliteRecords
 from ballot.cluster.topology import MemberList, place
 from ballot.replication.messages import Record
+from ballot.requests import key_of
 from otp.testing import eventually
 from tests.etcd import WITHOUT_ETCD, etcd_members, installed
 from tests.ports import ports_in_a_row
-from tests.system.elections.clusters import NODES_AND_HOST, SECONDS_MAX
+from tests.system.elections.clusters import KILLS_NODES, NODES_AND_HOST, SECONDS_MAX, RealCluster
 
-KEYS = ["lake/site", "lake/name"]
+KEYS = ["lost/site", "lost/name"]
 Ballot = Callable[..., str]
 
 
@@ -29,12 +33,11 @@ def needs_etcd(test: Any) -> Any:
     return pytest.mark.long(pytest.mark.skipif(not installed(), reason=WITHOUT_ETCD)(test))
 
 
-@pytest.fixture
-def ballot(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Ballot:
-    """Runs a command for the cluster in the folder of the test; returns what it prints."""
+def commands(run_dir: Path, capsys: pytest.CaptureFixture[str]) -> Ballot:
+    """Returns a function that runs a command for a cluster, and returns what it prints."""
 
     def run(*words: str, code: int = 0) -> str:
-        done = main([*words, "--run-dir", str(tmp_path / "runs")])
+        done = main([*words, "--run-dir", str(run_dir)])
         printed = capsys.readouterr()
         assert done == code, printed
         return printed.err if code else printed.out
@@ -42,7 +45,13 @@ def ballot(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Ballot:
     return run
 
 
-def started(tmp_path: Path, port: int, etcd: EtcdOptions | None = None) -> Cluster:
+@pytest.fixture
+def ballot(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Ballot:
+    """The commands for the cluster of `started`."""
+    return commands(tmp_path / "runs", capsys)
+
+
+def started(tmp_path: Path, port: int, etcd: EtcdOptions) -> Cluster:
     folders = {"run_dir": tmp_path / "runs", "kept_dir": tmp_path / "kept"}
     return Cluster(base_port=port, etcd=etcd, **folders)
 
@@ -91,24 +100,38 @@ def check_all_return(ballot: Ballot, folder: Path) -> None:
     assert found()["lost"] == {}
 
 
-def test_all_elections_return_after_the_loss_of_the_file(tmp_path: Path, ballot: Ballot) -> None:
-    port = ports_in_a_row(NODES_AND_HOST)
-    with started(tmp_path, port):
-        hold_elections(ballot, tmp_path)
-    for file in (tmp_path / "kept").glob("records.sqlite*"):
-        file.unlink()
-    with started(tmp_path, port) as cluster:
-        check_all_return(ballot, tmp_path)
-        forget_take_overs(cluster, tmp_path / "kept/records.sqlite", KEYS[1])
-        old = eventually(
-            lambda: ballot("status", code=1), within=SECONDS_MAX, ignoring=(AssertionError,)
-        )
-        assert f"the record of {KEYS[1]} is older than its copies" in old
-        assert "restored the records of 2 elections" in ballot(*next_step(old))
-        ballot("cast", KEYS[1], "--credential", "cleo", "heron")
+@KILLS_NODES
+def test_all_elections_return_after_the_loss_of_the_file(
+    cluster: RealCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    ballot = commands(cluster.run_dir, capsys)
+    hold_elections(ballot, tmp_path)
+    with cluster.without("nodes"):
+        delete_other_elections(cluster)
+        for file in cluster.run_dir.glob("records.sqlite*"):
+            file.unlink()
+    check_all_return(ballot, tmp_path)
+    forget_take_overs(cluster, cluster.run_dir / "records.sqlite", KEYS[1])
+    old = eventually(
+        lambda: ballot("status", code=1), within=SECONDS_MAX, ignoring=(AssertionError,)
+    )
+    assert f"the record of {KEYS[1]} is older than its copies" in old
+    assert "restored the records of 2 elections" in ballot(*next_step(old))
+    ballot("cast", KEYS[1], "--credential", "cleo", "heron")
 
 
-def forget_take_overs(cluster: Cluster, file: Path, key: str) -> None:
+def delete_other_elections(cluster: RealCluster) -> None:
+    """Deletes the copies and logs that earlier tests have left on the stopped nodes."""
+    for folder in cluster.data_dir.glob("*/*/"):
+        if key_of(folder.name) not in KEYS:
+            shutil.rmtree(folder)
+    for path in cluster.run_dir.glob("journal/*.sqlite"):
+        with closing(JournalFile(path)) as journal:
+            journal.delete_old(KEYS, now=0)  # so the others have left the node long ago
+            journal.delete_old(KEYS, time.time())
+
+
+def forget_take_overs(cluster: RealCluster, file: Path, key: str) -> None:
     """The record is as at the first start, and the writer must take it again."""
     members = place(MemberList(tuple(cluster.nodes), 1), key)
     records = SqliteRecords(file)

@@ -123,8 +123,8 @@ def connected(cluster, vote, names):
 
 @SHARED
 def test_one_community_connects_nobody_with_a_choice(cluster):
-    vote = SecretVote(cluster, 6).open()
-    vote.cast([[0, 1, 0], [1, 0, 0]])
+    vote = SecretVote(cluster, 6, motion=False).open()
+    vote.cast([[0, 1, 0]])
     vote.all(CloseElection)
     vote.results()
     for name in cluster.sites.urls:

@@ -155,7 +155,7 @@ def test_four_communities_count_the_same_result(cluster: AnyCluster) -> None:
     assert "a,a,1,7" in table.text
 
 
-@SHARED
+@IN_MEMORY
 def test_everybody_can_check_the_four_signatures(cluster: AnyCluster, tmp_path: Path) -> None:
     key = run(cluster, seven_votes_and_close)
     counted(cluster, key)

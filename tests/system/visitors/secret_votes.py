@@ -41,12 +41,16 @@ def community(url):
 
 
 class SecretVote:
-    """A vote with a ranked question and a motion. Ann asks, and a second officer confirms."""
+    """A vote with a ranked question and a motion. Ann asks, and a second officer confirms.
 
-    def __init__(self, cluster, members, officers=("Ann",)):
+    Without `motion`, it has only the first question.
+    """
+
+    def __init__(self, cluster, members, officers=("Ann",), *, motion=True):
         self.cluster, self.key = cluster, f"secret/{os.urandom(4).hex()}"
         self.codes = [new_code(os.urandom(10)) for _ in range(members)]
-        self.keys, self.officers = (f"{self.key}-1", f"{self.key}-2"), officers
+        self.keys = (f"{self.key}-1", f"{self.key}-2") if motion else (self.key,)
+        self.officers = officers
 
     @classmethod
     def of_officers(cls, cluster, *keys, codes=()):
@@ -79,7 +83,7 @@ class SecretVote:
     def create(self):
         hashes = code_hashes(self.codes, "secret")
         holders = tuple(map(community, self.cluster.sites.urls.values()))
-        for key, method in zip(self.keys, ("irv", "motion"), strict=True):
+        for key, method in zip(self.keys, ("irv", "motion"), strict=False):
             what = replace(
                 definition(method, roll="codes"),
                 title=f"A question by {method}",
@@ -101,7 +105,7 @@ class SecretVote:
         return self
 
     def cast(self, marks, codes=None):
-        """Casts a ballot for each code, as a browser does. `marks` has those of both questions."""
+        """Casts a ballot for each code, as a browser does. `marks` has those of each question."""
 
         async def cast_all(cluster):
             for number, key in enumerate(self.keys):
@@ -126,7 +130,7 @@ class SecretVote:
         self.cluster.run(cast_all)
 
     def results(self):
-        """Returns both results, as soon as the envelopes are open."""
+        """Returns the results, as soon as the envelopes are open."""
         waits.closed(self.cluster, self.keys)
         outcomes = (methodcaller("outcome", key, count=True) for key in self.keys)
         return [self.cluster.run(each).result for each in outcomes]
