@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cache
+from functools import cache, cached_property
 from importlib.resources import files
 from typing import TYPE_CHECKING
 
@@ -56,14 +56,17 @@ class Templates:
         self._package, self._uses, self._files = package, uses, inline
         self.packages: tuple[str, ...] = (package, *(uses.packages if uses else ()))
 
-    def inline(self, suffix: str) -> Mapping[str, str]:
-        """Returns the style sheets (".css") or scripts (".js") that its pages can contain."""
+    @cached_property
+    def _texts(self) -> Mapping[str, str]:
         folder = files(self._package) / "templates"
-        own = {
+        return {
             name: "".join((folder / file).read_text(encoding="utf-8") for file in parts)
             for name, parts in self._files.items()
-            if parts[0].endswith(suffix)
         }
+
+    def inline(self, suffix: str) -> Mapping[str, str]:
+        """Returns the style sheets (".css") or scripts (".js") that its pages can contain."""
+        own = {n: text for n, text in self._texts.items() if self._files[n][0].endswith(suffix)}
         return {**(self._uses.inline(suffix) if self._uses else {}), **own}
 
     def fill(self, template: str, *, site: Site | None = None, **values: object) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import Any, TypeVar
 
 import msgspec
@@ -13,6 +14,7 @@ from ballot.actors.counting import CountedLog
 from ballot.actors.ledger import UnknownEvent
 from ballot.client import RETRYABLE, Elections
 from ballot.election.audit import Auditor, BrokenRule, time_fault
+from ballot.election.counting.tally import CountInputs
 from ballot.election.messages import Definition, EpochStarted, Event, LogEvent
 from ballot.election.opening import BallotBox
 from ballot.election.state import Opening, Status
@@ -69,6 +71,11 @@ class AuditedLog(CountedLog):
         self.election = self._audit.state
         self.box = BallotBox(copy.key)
         self._epoch, self._writer = 0, ""
+
+    @cached_property
+    def inputs(self) -> CountInputs:
+        """Computed once, since a job gets the log only after its last entry."""
+        return super().inputs
 
     def _add(self, entry: Entry, content: Sequence[LogEvent]) -> None:
         epochs = [each for each in content if isinstance(each, EpochStarted)]
