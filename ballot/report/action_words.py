@@ -34,7 +34,7 @@ class RequestContext(NamedTuple):
 
 
 class Button(NamedTuple):
-    """The button of an action that needs no input. The form sends its `value` as `action`.
+    """The button of an action. The form sends its `value` as `action`, and the command's fields.
 
     An officer who needs a second one reads `ask` in place of `text`. The browser shows `warning`
     before it sends the form.

@@ -7,12 +7,12 @@ A route describes its form as a struct with defaults, and gets it as the depende
 
 No value is an error here, since only the page can say what is wrong. The type of a field says how
 it is read: see `_READERS`. A field of the type `Texts` or `Files` gets all texts or files by their
-names, for forms that number them.
+names, for forms that number them. One of the type `Form` gets all texts as they were sent.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NewType, TypeAlias, TypeVar
 from urllib.parse import parse_qs
 
@@ -41,6 +41,7 @@ NO_NUMBER = -1
 _READERS: Mapping[object, Callable[[Sequence[str]], object]] = {
     str: lambda sent: sent[0].strip(),
     str | None: lambda sent: sent[0].strip(),
+    str | msgspec.UnsetType: lambda sent: sent[0].strip() or msgspec.UNSET,
     Verbatim: lambda sent: sent[0],
     tuple[str, ...]: lambda sent: sent,
     bool: lambda sent: True,  # browsers send only the boxes with a mark, and the pressed button
@@ -69,18 +70,27 @@ async def form_data(request: Request[Any, Any, Any], what: str = "form") -> dict
 
 def as_struct(kind: type[F], texts: Form, files: Mapping[str, UploadFile] = {}) -> F:
     """Returns the struct of a form. Fields that it does not have are left out."""
-    values: dict[str, object] = {}
-    for field in msgspec.structs.fields(kind):
+    return msgspec.convert(values_of(msgspec.structs.fields(kind), texts, files), kind)
+
+
+def values_of(
+    fields: Iterable[msgspec.structs.FieldInfo], texts: Form, files: Mapping[str, UploadFile] = {}
+) -> dict[str, Any]:
+    """Returns what a form has for some fields of a struct."""
+    values: dict[str, Any] = {}
+    for field in fields:
         name = field.encode_name
         if field.type == Texts:
             values[name] = {each: sent[0].strip() for each, sent in texts.items()}
+        elif field.type == Form:
+            values[name] = texts
         elif field.type == Files:
             values[name] = files
         elif field.type == UploadFile | None:
             values[name] = files.get(name)
         elif name in texts:
             values[name] = _READERS[field.type](texts[name])
-    return msgspec.convert(values, kind)
+    return values
 
 
 async def read_form(request: Request[Any, Any, Any], kind: type[F]) -> F:

@@ -1,6 +1,7 @@
 """The forms with which officers change a sealed vote, and the command that each one sends.
 
-An action without input needs nothing here, only a `Button` in `ballot.report.action_words`.
+An action with a `Button` in `ballot.report.action_words` needs nothing here: the inputs of its form
+have the names of its command's fields. The other forms convert or look up what officers type.
 """
 
 from __future__ import annotations
@@ -8,9 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+import msgspec
 from litestar.exceptions import ClientException
 
 from ballot.election import messages as m
+from ballot.election.action_rules import ACTION_RULES
 from ballot.election.phrases import fault_of
 from ballot.i18n.language import say, translated
 from ballot.i18n.local_time import BadTime, time_ms
@@ -19,7 +22,7 @@ from ballot.office.actions import OfficerActions
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeError, StoredVote
 from ballot.report.action_words import ACTION_WORDS
-from ballot.web.base.forms import ButtonForm, Form, as_struct
+from ballot.web.base.forms import ButtonForm, Form, as_struct, values_of
 
 COMMAND_OF_BUTTON: Final = {
     words.button.value: kind for kind, words in ACTION_WORDS.items() if words.button
@@ -27,7 +30,10 @@ COMMAND_OF_BUTTON: Final = {
 
 
 class ActionForm(ButtonForm, frozen=True):
-    """The form of an action without input. The others replace `send`."""
+    """The form of a `Button`. `question` has the key for an action `of_one_question`."""
+
+    question: str = ""
+    sent: Form = msgspec.field(default_factory=dict)
 
     async def send(
         self, actions: OfficerActions, vote: StoredVote, known: Sequence[m.Officer]
@@ -38,7 +44,13 @@ class ActionForm(ButtonForm, frozen=True):
         view = await actions.look()
         if self.id not in view.request_ids and view.waits(kind):
             raise OfficeError(say("An officer has asked for this already."))
-        await self._act(actions, kind)
+        common = m.ElectionCommand.__struct_fields__
+        own = [each for each in msgspec.structs.fields(kind) if each.name not in common]
+        typed = values_of(own, self.sent)
+        if any(each.required and each.name not in typed for each in own):
+            raise ClientException(say("This is no button of this page."))
+        only = (self.question,) if ACTION_RULES[kind].of_one_question else None
+        await self._act(actions, kind, only=only, **typed)
 
     async def _act(self, actions: OfficerActions, kind: type[m.Command], **fields: Any) -> None:
         await actions.act(kind, self.id, self.seen, reason=self.reason, **fields)
@@ -110,7 +122,6 @@ class CandidateForm(ActionForm, frozen=True):
 class TieForm(ActionForm, frozen=True):
     """Decides the tie of one question."""
 
-    question: str = ""
     tied: tuple[str, ...] = ()
     winner: tuple[str, ...] = ()
     how: str = ""
