@@ -21,6 +21,7 @@ from litestar.status_codes import HTTP_400_BAD_REQUEST
 
 import otp
 from ballot.i18n.language import ENGLISH, language, languages, later, say, use
+from ballot.office.actions import NoOfficer
 from ballot.office.database import OfficeError
 from ballot.report.html import Site
 from ballot.web.audit.signatures import Signer
@@ -45,7 +46,7 @@ from ballot.web.office import (
     paper_ballots_page,
     vote_page,
 )
-from ballot.web.office.context import Office, checked_visit
+from ballot.web.office.context import Office, Visit, checked_visit
 from ballot.web.office.exact_results import ExactResults
 from ballot.web.public import TEMPLATES as PUBLIC_TEMPLATES
 from ballot.web.public import api_routes, page_routes
@@ -131,12 +132,21 @@ TITLES = {404: later("Not found"), 503: later("Not available now")}
 """Of the pages for errors, by their status."""
 
 
-def _error(request: Request[Any, Any, Any], error: HTTPException) -> Response[Any]:
+def _error(request: Request[Any, Any, Any], error: Exception) -> Response[Any]:
     """Returns an error as JSON for the API, else as a page."""
     use_language(request)  # without a route, nobody has done it before
-    status, text = error.status_code, error.detail
-    if isinstance(error, NotSignedIn):
-        return Redirect("/office", status_code=303)
+    match error:
+        case NotSignedIn():
+            return Redirect("/office", status_code=303)
+        case NotAdmitted():
+            visit = Visit(request.app.state.access, error.officer, error.vote)
+            return visit.trouble(error.reason, 403 if isinstance(error.reason, NoOfficer) else 503)
+        case HTTPException():
+            status, text = error.status_code, error.detail
+        case OfficeError():  # its text explains it, such as a full disk
+            status, text = 503, str(error)
+        case _:  # a mistake of the site, whose text stays hidden
+            status, text = 500, say("This site has a fault; its log says more.")
     if request.url.path.startswith("/api"):
         more = {"status_code": status, "detail": text} if status == HTTP_400_BAD_REQUEST else {}
         answer = {"error": text, **more}
@@ -145,21 +155,6 @@ def _error(request: Request[Any, Any, Any], error: HTTPException) -> Response[An
         text = later("There is no page with this address.")
     title = TITLES.get(status, later("This did not work"))
     return html(message_page(Site(request.app.state.community), say(title), say(text)), status)
-
-
-def _office_error(request: Request[Any, Any, Any], error: OfficeError) -> Response[Any]:
-    """Returns an error that its text explains, such as a full disk."""
-    return _error(request, HTTPException(str(error), status_code=503))
-
-
-def _not_admitted(request: Request[Any, Any, Any], error: NotAdmitted) -> Response[Any]:
-    office: Office = request.app.state.access
-    return office.refusal(error)
-
-
-def _fault(request: Request[Any, Any, Any], error: Exception) -> Response[Any]:
-    """Hides the text of an error that is a mistake of the site."""
-    return _error(request, HTTPException(say("This site has a fault; its log says more.")))
 
 
 def _print_failure(task: asyncio.Task[None]) -> None:
@@ -172,7 +167,7 @@ async def _print_exception(error: Exception, scope: Any) -> None:
 
     An error that its text explains gets one line, and a refusal gets none.
     """
-    if isinstance(error, OfficeError):
+    if isinstance(error, OfficeError) and not isinstance(error, NotAdmitted):
         print(f"office: {error}", file=sys.stderr, flush=True)
     elif not isinstance(error, HTTPException | NotAdmitted):
         traceback.print_exception(error)
@@ -268,12 +263,7 @@ def pages(
         },
         middleware=[FreshReads(reader).waiting],
         before_request=_before,
-        exception_handlers={
-            NotAdmitted: _not_admitted,
-            OfficeError: _office_error,
-            HTTPException: _error,
-            Exception: _fault,
-        },
+        exception_handlers={HTTPException: _error, Exception: _error},
         after_exception=[_print_exception],
         logging_config=None,
         lifespan=[running],

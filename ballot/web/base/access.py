@@ -3,13 +3,14 @@
 `check_access` runs before every route of the site. Below `/office`, it lets only officers through,
 and to the path of a vote only the officers of this vote. So a new route needs no check of its own.
 It gets the dependency `officer`, and with the path of a vote also `visit`. A route that everybody
-may open says so with the option `needs_officer=False`.
+may open says so with the option `needs_officer=False`. With `looks=True`, the check also asks for
+the ballots of the members, and `visit.look` returns this answer instead of asking again.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, TypeAlias
 from urllib.parse import urlsplit
 
@@ -32,7 +33,9 @@ from ballot.office.actions import (
     VoteState,
 )
 from ballot.office.clock import now_ms
-from ballot.office.database import OfficeError, OfficeStore, StoredVote
+from ballot.office.database import Member, OfficeError, OfficeStore, StoredVote
+from ballot.office.member_changes import MemberChanges
+from ballot.office.sealing import check_versions
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.responses import go
 
@@ -71,11 +74,16 @@ class NotSignedIn(HTTPException):
     status_code = 401
 
 
-class NotAdmitted(Exception):
+class NotAdmitted(OfficeError):
     """An officer does not get a vote now. The page may show only its title, and the `reason`."""
 
     def __init__(self, officer: SignedInOfficer, vote: StoredVote, reason: OfficeError) -> None:
+        super().__init__(str(reason))
         self.officer, self.vote, self.reason = officer, vote, reason
+
+
+Look: TypeAlias = tuple[VoteState, Sequence[Member]]
+"""What the writers say of a vote, and its members as they are now."""
 
 
 class OfficeAccess:
@@ -108,7 +116,7 @@ class OfficeAccess:
         return Elections(self.reader.folders, token=token, sites=self.sites.values())
 
     def vote(self, key: str) -> StoredVote:
-        """Reads a vote again that `vote_for` has given out. Raises NotFoundException."""
+        """Reads a vote again that `admitted` has given out. Raises NotFoundException."""
         vote = self.store.vote(key)
         if vote is None:
             text = later("The officers of {community} have no vote {key}.")
@@ -122,30 +130,49 @@ class OfficeAccess:
         async with self.elections(officer.token) as elections:
             return await OfficerActions(elections, vote).look()
 
-    async def vote_for(self, officer: SignedInOfficer, key: str) -> StoredVote:
+    async def can_read(self, kind: str) -> bool:
+        """Returns whether all nodes and sites that answer know a kind of event."""
+        async with self.elections(self.token) as cluster:
+            try:
+                await check_versions(cluster, kind)
+            except OfficeError:
+                return False
+        return True
+
+    async def look(self, officer: SignedInOfficer, vote: StoredVote) -> Look:
+        """Like `ask`, with the members and their ballots."""
+        async with self.elections(officer.token) as elections:
+            actions = OfficerActions(elections, vote, self.can_read)
+            return await MemberChanges(self.store, actions, vote).look()
+
+    async def catch_up(self, vote: StoredVote) -> None:
+        """Brings the store up to date before an officer gets a sealed vote."""
+
+    async def admitted(
+        self, officer: SignedInOfficer, key: str, *, looks: bool = False
+    ) -> tuple[StoredVote, Look | None]:
         """Returns a vote if this is one of its officers now. No route gets a vote in another way.
 
-        Each question of a sealed vote is asked. Raises NotFoundException, and OfficeError, also if
-        one of them does not answer.
+        Each question of a sealed vote is asked; with `looks`, by `look`, whose answer is returned.
+        Raises NotFoundException, and NotAdmitted, also if a question does not answer.
         """
-        vote = self.vote(key)
+        vote, look = self.vote(key), None
         if not officer.sees(vote):
             raise NotFoundException(say("You are a guest of this site, for another vote."))
         if not vote.sealed:
-            return vote
+            return vote, None
         try:
-            await self.ask(officer, vote)
+            if looks and self.reader.folders:
+                look = await self.look(officer, vote)
+            else:
+                await self.ask(officer, vote)
         except Missing:
             if not officer.was_sealed_in(vote):
-                raise NoOfficer(say(NO_OFFICER)) from None
-        return self.vote(key)  # as it is after the wait
-
-    async def admitted(self, officer: SignedInOfficer, key: str) -> StoredVote:
-        """Returns a vote for one of its officers. Raises NotAdmitted, and NotFoundException."""
-        try:
-            return await self.vote_for(officer, key)
+                raise NotAdmitted(officer, vote, NoOfficer(say(NO_OFFICER))) from None
         except OfficeError as error:
-            raise NotAdmitted(officer, self.vote(key), error) from None
+            raise NotAdmitted(officer, vote, error) from None
+        await self.catch_up(vote)
+        return self.vote(key), look  # as it is after the wait
 
 
 async def check_access(request: Request[Any, Any, Any]) -> None:
@@ -153,15 +180,15 @@ async def check_access(request: Request[Any, Any, Any]) -> None:
 
     Raises what `signed_in` and `OfficeAccess.admitted` raise.
     """
-    is_office = request.scope["path_template"].startswith("/office")
-    if not is_office or not request.route_handler.opt.get("needs_officer", True):
+    is_office, opt = request.scope["path_template"].startswith("/office"), request.route_handler.opt
+    if not is_office or not opt.get("needs_officer", True):
         return
     office: OfficeAccess = request.app.state.access
     # This comes first: nobody else learns which votes there are.
     request.scope["user"] = officer = await signed_in(request, office)
     if "facility" in (parts := request.path_params):
         key = f"{parts['facility']}/{parts['id']}"
-        request.scope["auth"] = await office.admitted(officer, key)
+        request.scope["auth"] = await office.admitted(officer, key, looks=opt.get("looks", False))
 
 
 async def checked_officer(request: Request[SignedInOfficer, Any, Any]) -> SignedInOfficer:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from functools import cached_property
 from typing import Any
@@ -15,16 +15,14 @@ from ballot.client import Elections, new_id
 from ballot.cluster.node import link_sites
 from ballot.election.messages import BackupMade, ReportDownload
 from ballot.i18n.language import language
-from ballot.office.actions import NoOfficer, OfficerActions, VoteState
+from ballot.office.actions import NoOfficer, OfficerActions
 from ballot.office.background import VoteWatcher, run_office
-from ballot.office.database import Member, OfficeError, OfficeStore, StoredVote
+from ballot.office.database import OfficeError, OfficeStore, StoredVote
 from ballot.office.mail.link_again import link_requests
 from ballot.office.mail.smtp import MailSender, MailServer
-from ballot.office.member_changes import MemberChanges
 from ballot.office.paper_ballots import EnteredBoxes
-from ballot.office.sealing import check_versions
 from ballot.report.html import Site
-from ballot.web.base.access import NotAdmitted, OfficeAccess, SignedInOfficer
+from ballot.web.base.access import Look, OfficeAccess, SignedInOfficer
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.responses import NO_CACHE, go, html
 from ballot.web.office import TEMPLATES
@@ -76,33 +74,11 @@ class Office(OfficeAccess):
         """Keeps the store as current as the writers. Raises OfficeError if there is no store."""
         return VoteWatcher(self.store, next(iter(self.urls), ""), language(self.language))
 
-    async def vote_for(self, officer: SignedInOfficer, key: str) -> StoredVote:
-        """Also brings the store up to date, which says who has voted and what has ended."""
-        if (vote := await super().vote_for(officer, key)).sealed:
-            questions = filter(None, map(self.reader.known, vote.sealed))
-            async with self.elections(self.token) as cluster:
-                await self.watcher.catch_up(cluster, key, [k.figures.version for k in questions])
-        return self.vote(key)
-
-    async def can_read(self, kind: str) -> bool:
-        """Returns whether all nodes and sites that answer know a kind of event."""
+    async def catch_up(self, vote: StoredVote) -> None:
+        """Brings the store up to date, which says who has voted and what has ended."""
+        versions = [k.figures.version for k in filter(None, map(self.reader.known, vote.sealed))]
         async with self.elections(self.token) as cluster:
-            try:
-                await check_versions(cluster, kind)
-            except OfficeError:
-                return False
-        return True
-
-    def refusal(self, error: NotAdmitted) -> Response[str]:
-        """Returns the page that says why an officer does not get a vote."""
-        is_out = isinstance(error.reason, NoOfficer)
-        return Visit(self, error.officer, error.vote).page(
-            "office_message.html",
-            status=403 if is_out else 503,
-            text=str(error.reason),
-            is_missing=False,
-            is_out=is_out,
-        )
+            await self.watcher.catch_up(cluster, vote.key, versions)
 
     def page(self, template: str, *, status: int = 200, **values: object) -> Response[str]:
         """Returns a page that no browser and no proxy keeps."""
@@ -113,8 +89,11 @@ class Office(OfficeAccess):
 class Visit:
     """An officer on a page about one vote. Routes get it as the dependency `visit`."""
 
-    def __init__(self, office: Office, officer: SignedInOfficer, vote: StoredVote) -> None:
+    def __init__(
+        self, office: Office, officer: SignedInOfficer, vote: StoredVote, look: Look | None = None
+    ) -> None:
         self.office, self.store, self.officer, self.vote = office, office.store, officer, vote
+        self._look = look
 
     def renewed(self) -> Visit:
         """Returns the same with the vote as it is now. Raises NotFoundException."""
@@ -126,10 +105,9 @@ class Visit:
         async with self.office.elections(self.officer.token) as elections:
             yield OfficerActions(elections, self.vote, self.office.can_read)
 
-    async def look(self) -> tuple[VoteState, Sequence[Member]]:
+    async def look(self) -> Look:
         """Returns what the writers say, and the members as they are now. Raises OfficeError."""
-        async with self.actions() as actions:
-            return await MemberChanges(self.store, actions, self.vote).look()
+        return self._look or await self.office.look(self.officer, self.vote)
 
     async def report_download(self, members: int, *, locked: bool = False) -> None:
         """Records that the officer gets the links of members. Raises OfficeError.
@@ -149,11 +127,16 @@ class Visit:
         values = {"title": vote.paper.title or vote.key, **values}
         return self.office.page(template, status=status, officer=name, vote=vote, **values)
 
+    def trouble(self, error: OfficeError, status: int = 503, **values: object) -> Response[str]:
+        """Returns the page that says why the officer does not get the vote."""
+        values = {"is_out": isinstance(error, NoOfficer), "is_missing": False, **values}
+        return self.page("office_message.html", status=status, text=str(error), **values)
+
     def go(self, page: str = "") -> Redirect:
         """Sends the browser to the page of the vote, or to one below it, such as `/members`."""
         return go(f"/office/{self.vote.key}{page}")
 
 
-async def checked_visit(request: Request[SignedInOfficer, StoredVote, Any]) -> Visit:
+async def checked_visit(request: Request[SignedInOfficer, Any, Any]) -> Visit:
     """The dependency `visit`: whom `check_access` has let through, and to which vote."""
-    return Visit(request.app.state.access, request.user, request.auth)
+    return Visit(request.app.state.access, request.user, *request.auth)

@@ -194,7 +194,7 @@ async def office_form(
     is_usual = reads == (office.language or "en")
     draft = DraftForm(title=title, secret="1", language=office.language if is_usual else reads)
     try:
-        copied = await office.vote_for(officer, form.copy)
+        copied, _ = await office.admitted(officer, form.copy)
     except NotFoundException:
         copied = None
     except OfficeError as error:

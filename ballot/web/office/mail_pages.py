@@ -306,7 +306,7 @@ async def _outbox(
 async def _problem(office: Office, officer: SignedInOfficer, vote: StoredVote) -> str:
     """Says why an officer cannot see the mails of a vote now."""
     try:
-        await office.vote_for(officer, vote.key)
+        await office.admitted(officer, vote.key)
     except NotFoundException as error:  # somebody has just deleted it
         return error.detail
     except OfficeError as error:
@@ -343,7 +343,7 @@ async def outbox_with_links(
     office: NamedDependency[Office], officer: CheckedOfficer, form: NamedDependency[OutboxForm]
 ) -> Response[Any]:
     """The mails of one vote with their links. Its history says who has got them."""
-    vote = await office.admitted(officer, form.key)
+    vote, _ = await office.admitted(officer, form.key)
     members = {n for mail in office.store.mails(vote.key) for n in (mail.member, *mail.also) if n}
     await Visit(office, officer, vote).report_download(len(members))
     return await _outbox(office, officer, vote.key, shows_codes=True)

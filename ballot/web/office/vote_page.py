@@ -20,7 +20,7 @@ from ballot.election.messages import CountSlips, SkipCommunity
 from ballot.election.quorum import quorum_number
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import listing, when, whole_number
-from ballot.office.actions import LOOK_AGAIN, NOT_CLOSED, Missing, NoOfficer, VoteState
+from ballot.office.actions import LOOK_AGAIN, NOT_CLOSED, Missing, VoteState
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.mail.to_officers import told
@@ -246,17 +246,11 @@ async def _show(visit: Visit, counts: Counts, problem: str = "") -> Response[Any
         return await _sealed(visit, counts, problem)
     except OfficeError as error:
         has_ballots = any(member.voted_at for member in visit.store.members(visit.vote.key))
-        return visit.page(
-            "office_message.html",
-            status=503,
-            text=str(error),
-            problem=problem,
-            is_out=isinstance(error, NoOfficer),
-            is_missing=isinstance(error, Missing) and not has_ballots,  # else they are lost
-        )
+        is_missing = isinstance(error, Missing) and not has_ballots  # else they are lost
+        return visit.trouble(error, problem=problem, is_missing=is_missing)
 
 
-@get(VOTE_PATH, include_in_schema=False)
+@get(VOTE_PATH, include_in_schema=False, looks=True)
 async def vote_page(
     visit: NamedDependency[Visit], counts: NamedDependency[Counts], read: FromQuery[str] = ""
 ) -> Response[Any]:
