@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -24,10 +25,17 @@ from ballot.web.base import jobs
 from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
 from ballot.web.base.in_job import JobEnded, JobError, JobKind
-from ballot.web.base.jobs import Arguments, CountError
+from ballot.web.base.jobs import Arguments, CountError, SharedWork
 
 BROKEN_SECONDS = 600.0
 """How long the finding of an audit stands. After that, `ballot recover` can have mended the log."""
+QUIET_SECONDS = 5.0
+"""While a log has changed within this time, its vote is not stuck, and readers cause no audit."""
+PAGE_SECONDS_MAX = 1.5
+"""How long a page waits for an audit. It continues, and a later page shows its finding."""
+AGAIN_SECONDS = 60.0
+"""An audit that got no log is repeated about so often, while somebody asks."""
+KEPT_MAX = 1_000
 
 T = TypeVar("T")
 
@@ -106,3 +114,34 @@ def _note_audit(known: KnownElection, version: int, broken: Broken | None) -> No
 async def audited(reader: ClusterReader, known: KnownElection) -> Audited:
     """Returns the state of an election, if the own copy passes the audit. Raises CountError."""
     return await run_nearest(reader, known, state_of_log, only_own=True)
+
+
+class Audits:
+    """Audits each state of a log at most once, in another process.
+
+    A site audits the log when it has work to do with it. But a vote can wait for two other
+    communities, which have stopped after their audit. So each site audits for its readers, too.
+    """
+
+    def __init__(self, reader: ClusterReader) -> None:
+        self._reader = reader
+        self._done = SharedWork[bool](at_once=1, most=KEPT_MAX, bytes_max=KEPT_MAX, size=int)
+
+    async def broken(self, known: KnownElection) -> Broken | None:
+        """Returns the rule that the own copy of a log breaks, None if the site knows of none."""
+        figures, now = known.figures, time.monotonic()
+        state = known.key, figures.version, now // AGAIN_SECONDS
+        is_readable = known.has_result or (
+            bool(known.sealed.holders) and figures.status in ("sealed", "opening")
+        )
+        is_quiet = now - known.version_at >= QUIET_SECONDS
+        is_new = known.audited_version < figures.version
+        if is_readable and is_quiet and is_new:
+            with suppress(CountError, TimeoutError):
+                await self._done.get(state, lambda: self._audit(known), PAGE_SECONDS_MAX)
+        return known.broken
+
+    async def _audit(self, known: KnownElection) -> bool:
+        with suppress(CountError):  # `known` gets the finding
+            await audited(self._reader, known)
+        return True

@@ -27,7 +27,7 @@ class ExactResults(Exports):
         """Admits officers to everything."""
 
     async def result(self, known: KnownElection) -> tuple[Result, int | None]:
-        """Returns the whole result, and how many could vote. Raises what `result_of` raises."""
+        """Returns the whole result, and how many could vote. Raises NoResult and CountError."""
         public = await self._result(known)
         if has_public_figures(known.sealed):
             return public.result, public.eligible

@@ -38,7 +38,7 @@ from ballot.web.map.map_state import MapState
 from ballot.web.map.watcher import Maps, state_of
 from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import Histories
-from ballot.web.results.counts import Counts, closed, result_of
+from ballot.web.results.counts import Counts, closed
 from ballot.web.results.exports import Exports
 from ballot.web.results.other_sites import OtherSites
 
@@ -72,6 +72,12 @@ def problems(*statuses: int) -> dict[int, ResponseSpec]:
     }
 
 
+def of_election(path: str, summary: str, *statuses: int, media_type: str | None = None) -> get:
+    """Decorates a route below an election. `statuses` are its errors beside 404 and 503."""
+    errors = problems(404, 503, *statuses)
+    return get(f"{ELECTION}{path}", summary=summary, media_type=media_type, responses=errors)
+
+
 @get("/api/community", summary="The community of this site")
 async def api_community(signer: NamedDependency[Signer]) -> Community:
     """Returns the public key with which it signs its counts."""
@@ -89,7 +95,7 @@ async def api_elections(reader: NamedDependency[ClusterReader], after: After = "
     return ElectionList(reader.community, shown, shown[-1].key if more else None)
 
 
-@get(ELECTION, summary="One election", responses=problems(404, 503))
+@of_election("", "One election")
 async def api_election(
     reader: NamedDependency[ClusterReader],
     counts: NamedDependency[Counts],
@@ -103,7 +109,7 @@ async def api_election(
 # ------------------------------------------------------------ results
 
 
-@get(f"{ELECTION}/results", summary="The result of an election", responses=problems(404, 409, 503))
+@of_election("/results", "The result of an election", 409)
 async def api_results(
     counts: NamedDependency[Counts], known: NamedDependency[KnownElection]
 ) -> Response[ElectionResult]:
@@ -112,7 +118,7 @@ async def api_results(
     So it is if the log breaks a rule. The error then has `broken`, as the election has it.
     """
     try:
-        result = await result_of(counts, known)
+        result = await counts.result(closed(known))
     except LogIsBroken as error:
         problem: Any = {"error": error.detail, "broken": error.broken}
         return Response(problem, status_code=error.status_code)
@@ -121,12 +127,7 @@ async def api_results(
     return Response(answer, media_type=MediaType.JSON, headers={"etag": f'"{tag}"'})
 
 
-@get(
-    f"{ELECTION}/results.csv",
-    summary="The result as a table",
-    media_type="text/csv",
-    responses=problems(403, 404, 409, 503),
-)
+@of_election("/results.csv", "The result as a table", 403, 409, media_type="text/csv")
 async def api_results_csv(
     exports: NamedDependency[Exports], known: NamedDependency[KnownElection]
 ) -> Response[str]:
@@ -134,11 +135,12 @@ async def api_results_csv(
     return download(await exports.table(known), f"{known.key}.csv", "text/csv")
 
 
-@get(
-    f"{ELECTION}/export.zip",
-    summary="The ballots and the signed counts of an election",
+@of_election(
+    "/export.zip",
+    "The ballots and the signed counts of an election",
+    403,
+    409,
     media_type="application/zip",
-    responses=problems(403, 404, 409, 503),
 )
 async def api_export(
     others: NamedDependency[OtherSites],
@@ -153,12 +155,7 @@ async def api_export(
 # ------------------------------------------------------------ ballots and figures
 
 
-@get(
-    f"{ELECTION}/ballots.csv",
-    summary="All ballots as a table",
-    media_type="text/csv",
-    responses=problems(403, 404, 409, 503),
-)
+@of_election("/ballots.csv", "All ballots as a table", 403, 409, media_type="text/csv")
 async def api_ballots_csv(
     exports: NamedDependency[Exports], known: NamedDependency[KnownElection]
 ) -> Response[str]:
@@ -167,12 +164,7 @@ async def api_ballots_csv(
     return download(content, f"{known.key}-ballots.csv", "text/csv")
 
 
-@get(
-    f"{ELECTION}/ballots.blt",
-    summary="All ranked ballots as BLT",
-    media_type="text/plain",
-    responses=problems(403, 404, 409, 503),
-)
+@of_election("/ballots.blt", "All ranked ballots as BLT", 403, 409, media_type="text/plain")
 async def api_ballots_blt(
     exports: NamedDependency[Exports], known: NamedDependency[KnownElection]
 ) -> Response[str]:
@@ -187,9 +179,7 @@ async def api_ballots_blt(
     return download(content, f"{known.key}-ballots.blt", "text/plain")
 
 
-@get(
-    f"{ELECTION}/figures", summary="The figures that plug-ins compute", responses=problems(404, 503)
-)
+@of_election("/figures", "The figures that plug-ins compute")
 async def api_figures(
     reader: NamedDependency[ClusterReader], known: NamedDependency[KnownElection]
 ) -> FigureNames:
@@ -204,11 +194,7 @@ async def _names(reader: ClusterReader, known: KnownElection) -> list[str]:
     return [str(name) for name in answer.value or ()]
 
 
-@get(
-    f"{ELECTION}/figures/{{name:str}}",
-    summary="One figure of a plug-in",
-    responses=problems(403, 404, 409, 503),
-)
+@of_election("/figures/{name:str}", "One figure of a plug-in", 403, 409)
 async def api_figure(
     reader: NamedDependency[ClusterReader],
     known: NamedDependency[KnownElection],
@@ -233,15 +219,13 @@ async def api_figure(
 # ------------------------------------------------------------ what happens
 
 
-@get(f"{ELECTION}/map", summary="The copies of an election", responses=problems(404, 503))
+@of_election("/map", "The copies of an election")
 async def api_map(maps: NamedDependency[Maps], known: NamedDependency[KnownElection]) -> MapState:
     """Returns all nodes, and which of them have copies. Numbers are null while voting is open."""
     return state_of(await maps.find(known))
 
 
-@get(
-    f"{ELECTION}/history", summary="What has happened to an election", responses=problems(404, 503)
-)
+@of_election("/history", "What has happened to an election")
 async def api_history(
     reader: NamedDependency[ClusterReader],
     histories: NamedDependency[Histories],
@@ -259,11 +243,8 @@ async def api_history(
     return ElectionHistory(key, changes)
 
 
-@get(
-    f"{ELECTION}/events",
-    summary="What happens to an election, as server-sent events",
-    media_type="text/event-stream",
-    responses=problems(404, 503),
+@of_election(
+    "/events", "What happens to an election, as server-sent events", media_type="text/event-stream"
 )
 async def api_follow(
     request: Request[Any, Any, Any],

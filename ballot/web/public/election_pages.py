@@ -39,7 +39,7 @@ class Listed(msgspec.Struct, frozen=True):
     @property
     def url(self) -> str:
         """The address of its page."""
-        return address(url(self.info.key))
+        return address(f"/elections/{self.info.key}")  # keys need no escapes
 
     @property
     def turnout(self) -> str:
@@ -110,11 +110,6 @@ def election_page(
         copy=copy_sentence(site.community, details.copy),
         history=history,
     )
-
-
-def url(key: str) -> str:
-    """Returns the path of an election's page. Keys need no escapes."""
-    return f"/elections/{key}"
 
 
 def turnout_text(turnout: Turnout | None) -> str:

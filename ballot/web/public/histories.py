@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
+import msgspec
+
 from ballot.election.history import Change
 from ballot.election.messages import Definition
 from ballot.report.history import Line, history_lines, merged_lines, sentence
@@ -67,10 +69,9 @@ class Topic:
         before = {question: len(changes) for question, changes in self._changes.items()}
         for question, changes in zip(self.questions, found, strict=True):
             old = self._changes[question]
-            same = [change.id for change in changes[: len(old)]] == [each.id for each in old]
-            if same:
+            if _begins(changes, old):
                 old += changes[len(old) :]
-            elif not _is_late(changes, old):  # `ballot recover` went on with an earlier log
+            elif not _begins(old, changes):  # not just late: `ballot recover` took an earlier log
                 self._changes[question] = changes
                 before = {}
         if not before:
@@ -106,24 +107,14 @@ class Topic:
     def _public(self, question: str, change: Change) -> HistoryChange:
         known = self._reader.known(question)
         zone = known.definition.time_zone if known and known.definition else ""
-        return HistoryChange(
-            election=question,
-            number=change.number,
-            id=change.id,
-            at=change.at // 1000,
-            kind=change.kind,
-            text=sentence(change, zone or ""),
-            by=change.by,
-            members=change.members,
-            closes=change.closes // 1000,
-            reason=change.reason,
-            mail=change.mail,
-            own_text=change.own_text,
-            new_codes=change.new_codes,
-            repeated=change.repeated,
-            box=change.box,
-            marked=dict(change.marked),
-        )
+        fields = msgspec.structs.asdict(change) | {
+            "election": question,
+            "text": sentence(change, zone or ""),
+            "at": change.at // 1000,
+            "closes": change.closes // 1000,
+            "marked": dict(change.marked),
+        }
+        return HistoryChange(**{name: fields[name] for name in HistoryChange.__struct_fields__})
 
     def _events(self, after: Mapping[str, int]) -> Iterator[bytes]:
         return (event(id, "change", change) for id, change in self._ordered(after))
@@ -150,9 +141,9 @@ class Topic:
         return self._restart() if after is None else b"".join(self._events(after))
 
 
-def _is_late(changes: Sequence[Change], known: Sequence[Change]) -> bool:
-    """Returns whether a copy has only not read the last changes yet."""
-    return [each.id for each in changes] == [each.id for each in known[: len(changes)]]
+def _begins(changes: Sequence[Change], first: Sequence[Change]) -> bool:
+    """Returns whether a history begins with these changes."""
+    return [each.id for each in changes[: len(first)]] == [each.id for each in first]
 
 
 class Histories:

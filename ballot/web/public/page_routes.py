@@ -35,7 +35,7 @@ from ballot.web.public.election_pages import (
     election_page,
     elections_page,
 )
-from ballot.web.results.counts import Counts, StillCounting, closed, result_of
+from ballot.web.results.counts import Counts, StillCounting, closed
 from ballot.web.results.other_sites import OtherSites
 
 
@@ -194,7 +194,7 @@ async def _framed(reader: ClusterReader, counts: Counts, key: str) -> Framed:
     known = await find(reader, *key.split("/"))
     title, stage = known.sealed.title, known.stage()
     try:
-        pages = await counts.pages(known, await result_of(counts, known))
+        pages = await counts.pages(known, await counts.result(closed(known)))
     except HTTPException as error:
         stage = known.stage(is_counted=not isinstance(error, StillCounting))
         return Framed(title, say(stage.status), "" if stage.is_open else say(error.detail))

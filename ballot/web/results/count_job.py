@@ -12,9 +12,7 @@ from msgspec.structs import replace
 
 from ballot.election.candidates import present
 from ballot.election.counting.result import Result, with_phrases
-from ballot.election.messages import (
-    Definition,
-)
+from ballot.election.messages import Definition
 from ballot.election.rules import ballots_counted
 from ballot.election.state import Opening, Status
 from ballot.files.export.voter_lines import encode_voters, voter_lines
@@ -35,6 +33,8 @@ from ballot.web.base.in_job import JobError
 
 DIFFERENT_MAX = 100_000
 """Different ballots that a site passes on. More need `ballot export`."""
+_RESULT = b',"result":'
+"""In an answer of the API, the result follows all fields of a `SignedCount`."""
 
 
 class ResultPages(msgspec.Struct, frozen=True):
@@ -60,7 +60,7 @@ class ResultPages(msgspec.Struct, frozen=True):
 class Counted(msgspec.Struct, frozen=True):
     """The public result, and how it was counted. The site gets no other figures from a count.
 
-    - result, digest: as JSON, and the hash of these bytes
+    - answer: that of the API, as JSON. `digest` is the hash of the result in it
     - table: the file results.csv. By share, there is none
     - eligible: how many people could vote, if there is a list
     - notes: those of the result, with the phrases that JSON lacks
@@ -69,7 +69,7 @@ class Counted(msgspec.Struct, frozen=True):
 
     count: api_types.Count
     winners: tuple[str, ...]
-    result: bytes
+    answer: bytes
     digest: str
     pages: ResultPages
     basis: api_types.Basis | UnsetType = UNSET
@@ -80,9 +80,20 @@ class Counted(msgspec.Struct, frozen=True):
     status: Status = "closed"
     opening: Opening | None = None
 
+    @property
+    def result(self) -> PublicResult:
+        """The result in `answer`. Reading a large one takes seconds."""
+        return with_phrases(msgspec.json.decode(self.answer, type=PublicAnswer).result, self.notes)
+
+    def with_count(self, signed: SignedCount) -> Counted:
+        """Returns the same result with a signed count. It decodes nothing: that could take long."""
+        result = memoryview(self.answer)[self.answer.index(_RESULT) :]
+        answer = msgspec.json.encode(signed)[:-1] + result
+        return replace(self, count=signed.count, basis=signed.basis, answer=answer)
+
 
 class PublicAnswer(SignedCount, frozen=True, kw_only=True):
-    """The `api_types.ElectionResult` of a site, which it has made from a `Counted`."""
+    """The `api_types.ElectionResult` of a site: see `Counted.answer`."""
 
     result: PublicResult
 
@@ -132,13 +143,13 @@ def counted(
     Voting closed at `closed_at`, and `eligible` people could vote, if these are known.
     """
     shown = public_result(definition, result)
-    encoded = msgspec.json.encode(shown)
+    encoded, head = msgspec.json.encode(shown), SignedCount(key, status, count)
     return Counted(
         count=count,
         winners=shown.winners,
-        result=encoded,
+        answer=b"%b%b%b}" % (msgspec.json.encode(head)[:-1], _RESULT, encoded),
         digest=sha256(encoded).hexdigest(),
-        pages=_pages(SignedCount(key, status, count), definition, shown, closed_at, eligible),
+        pages=_pages(head, definition, shown, closed_at, eligible),
         is_tied=bool(shown.undecided),
         table=result_csv(definition, shown).encode() if has_public_figures(definition) else b"",
         eligible=eligible,

@@ -10,22 +10,18 @@ from math import inf
 
 import msgspec
 from litestar.exceptions import HTTPException
-from msgspec import UNSET, UnsetType
 
-from ballot.election.counting.result import with_phrases
 from ballot.election.state import Status
 from ballot.i18n.language import current, language, say, use
 from ballot.office.communities import other_key
 from ballot.report.names import with_usual_answers
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import headline, result_status
-from ballot.report.shares import PublicResult
 from ballot.report.stages import AFTER_CLOSE, STAGES
-from ballot.web.audit.findings import Audits
-from ballot.web.audit.log_jobs import run_nearest
+from ballot.web.audit.log_jobs import Audits, run_nearest
 from ballot.web.audit.signatures import SignedCount, Signer
 from ballot.web.base import jobs
-from ballot.web.base.api_types import Basis, Broken, Count
+from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own
 from ballot.web.base.fresh import page_timeout
 from ballot.web.base.in_job import JobError
@@ -63,34 +59,10 @@ class StillCounting(CountError):
         super().__init__(say("The ballots are being counted; try again in a minute."))
 
 
-class Published(msgspec.Struct, frozen=True):
-    """A result as readers get it, with the signature of this community.
-
-    `answer` is that of the API, and `digest` the hash of the result in it. `status` is that of the
-    election when it was counted.
-    """
-
-    count: Count
-    status: Status
-    answer: bytes
-    digest: str
-    pages: ResultPages
-    basis: Basis | UnsetType = UNSET
-    table: bytes = b""
-    eligible: int | None = None
-    notes: tuple[str, ...] = ()
-    """Those of the result, with the phrases that JSON lacks."""
-
-    @property
-    def result(self) -> PublicResult:
-        """The result in `answer`. Reading a large one takes seconds."""
-        return with_phrases(msgspec.json.decode(self.answer, type=PublicAnswer).result, self.notes)
-
-
 class _KeptResult(msgspec.Struct, frozen=True):
     """A result. `ballots` and `status` are what the site had read when it began to count."""
 
-    result: Published
+    result: Counted
     at: float
     ballots: tuple[int, ...]
     status: Status
@@ -104,8 +76,8 @@ class _KeptResult(msgspec.Struct, frozen=True):
 class _Won(msgspec.Struct, frozen=True):
     """The winners with these ballots. None if they could not be counted.
 
-    `headline` is for this `status` of the election, in the language of the site. A small `result`
-    is here as JSON, for others.
+    `headline` is for this `status` of the election, in the language of the site. A small `answer`
+    of the API is here, for others.
     """
 
     ballots: tuple[int, ...]
@@ -113,7 +85,7 @@ class _Won(msgspec.Struct, frozen=True):
     status: Status = "absent"
     headline: str = ""
     is_tied: bool = False
-    result: bytes = b""
+    answer: bytes = b""
     eligible: int | None = None
 
 
@@ -139,7 +111,7 @@ class Counts:
         self._won: dict[str, _Won] = {}
         self._ahead: asyncio.Task[None] | None = None
 
-    async def result(self, known: KnownElection) -> Published:
+    async def result(self, known: KnownElection) -> Counted:
         """Returns the result of a closed election. Raises CountError."""
         kept = self._counts.result(_round(known))
         if kept is not None and known.broken is None and await self._is_current(known, kept):
@@ -155,7 +127,7 @@ class Counts:
                 return kept.result  # such as that before an officer declared it final
             raise StillCounting from None
 
-    async def pages(self, known: KnownElection, published: Published) -> ResultPages:
+    async def pages(self, known: KnownElection, published: Counted) -> ResultPages:
         """Returns the pages of a result in the language of the reader.
 
         If that takes too long, they are in the language of the site, and the next reader gets them.
@@ -192,9 +164,9 @@ class Counts:
         if won.status == status and current().code == self._language.code:
             return won.headline
         shown, words = with_usual_answers(known.present), result_status(status)
-        if not won.result:
+        if not won.answer:
             return headline(shown, winners, words, is_tied=won.is_tied)
-        result = msgspec.json.decode(won.result, type=PublicResult)
+        result = msgspec.json.decode(won.answer, type=PublicAnswer).result
         return headline_with_reason(shown, result, words, won.eligible)
 
     def is_counted(self, known: KnownElection) -> bool:
@@ -288,27 +260,14 @@ class Counts:
             status,
             counted.pages.headline,
             counted.is_tied,
-            counted.result if len(counted.result) <= SMALL_BYTES_MAX else b"",
+            counted.answer if len(counted.answer) <= SMALL_BYTES_MAX else b"",
             counted.eligible,
         )
         signed = SignedCount(known.key, status, counted.count, counted.basis)
         wait = self._seconds_to_wait(known, counted)
         if self._is_own(counted.count.node) and not (wait or self._has_new_key(known)):
             signed = self._signer.sign(signed)
-        # This is an `api_types.ElectionResult`. The site never decodes a result: it can be large.
-        head = msgspec.json.encode(signed)[:-1]
-        answer = b'%b,"result":%b}' % (head, counted.result)
-        result = Published(
-            signed.count,
-            status,
-            answer,
-            counted.digest,
-            counted.pages,
-            signed.basis,
-            counted.table,
-            counted.eligible,
-            counted.notes,
-        )
+        result = counted.with_count(signed)
         return _KeptResult(result, time.monotonic(), ballots, was, time.monotonic() + (wait or inf))
 
 
@@ -344,8 +303,3 @@ def closed(known: KnownElection) -> KnownElection:
             STAGES["opening"].public if known.figures.status == "opening" else AFTER_CLOSE
         )
     return known
-
-
-async def result_of(counts: Counts, known: KnownElection) -> Published:
-    """Returns the result of an election. Raises NoResult and CountError."""
-    return await counts.result(closed(known))

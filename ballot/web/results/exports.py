@@ -11,7 +11,8 @@ from ballot.web.audit.log_jobs import run_nearest
 from ballot.web.audit.signatures import SignedCount, signatures_fit
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import SharedWork
-from ballot.web.results.counts import Counts, Published, result_of
+from ballot.web.results.count_job import Counted
+from ballot.web.results.counts import Counts, closed
 from ballot.web.results.export_job import BallotFile, ballot_file
 from ballot.web.results.other_sites import OtherSites
 
@@ -36,13 +37,13 @@ class Exports:
         known.check_figures()
 
     async def table(self, known: KnownElection) -> bytes:
-        """Returns the file results.csv. Raises what `admit` and `result_of` raise."""
+        """Returns the file results.csv. Raises NoResult, CountError, and what `admit` raises."""
         return (await self._result(known)).table
 
     async def file(
         self, known: KnownElection, file: BallotFile, others: OtherSites | None = None
     ) -> bytes:
-        """Returns a file with the ballots. Raises what `admit` and `result_of` raise.
+        """Returns a file with the ballots. Raises NoResult, CountError, and what `admit` raises.
 
         An export contains the counts of this site and of the `others`.
         """
@@ -56,13 +57,13 @@ class Exports:
             wanted, lambda: run_nearest(self._reader, known, ballot_file, *asked, kind="files")
         )
 
-    async def _result(self, known: KnownElection) -> Published:
+    async def _result(self, known: KnownElection) -> Counted:
         self.admit(known)
-        return await result_of(self._counts, known)
+        return await self._counts.result(closed(known))
 
 
 def signed_counts(
-    key: str, own: Published, others: Mapping[str, SignedCount | str]
+    key: str, own: Counted, others: Mapping[str, SignedCount | str]
 ) -> dict[str, SignedCount | str]:
     """Returns the counts of all communities, or why they are missing."""
     counts: dict[str, SignedCount | str] = {}

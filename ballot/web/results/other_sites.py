@@ -27,8 +27,7 @@ from ballot.web.base import jobs
 from ballot.web.base.api_types import Count
 from ballot.web.base.in_job import JobError
 from ballot.web.base.jobs import CountError, SharedWork
-from ballot.web.results.count_job import compare_results
-from ballot.web.results.counts import Published
+from ballot.web.results.count_job import Counted, compare_results
 
 KEPT_MAX = 300
 KEPT_BYTES_MAX = 1 << 20
@@ -116,7 +115,7 @@ class OtherSites:
         return f"{self.addresses[name].rstrip('/')}/api/elections/{key}/results"
 
     async def marks(
-        self, definition: Definition, own: Published, answers: Mapping[str, OtherCount | str]
+        self, definition: Definition, own: Counted, answers: Mapping[str, OtherCount | str]
     ) -> tuple[SiteCount, ...]:
         """Returns a mark for each community, in the order of their names."""
         marks = await asyncio.gather(
@@ -134,7 +133,7 @@ class OtherSites:
         return tuple(sorted(found, key=lambda mark: mark.name))
 
     async def _mark(
-        self, definition: Definition, own: Published, name: str, answer: OtherCount | str
+        self, definition: Definition, own: Counted, name: str, answer: OtherCount | str
     ) -> SiteCount:
         if answer == BROKEN:
             return SiteCount(name, differs=say(BROKEN))
@@ -150,7 +149,7 @@ class OtherSites:
         return _mark(answer.count, definition, name, differs)
 
     async def _difference(
-        self, definition: Definition, own: Published, name: str, other: OtherCount
+        self, definition: Definition, own: Counted, name: str, other: OtherCount
     ) -> str:
         """Says in a few words what the other count has, if it is not the same."""
         if own.count.hash == other.count.hash and _is_other_log(own, other):
@@ -174,7 +173,7 @@ class OtherSites:
             return say(OTHER_RESULT)
 
     async def _compare(
-        self, definition: Definition, own: Published, name: str, other: OtherCount
+        self, definition: Definition, own: Counted, name: str, other: OtherCount
     ) -> str:
         """Reads the result of another site, and compares it in another process."""
         async with asyncio.timeout(COMPARE_SECONDS_MAX):
@@ -187,7 +186,7 @@ class OtherSites:
         return found or ("" if same_hash else say(OTHER_HASH))
 
 
-def _is_other_log(own: Published, other: OtherCount) -> bool:
+def _is_other_log(own: Counted, other: OtherCount) -> bool:
     """Returns whether two counts have other ballots, voters or changes. `lot` covers the log.
 
     Older sites do not say it.

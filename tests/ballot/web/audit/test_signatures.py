@@ -30,7 +30,7 @@ from ballot.web.audit.signatures import (
     signatures_fit,
 )
 from ballot.web.base.api_types import Basis, Count
-from ballot.web.results.counts import Published
+from ballot.web.results.count_job import Counted
 from ballot.web.results.exports import signed_counts
 from tests.ballot.samples import chosen, contest, definition, ranked
 
@@ -181,7 +181,7 @@ def test_an_export_has_the_signatures_of_older_sites_and_no_wrong_ones(tmp_path:
     }
     older = replace(signed["MI"], basis=UNSET)
     wrong = replace(signed["NY"], basis=replace(signed["NY"].basis, eligible=6))
-    own = Published(signed["CA"].count, "closed", b"", "", None, signed["CA"].basis)
+    own = Counted(signed["CA"].count, (), b"", "", None, signed["CA"].basis)
     others = {"MI": older, "NY": wrong, "TX": "did not answer"}
     assert signed_counts("lake/site", own, others) == {
         "CA": signed["CA"],

@@ -80,7 +80,7 @@ def test_a_neighbour_who_knows_all_shares_finds_nobodys_choice():
     basis = basis_of(what.contest, ballots, counting.inputs)
     how = api_types.Count("CA", "CA-A-1", 9, "aa", hash_of(result, salt), 0)
     made = counted(KEY, "closed", how, what, result, eligible=len(SHARES))
-    public = (made.result, made.table, *map(str.encode, made.pages.parts), how.hash.encode())
+    public = (made.answer, made.table, *map(str.encode, made.pages.parts), how.hash.encode())
     text = b"\n".join([*public, made.pages.headline.encode()]).decode()
     assert ONLY_OFFICERS in text and "12 of 12 members have voted" in text
     assert "The motion is carried" in text and made.pages.bars is None

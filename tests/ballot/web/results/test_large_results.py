@@ -59,8 +59,9 @@ class Process:
         made = counted(copy.key, status, count, DEFINITION, RESULT)
         first, *others = made.pages.parts
         pages = replace(made.pages, parts=(first + "x" * PAGE_CHARS, *others))
-        answer, table = b'{"notes":"%b"}' % (b"x" * JSON_BYTES), b"x" * TABLE_BYTES
-        return replace(made, result=answer, table=table, pages=pages)
+        head, field, _ = made.answer.partition(b'"result":')
+        answer = b'%b%b{"notes":"%b"}}' % (head, field, b"x" * JSON_BYTES)
+        return replace(made, answer=answer, table=b"x" * TABLE_BYTES, pages=pages)
 
 
 @pytest.fixture

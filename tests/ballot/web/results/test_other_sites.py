@@ -22,14 +22,13 @@ pytest.importorskip("litestar")
 from ballot.report.names import candidate_names
 from ballot.report.result_page import SiteCount
 from ballot.report.sentences import difference
-from ballot.web.audit import findings
+from ballot.web.audit import log_jobs
 from ballot.web.audit.audited_log import BrokenLog, with_log
 from ballot.web.audit.signatures import SignedCount, Signer, hash_of, load_signer
 from ballot.web.base import api_types, jobs
 from ballot.web.base.api_types import Basis
 from ballot.web.results import other_sites as marks
-from ballot.web.results.count_job import counted
-from ballot.web.results.counts import Published
+from ballot.web.results.count_job import Counted, counted
 from tests.ballot.report import results
 from tests.ballot.secret import secret_definition
 from tests.ballot.web.sites import StillReader, get, known, running
@@ -55,16 +54,16 @@ def answer(**changes: object) -> api_types.ElectionResult:
     return api_types.ElectionResult(KEY, "closed", count, result)
 
 
-def own(signer: Signer | None = None) -> Published:
+def own(signer: Signer | None = None) -> Counted:
     count = replace(answer().count, community="MI")
     made = counted(KEY, "closed", count, DEFINITION, RESULT)
     if signer is not None:
         count = signer.sign(SignedCount(KEY, "closed", count)).count
     whole = msgspec.json.encode(api_types.ElectionResult(KEY, "closed", count, RESULT))
-    return Published(count, "closed", whole, made.digest, made.pages)
+    return replace(made, count=count, answer=whole)
 
 
-def mark(sent: bytes | None, own: Published) -> SiteCount:
+def mark(sent: bytes | None, own: Counted) -> SiteCount:
     """Returns what the site of MI says of a site that answers all requests with these bytes."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -167,7 +166,7 @@ def test_pages_and_the_api_say_which_rule_is_broken(monkeypatch: pytest.MonkeyPa
         raise BrokenLog(broken, 7)
 
     monkeypatch.setattr(jobs, "run", audit)
-    monkeypatch.setattr(findings, "PAGE_SECONDS_MAX", marks.COMPARE_SECONDS_MAX)
+    monkeypatch.setattr(log_jobs, "PAGE_SECONDS_MAX", marks.COMPARE_SECONDS_MAX)
     votes = known(KEY, DEFINITION), known("lake/2", secret_definition(), "opening", version=9)
     with running(StillReader(votes)) as port:
         for each in votes:
