@@ -79,31 +79,6 @@ def has_all_keys(disk_dir: Path) -> bool:
     return len([*disk_dir.glob(keys_file(Path(), "*").name)]) > 1
 
 
-def definition_differs(file: KeyFile, election: str, definition: Definition) -> bool:
-    """Returns whether a community has made its key for another definition than this one."""
-    return file.get(election, DEFINITION) not in (None, definition_hash(definition))
-
-
-def note_steps(file: KeyFile, election: str, opening: Opening) -> None:
-    """Notes when this community first sees each step of the opening, by its own clock."""
-    for name in _beginnings(opening).values():
-        file.first_time(election, name)
-
-
-def seconds_to_wait(file: KeyFile, election: str, opening: Opening) -> float:
-    """Returns how long a community must still wait before it goes on without another one.
-
-    The writer chooses all times in the log, so it could invent the day that must pass. A step that
-    the community has not seen began no earlier than the one before.
-    """
-    began = left = 0.0
-    for step, name in _beginnings(opening).items():
-        began = float(file.get(election, name) or began)
-        if any(each in opening.skipped for each in opening.pair(step)):
-            left = max(left, began + ABSENT_MS / 1000 - time.time())
-    return left
-
-
 def _beginnings(opening: Opening) -> dict[Step, str]:
     """Returns the name under which each step that has begun is noted. A recovery can repeat it."""
     return {step: f"began {step} {at}" for step in STEPS if (at := opening.step(step).since)}
@@ -152,6 +127,28 @@ class KeyFile:
         """Returns what is kept with this name, or None."""
         rows = self._run("select content from kept where election = ? and name = ?", election, name)
         return rows[0][0] if rows else None
+
+    def definition_differs(self, election: str, definition: Definition) -> bool:
+        """Returns whether this community has made its key for another definition than this one."""
+        return self.get(election, DEFINITION) not in (None, definition_hash(definition))
+
+    def note_steps(self, election: str, opening: Opening) -> None:
+        """Notes when this community first sees each step of the opening, by its own clock."""
+        for name in _beginnings(opening).values():
+            self.first_time(election, name)
+
+    def seconds_to_wait(self, election: str, opening: Opening) -> float:
+        """Returns how long this community must still wait before it goes on without another one.
+
+        The writer chooses all times in the log, so it could invent the day that must pass. A step
+        that the community has not seen began no earlier than the one before.
+        """
+        began = left = 0.0
+        for step, name in _beginnings(opening).items():
+            began = float(self.get(election, name) or began)
+            if any(each in opening.skipped for each in opening.pair(step)):
+                left = max(left, began + ABSENT_MS / 1000 - time.time())
+        return left
 
     def elections(self) -> list[str]:
         """Returns the elections of which something is kept."""

@@ -11,14 +11,7 @@ from ballot.election.messages import Report, Step
 from ballot.election.opening import ballots_hash_of, contents_of, present_step
 from ballot.web.audit.audited_log import AuditedLog, CopyError
 from ballot.web.base.in_job import JobError
-from ballot.web.secret.key_file import (
-    KeyFile,
-    KeyFileError,
-    definition_differs,
-    load_key,
-    note_steps,
-    seconds_to_wait,
-)
+from ballot.web.secret.key_file import KeyFile, KeyFileError, load_key
 
 
 class Opened(msgspec.Struct, frozen=True):
@@ -41,10 +34,10 @@ def open_envelopes(log: AuditedLog, step: Step, keys: Path) -> Opened:
     digest = part_hash([envelope for envelope, _ in envelopes])
     try:
         file = KeyFile(keys)
-        if definition_differs(file, key, log.definition):
+        if file.definition_differs(key, log.definition):
             raise JobError("this community has made its key for another vote")
-        note_steps(file, key, opening)
-        if seconds_to_wait(file, key, opening) > 0:
+        file.note_steps(key, opening)
+        if file.seconds_to_wait(key, opening) > 0:
             raise JobError("it is too early to go on without a community")
         if not refused and file.first(key, f"opened {step}", lambda: digest) != digest:
             refused = "others"  # two lists that differ by one ballot would show this ballot

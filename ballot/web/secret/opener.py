@@ -47,11 +47,7 @@ from ballot.election.messages import (
     Step,
     definition_hash,
 )
-from ballot.election.opening import (
-    agreed,
-    present_step,
-    signed_text,
-)
+from ballot.election.opening import agreed, present_step, signed_text
 from ballot.election.state import Opening, StepState
 from ballot.i18n.language import later, say
 from ballot.office.communities import other_key
@@ -64,14 +60,11 @@ from ballot.web.secret.key_file import (
     DEFINITION,
     KeyFile,
     KeyFileError,
-    definition_differs,
     encoded,
     has_all_keys,
     load_key,
     new_key,
-    note_steps,
     public_part,
-    seconds_to_wait,
 )
 from ballot.web.secret.open_job import Opened, open_envelopes
 
@@ -160,34 +153,31 @@ class Opener:
 
     def seconds_to_wait(self, key: str, opening: Opening | None) -> float:
         """Returns how long it is too early to go on without a community. Raises KeyFileError."""
-        return 0.0 if opening is None else seconds_to_wait(self._file, key, opening)
+        return 0.0 if opening is None else self._file.seconds_to_wait(key, opening)
 
     def _doubt(self, known: KnownElection) -> str:
         """Returns why the site takes no part in a vote. Once it has, it needs no other site."""
         if self._checked.get(known.key) is known.sealed:
             return ""
-        if definition_differs(self._file, known.key, known.sealed):
+        if self._file.definition_differs(known.key, known.sealed):
             return say("This site has made its key for another vote with the same address.")
         if self._file.get(known.key, DEFINITION) is None:
             if self._file.get(known.key, "key") is None:
                 return self.problem(known.sealed)
             own = {self._name: self._keys[self._name]}  # an earlier version has checked the others
-            if problem := self._problem(known.sealed, own):
+            if problem := self.problem(known.sealed, own):
                 return problem
         self._checked[known.key] = known.sealed
         return ""
 
-    def problem(self, definition: Definition) -> str:
+    def problem(self, definition: Definition, keys: Mapping[str, str] | None = None) -> str:
         """Returns why the holders of a vote are not the communities that this site knows.
 
         Else, who seals a vote could name holders whose keys are all its own.
         """
-        return self._problem(definition, self._keys)
-
-    def _problem(self, definition: Definition, keys: Mapping[str, str]) -> str:
         if {holder.name for holder in definition.holders or ()} != {self._name, *self._sites}:
             return say("This vote names other communities than those that this site knows.")
-        return other_key(definition, keys)
+        return other_key(definition, keys or self._keys)
 
     # ------------------------------------------------------------ the keys of the communities
 
@@ -317,7 +307,7 @@ class Opener:
     ) -> None:
         """Opens the own envelopes, reports what is inside, and records the list."""
         key, step = known.key, shown.step(name)
-        note_steps(self._file, key, shown)
+        self._file.note_steps(key, shown)
         if present_step(shown) != name or self._name in shown.skipped:
             return
         if self.seconds_to_wait(key, shown) > 0:
@@ -370,7 +360,7 @@ class Opener:
         state = await self._audited(known, shown)
         if state is None or (opening := state.opening) is None:
             return
-        note_steps(self._file, known.key, opening)
+        self._file.note_steps(known.key, opening)
         is_early = self.seconds_to_wait(known.key, opening) > 0
         if is_early or agreed(opening, name) != found.report.findings:
             return
