@@ -245,16 +245,13 @@ class ClusterReader:
     def may_be_contested(self, key: str) -> bool:
         """Returns whether the first question of a paper with this key was never read."""
         first = key, question_key(key, 1)  # if it is the only question, and if not
-        return any(known.key in first for known in self._unread(key))
+        return any(known.key in first for known in self.unread(key))
 
-    def has_unread(self, key: str) -> bool:
-        """Returns whether this election, or a question of this paper, exists but was never read.
+    def unread(self, key: str) -> list[KnownElection]:
+        """Returns this election, or the questions of this paper, if they exist but were never read.
 
         So a site that has just started does not deny a vote.
         """
-        return bool(self._unread(key))
-
-    def _unread(self, key: str) -> list[KnownElection]:
         return [
             known
             for each, known in self._known.items()

@@ -124,7 +124,7 @@ class Visit:
     def page(self, template: str, *, status: int = 200, **values: object) -> Response[str]:
         """Returns a page about the vote."""
         vote, name = self.vote, self.officer.name
-        values = {"title": vote.paper.title or vote.key, **values}
+        values = {"title": vote.paper.title or vote.key, "new_id": lambda: new_id().hex(), **values}
         return self.office.page(template, status=status, officer=name, vote=vote, **values)
 
     def trouble(self, error: OfficeError, status: int = 503, **values: object) -> Response[str]:

@@ -52,19 +52,15 @@ class CountForm(msgspec.Struct, frozen=True):
 
 
 def _page(
-    community: str,
-    officer: SignedInOfficer | None,
-    answer: str = "",
-    method: str = "",
-    seats: str = "",
+    community: str, officer: SignedInOfficer | None, form: CountForm, answer: str = ""
 ) -> Response[Any]:
     page = TEMPLATES.fill(
         "count.html",
         site=Site(community) if officer else None,
         officer=officer.name if officer else "",
         methods={value: say(text) for value, text in WAYS.items()},
-        method=method,
-        seats=seats,
+        method=form.method[-1],
+        seats=form.seats,
         most=UPLOAD_BYTES_MAX,
         answer=safe(answer),
     )
@@ -76,7 +72,7 @@ async def count_page(
     request: Request[Any, Any, Any], officer: NamedDependency[SignedInOfficer | None]
 ) -> Response[Any]:
     """The page before somebody has chosen a file."""
-    return _page(request.app.state.community, officer)
+    return _page(request.app.state.community, officer, CountForm())
 
 
 @post_form(PATH, CountForm, UPLOAD_BYTES_MAX)
@@ -86,27 +82,18 @@ async def count_file(
     form: NamedDependency[CountForm],
 ) -> Response[Any]:
     """Counts the file, or asks about it."""
-    file, method, seats = form.file, form.method[-1], form.seats
-    read = () if form.anew else filter(None, form.read)
-    number = whole_number(seats, SEATS_CHARS_MAX)
-    if file is None:
-        answer = _problem(say("Choose a file."))
-    elif seats and not number:
-        answer = _problem(say("“{text}” is no number of seats.", text=seats))
-    else:
-        answer = await _counted(
-            file.filename,
-            await file.read(),
-            method if method in WAYS else "",
-            number,
-            tuple(dict.fromkeys(read)),
-        )
-    return _page(request.app.state.community, officer, answer, method, seats)
+    return _page(request.app.state.community, officer, form, await _answer(form))
 
 
-async def _counted(
-    name: str, content: bytes, method: str, seats: int | None, read: tuple[str, ...]
-) -> str:
+async def _answer(form: CountForm) -> str:
+    seats = whole_number(form.seats, SEATS_CHARS_MAX)
+    if form.file is None:
+        return _problem(say("Choose a file."))
+    if form.seats and not seats:
+        return _problem(say("“{text}” is no number of seats.", text=form.seats))
+    name, content = form.file.filename, await form.file.read()
+    method = form.method[-1] if form.method[-1] in WAYS else ""
+    read = () if form.anew else tuple(dict.fromkeys(filter(None, form.read)))
     with suppress(JobError):
         async with _places:
             return await jobs.run(chosen_file.answer, name, content, method, seats, read)

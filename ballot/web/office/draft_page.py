@@ -73,7 +73,6 @@ def _page(visit: Visit, draft: DraftForm, problem: str = "") -> Response[Any]:
         no_more=say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX) if is_full else "",
         zones=_zones(),
         site_zone=machine_zone(),
-        languages=languages(),
         site_language=office.language,
         one_computer=say(texts.ONE_COMPUTER) if office.has_all_keys else "",
         problem=problem,
@@ -127,13 +126,10 @@ async def draft_form(
 class _Preview(BallotPage):
     """The ballot page without its last step, and without writers."""
 
-    has_all_keys = False
+    is_preview, has_all_keys = True, False
 
     async def _voters(self) -> list[VoterStatus]:
         return [VoterStatus("open", b"", 0) for _ in self.questions]
-
-    def _page(self, step: str, *, preview: bool = True, **values: object) -> Response[str]:
-        return super()._page(step, preview=preview, **values)
 
     def _secrecy(self, vote: Vote) -> str:
         found = super()._secrecy(vote)

@@ -213,18 +213,13 @@ async def office_form(
                 )
                 return await _home(office, officer, problem)
             draft = msgspec.structs.replace(draft, questions=questions)
-    vote = StoredVote(
-        key=_new_key(office, title), paper=draft, contact=draft.contact, paper_by=officer.name
-    )
-    if copied is not None and form.members:
-        members = _same_members(office.store.members(copied.key))
-        vote = msgspec.structs.replace(vote, members_by=officer.name if members else "")
-        with office.store.change():
-            office.store.save(vote)
-            office.store.replace_members(vote.key, members)
-    else:
-        office.store.save(vote)
-    return go(f"/office/{vote.key}/paper")
+    members = _same_members(office.store.members(copied.key)) if copied and form.members else []
+    key, by = _new_key(office, title), officer.name
+    vote = StoredVote(key=key, paper=draft, contact=draft.contact, paper_by=by)
+    with office.store.change():
+        office.store.save(msgspec.structs.replace(vote, members_by=by) if members else vote)
+        office.store.replace_members(key, members)
+    return go(f"/office/{key}/paper")
 
 
 async def _run_off(office: Office, counts: Counts, vote: StoredVote) -> tuple[QuestionForm, ...]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -13,12 +13,11 @@ from litestar.di import NamedDependency
 from litestar.exceptions import NotFoundException
 from litestar.params import FromQuery
 
-from ballot.client import new_id
 from ballot.election.messages import MailsSent, SendMails
 from ballot.i18n.language import language, languages, later, say, say_count
 from ballot.office.actions import VoteState
 from ballot.office.clock import now_ms
-from ballot.office.database import Mail, MailState, Member, OfficeError, StoredVote
+from ballot.office.database import MailState, Member, OfficeError, StoredVote
 from ballot.office.mail import mailings
 from ballot.office.mail.mail_texts import (
     Template,
@@ -101,6 +100,7 @@ def _page(
     tried = [mail for mail in mails if mail.state == "waiting" and mail.answer]
     return visit.page(
         "office_mail.html",
+        view=view,
         kind=kind,
         kinds=_kinds(view),
         stage=stage_of(view.status),
@@ -116,9 +116,6 @@ def _page(
         needed=_needed(office, number),
         trouble=max(tried, key=lambda mail: mail.at).answer if tried else "",
         needs_backup=not vote.backup_at,
-        two=view.needs_two,
-        id=new_id().hex(),
-        seen=view.seen,
         problem=problem,
         done=done,
     )
@@ -268,17 +265,6 @@ class OutboxForm(msgspec.Struct, frozen=True):
     key: str = ""
 
 
-class OutboxRow(msgspec.Struct, frozen=True):
-    """A mail on the page of the outbox."""
-
-    address: str
-    subject: str
-    text: str
-    state: str
-    is_refused: bool
-    answer: str
-
-
 async def _outbox(
     office: Office, officer: SignedInOfficer, key: str, *, shows_codes: bool = False
 ) -> Response[Any]:
@@ -287,14 +273,18 @@ async def _outbox(
     problems = await asyncio.gather(*(_problem(office, officer, vote) for vote in votes.values()))
     missing = dict(zip(votes, problems, strict=True))
     keys = [each for each in votes if not missing[each]]
-    mails = store.latest_mails(keys, SHOWN_MAX)
+    mails = [
+        (m, filled(m, votes[m.key], members_of(store, m), office.urls, shows_codes=shows_codes))
+        for m in store.latest_mails(keys, SHOWN_MAX)
+    ]
     counts = store.mail_counts(keys)
     return office.page(
         "office_outbox.html",
         officer=officer.name,
         title=say("Mails"),
         vote=votes.get(key),
-        mails=[_shown(office, votes, mail, shows_codes=shows_codes) for mail in mails],
+        mails=mails,
+        states=STATES,
         total=sum(counts.values()),
         counts=counts,
         has_server=office.mail is not None,
@@ -312,22 +302,6 @@ async def _problem(office: Office, officer: SignedInOfficer, vote: StoredVote) -
     except OfficeError as error:
         return str(error)
     return ""
-
-
-def _shown(
-    office: Office, votes: Mapping[str, StoredVote], mail: Mail, *, shows_codes: bool
-) -> OutboxRow:
-    members = members_of(office.store, mail)
-    written = filled(mail, votes[mail.key], members, office.urls, shows_codes=shows_codes)
-    elsewhere = say("This mail left from the site of another community.")
-    return OutboxRow(
-        address=mail.address,
-        subject=written.subject,
-        text=written.text if mail.text else elsewhere,
-        state=say(STATES[mail.state]),
-        is_refused=mail.state == "refused",
-        answer=mail.answer,
-    )
 
 
 @get("/office/outbox", include_in_schema=False)

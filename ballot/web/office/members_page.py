@@ -15,7 +15,6 @@ from litestar.di import NamedDependency
 from litestar.exceptions import ClientException
 from litestar.params import FromQuery
 
-from ballot.client import new_id
 from ballot.election.messages import InvalidateBallot, ValidateBallot
 from ballot.files.lists.links import personal_link
 from ballot.files.sheets.cells import without_formulas
@@ -73,9 +72,7 @@ class LinksForm(msgspec.Struct, frozen=True):
 class MemberRow(msgspec.Struct, frozen=True):
     """A member on the page. `mark` says which ballots the page shows."""
 
-    number: int
-    name: str
-    email: str
+    member: Member
     state: str
     mark: str
     votes: str
@@ -126,7 +123,6 @@ def _list_page(
         rows=members[pages.rows],
         pages=pages,
         proxies=by_proxy(members),
-        languages=languages(),
         spoken={each.language: _name(each.language) for each in members if each.language},
         shares={m.number: exact(votes(m.share)) for m in members[pages.rows] if m.share},
         sum=total_of(members) if vote.paper.shares and members else "",
@@ -164,9 +160,7 @@ async def _members_page(
     pages = Pagination.of(len(found), page)
     rows = [
         MemberRow(
-            member.number,
-            member.name,
-            member.email,
+            member,
             _state(member, view),
             mark(view, member),
             exact(votes(member.share)) if member.share else "",
@@ -176,17 +170,13 @@ async def _members_page(
     ]
     return visit.page(
         "office_members.html",
-        seen=view.seen,
-        id=new_id().hex(),
+        view=view,
         rows=rows,
         total=len(found),
         pages=pages,
         find=find,
-        two=view.needs_two,
-        by_share=bool(vote.paper.shares),
         proxies=any(member.proxy for member in members),
         open=view.status in ("sealed", "open"),
-        has_paper_ballots=view.members_on_paper > 0,
         can_judge=view.status == "closed" and vote.secrecy == "named",
         problem=problem,
         typed=form or MembersForm(),

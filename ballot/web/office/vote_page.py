@@ -12,7 +12,6 @@ from litestar import Request, Response, get
 from litestar.di import NamedDependency
 from litestar.params import FromQuery
 
-from ballot.client import new_id
 from ballot.cluster.topology import parse_node
 from ballot.election.candidates import present
 from ballot.election.combinations import conflict
@@ -79,10 +78,9 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
     )
     return visit.page(
         "office_vote.html",
+        view=view,
         state=view.status if view.complete else "incomplete",
         steps=steps(STEP_OF[view.status] if view.complete else 2),
-        seen=view.seen,
-        new_id=lambda: new_id().hex(),
         valid=len(valid),
         turnout=members_sentence(voted, len(valid)),
         are_missing=voted < len(valid),
@@ -94,7 +92,6 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         asked=[action for action, kind in ASKED_WITH.items() if view.waits(kind)],
         buttons=BUTTONS,
         told=_told(visit, view) if any(each.own for each in waiting) else "",
-        two=view.needs_two,
         officers=officers,
         of_some=sorted(officers - {*view.officers}),
         all_officers=sorted({*officers, *(o.name for o in office.store.officers())}),
@@ -105,7 +102,6 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         invited=office.store.has_mail(vote.key, "invitation"),
         candidates=_candidates(vote, view),
         can_use_paper=not conflict({"shares": vote.whole.by_share, "paper ballots": True}),
-        has_paper_ballots=view.members_on_paper > 0,
         is_over=view.awaits_paper_ballots(now_ms()),
         ties=await _ties(office, counts, vote, view),
         can_withdraw=vote.secrecy == "named" or view.status == "sealed",

@@ -44,33 +44,7 @@ from ballot.report.action_words import candidates_in_words, whole_names
 from ballot.report.names import question_titles, visible, with_usual_answers
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
-from ballot.web.voting.ballot_form import TOO_MANY
-
-
-class Waiting(msgspec.Struct, frozen=True):
-    """A request that waits for another officer. A mail has its whole text, with placeholders.
-
-    - shown: the hash of the request, and of the words that describe it
-    - text, ends: what is asked for, and the other requests that end if this one is agreed. Both
-      stand behind a colon
-    - warnings, summary, members: see `Details`
-    - problem: why nobody can agree any more
-    """
-
-    request: Request
-    shown: str
-    id: str
-    by: str
-    text: str
-    warnings: list[str]
-    summary: list[str]
-    members: list[str]
-    reason: str
-    own: bool
-    ends: list[str]
-    problem: str
-    subject: str = ""
-    mail: str = ""
+from ballot.web.voting.ballot_form import TOO_MANY, marked, marks_of
 
 
 class Details(msgspec.Struct):
@@ -83,6 +57,25 @@ class Details(msgspec.Struct):
     members: list[str] = []
     summary: list[str] = []
     warnings: list[str] = []
+
+
+class Waiting(Details, kw_only=True):
+    """A request that waits for another officer. A mail has its whole text, with placeholders.
+
+    - shown: the hash of the request, and of the words that describe it
+    - text, ends: what is asked for, and the other requests that end if this one is agreed. Both
+      stand behind a colon
+    - problem: why nobody can agree any more
+    """
+
+    request: Request
+    shown: str
+    text: str
+    own: bool
+    ends: list[str]
+    problem: str
+    subject: str = ""
+    mail: str = ""
 
 
 def waiting_requests(
@@ -109,13 +102,8 @@ def waiting_requests(
             Waiting(
                 request=request,
                 shown=hashlib.sha256(msgspec.msgpack.encode(described)).hexdigest(),
-                id=request.id,
-                by=action.actor,
                 text=text,
-                warnings=details.warnings,
-                summary=details.summary,
-                members=details.members,
-                reason=action.reason or "",
+                **msgspec.structs.asdict(details),
                 own=action.actor == officer,
                 ends=[said for other, said in requests if _ends_with(other, request)],
                 problem=words.problem(request, now),
@@ -132,7 +120,7 @@ def as_shown(waiting: Sequence[Waiting], id: str, shown: str, *, agrees: bool) -
     Programs and pages of earlier versions send no hash. They can decline all that has this id. They
     can agree only if the id is that of one request, and the page has no warning about it.
     """
-    found = [each for each in waiting if each.id == id]
+    found = [each for each in waiting if each.request.id == id]
     if shown:
         return [each for each in found if each.shown == shown]
     is_clear = len(found) == 1 and not found[0].warnings
@@ -353,14 +341,7 @@ def _ballot(contest: Contest, choice: Choice, names: Mapping[str, str]) -> str:
     """Returns all marks of a ballot in one line."""
     if choice.kind == "x":
         return say(OTHERS.get(choice.marks[0][0], TOO_MANY))
-    if choice.kind == "s":
-        scores = choice_to_scores(choice, contest)
-        marks = [f"{names[id]} {scores[id]}" for ids in choice.marks for id in ids]
-    elif choice.kind == "r":
-        ranks = enumerate(choice.marks, start=1)
-        marks = [f"{rank}. {names[id]}" for rank, ids in ranks for id in ids]
-    else:
-        marks = [names[id] for ids in choice.marks for id in ids]
+    marks = [marked(choice, mark, names[id]) for mark, id in marks_of(contest, choice)]
     return current().comma.join(marks) or say("no vote")
 
 

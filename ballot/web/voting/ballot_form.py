@@ -77,6 +77,11 @@ class QuestionFields(msgspec.Struct, frozen=True):
     rules: tuple[str, ...]
 
 
+def first(form: Form, name: str) -> str:
+    """Returns the first text of a form with this name, or nothing."""
+    return "".join(form.get(name, ())[:1])
+
+
 def kind_of(contest: Contest) -> Kind:
     """Returns how people fill in a question."""
     letter = KIND_OF_METHOD[contest.method]
@@ -103,7 +108,7 @@ def question(number: int, definition: Definition, form: Form, seed: str) -> Ques
             str(each.about) if is_link(each.about) else "",
             ("1" if each.id in chosen else "")
             if kind in ("one", "some")
-            else "".join(form.get(f"q{number}.{each.id}", ())[:1])[:9],
+            else first(form, f"q{number}.{each.id}")[:9],
         )
         for each in contest.candidates
     ]
@@ -157,13 +162,16 @@ def read_choice(number: int, definition: Definition, form: Form) -> Choice:
         numbers = {
             id: _number(value, title, most_marks(contest))
             for id in ids
-            if (value := "".join(form.get(f"q{number}.{id}", ())[:1]).strip())
+            if (value := first(form, f"q{number}.{id}").strip())
         }
         if kind == "ranked" and not contest.rules.ties_allowed:
             _check_ranks(numbers, definition)
     choice = numbers_to_choice(contest, numbers)
     if choice_fault(contest, choice):
-        raise FormError(texts.not_possible(title))
+        text = later(
+            "{title}: these marks are not possible. Load this page again, and choose anew."
+        )
+        raise FormError(say(text, title=title))
     return choice
 
 
@@ -175,7 +183,8 @@ def has_mark(number: int, ids: Collection[str], form: Form) -> bool:
 
 def _number(value: str, title: str, most: int) -> int:
     if (number := whole_number(value, 4)) is None or number > most:
-        raise FormError(texts.not_a_rank(title, value[:20], most))
+        text = later("{title}: “{value}” is not possible. Use whole numbers up to {most}.")
+        raise FormError(say(text, title=title, value=value[:20], most=most))
     return number
 
 
@@ -185,45 +194,49 @@ def _check_ranks(numbers: Mapping[str, int], definition: Definition) -> None:
         ids = [id for id, number in numbers.items() if number == rank]
         if len(ids) > 1:
             names = candidate_names(definition.contest)
-            title, who = visible(definition.title), [names[id].short for id in ids]
-            raise FormError(texts.same_rank(title, rank, who))
+            title, who = visible(definition.title), current().listing(names[id].short for id in ids)
+            text = later(
+                "{title}: these have the same number, {rank}: {names}. Give each another one."
+            )
+            raise FormError(say(text, title=title, rank=rank, names=who))
+
+
+def marks_of(contest: Contest, choice: Choice) -> list[tuple[str, str]]:
+    """Returns (mark, id) of each chosen candidate, the best one first. A mark may be empty."""
+    if choice.kind == "x":
+        return []
+    if choice.kind == "s":
+        scores = choice_to_scores(choice, contest)
+        return [(str(scores[id]), id) for ids in choice.marks for id in ids]
+    ranks = enumerate(choice.marks, start=1)
+    return [(str(rank) if choice.kind == "r" else "", id) for rank, ids in ranks for id in ids]
 
 
 def fields(number: int, contest: Contest, choice: Choice) -> list[tuple[str, str]]:
     """Returns the fields of a form that has this choice."""
-    if choice.kind == "x":
-        return []
     if choice.kind == "s":
         scores = choice_to_scores(choice, contest)
         return [(f"q{number}.{id}", str(score)) for id, score in scores.items()]
-    if choice.kind == "r":
-        ranks = enumerate(choice.marks, start=1)
-        return [(f"q{number}.{id}", str(rank)) for rank, ids in ranks for id in ids]
-    return [(f"q{number}", id) for id in choice.marks[0]]
+    marks = marks_of(contest, choice)
+    return [(f"q{number}.{id}", rank) if rank else (f"q{number}", id) for rank, id in marks]
 
 
 def summary(contest: Contest, choice: Choice) -> list[tuple[str, str]]:
-    """Returns (mark, name) of each chosen candidate, the best one first. A mark may be empty."""
+    """Returns `marks_of` with the names of the candidates."""
     names = candidate_names(contest)
-    if choice.kind == "x":
-        return []
-    if choice.kind == "s":
-        scores = choice_to_scores(choice, contest)
-        return [(str(scores[id]), names[id].full) for ids in choice.marks for id in ids]
-    if choice.kind == "r":
-        ranks = enumerate(choice.marks, start=1)
-        return [(str(rank), names[id].full) for rank, ids in ranks for id in ids]
-    return [("", names[id].full) for id in choice.marks[0]]
+    return [(mark, names[id].full) for mark, id in marks_of(contest, choice)]
+
+
+def marked(choice: Choice, mark: str, name: str) -> str:
+    """Returns a name with its score or its rank, such as "Ann 5" or "1. Ann"."""
+    return f"{name} {mark}" if choice.kind == "s" else f"{mark}. {name}" if mark else name
 
 
 def in_words(contest: Contest, choice: Choice) -> str:
     """Returns a ballot in one line, such as "1. Ann, 2. Bo"."""
     overvote = Candidate(UNKNOWN_CANDIDATE, say(TOO_MANY))
     contest = msgspec.structs.replace(contest, candidates=(*contest.candidates, overvote))
-    words = [
-        f"{name} {mark}" if choice.kind == "s" else f"{mark}. {name}" if mark else name
-        for mark, name in dict.fromkeys(summary(contest, choice))
-    ]
+    words = [marked(choice, *each) for each in dict.fromkeys(summary(contest, choice))]
     if not words:
         return say("no vote")
     if len(words) <= NAMES_SHOWN + 1:

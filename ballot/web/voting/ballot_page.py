@@ -56,6 +56,7 @@ from ballot.web.voting.ballot_form import (
     FormError,
     QuestionFields,
     fields,
+    first,
     has_mark,
     kind_of,
     question,
@@ -216,6 +217,7 @@ class BallotPage:
 
     can_send_link = False
     """Whether this site knows the members, and sends them their link again."""
+    is_preview = False
     secret = ""
     """What the browser needs for envelopes, as JSON."""
 
@@ -235,12 +237,12 @@ class BallotPage:
         for each in self.questions:
             figures = each.known.figures
             each.follow(figures.status, figures.closes, is_counted=is_counted(each.known))
-        self._code = "".join(form.get("code", ())[:1])[:100]
+        self._code = first(form, "code")[:100]
         self._share = ""
         """Says how many votes this member has, as soon as the code is known."""
         self._numbers: Sequence[Number] = ()
         """Those of the secret ballots of this member, on the pages that show them."""
-        self._seed = "".join(form.get("seed", ())[:1])[:16] or secrets.token_hex(4)
+        self._seed = first(form, "seed")[:16] or secrets.token_hex(4)
 
     # ------------------------------------------------------------ the three steps
 
@@ -358,19 +360,17 @@ class BallotPage:
 
     def _ids(self, asked: Sequence[BallotQuestion]) -> list[tuple[bytes, bytes]]:
         """Returns the id of each ballot, and of the one that it replaces. Raises FormError."""
-        ids = []
-        for each in asked:
-            fields = (f"{name}{each.number}" for name in ("id", "replaces"))
-            try:
-                id, old = (bytes.fromhex(self._form.get(name, ("",))[0]) for name in fields)
-            except ValueError:
-                id, old = b"", b""
-            if len(id) != COMMAND_ID_BYTES or len(old) not in (0, COMMAND_ID_BYTES):
-                raise FormError(say(texts.SEND_AGAIN))
-            ids.append((id, old))
-        if not ids:
+        ids = [(self._bytes("id", q.number), self._bytes("replaces", q.number)) for q in asked]
+        sizes = {(len(id), len(old)) for id, old in ids}
+        if not ids or sizes - {(COMMAND_ID_BYTES, 0), (COMMAND_ID_BYTES, COMMAND_ID_BYTES)}:
             raise FormError(say(texts.SEND_AGAIN))
         return ids
+
+    def _bytes(self, name: str, number: int) -> bytes:
+        try:
+            return bytes.fromhex(first(self._form, f"{name}{number}"))
+        except ValueError:
+            raise FormError(say(texts.SEND_AGAIN)) from None
 
     def _valid_code(self) -> str:
         """Returns the code without spaces and the like. Raises FormError."""
@@ -449,7 +449,7 @@ class BallotPage:
 
     # ------------------------------------------------------------ pages
 
-    def _page(self, step: str, *, preview: bool = False, **values: object) -> Response[str]:
+    def _page(self, step: str, **values: object) -> Response[str]:
         vote = Vote(each.sealed for each in self.questions)
         page = TEMPLATES.fill(
             "vote.html",
@@ -466,7 +466,7 @@ class BallotPage:
             can_ask=any(each.stage.present for each in self.questions),
             can_get_link=any("link" in each.stage.mails for each in self.questions),
             others=self._writers.pages(self.key),
-            preview=preview,
+            preview=self.is_preview,
             can_send_link=self.can_send_link,
             secret=self.secret,
             secrecy=say(self._secrecy(vote)),

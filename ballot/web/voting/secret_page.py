@@ -30,7 +30,7 @@ from ballot.web.base.forms import Form
 from ballot.web.base.responses import NO_CACHE, html
 from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
-from ballot.web.voting.ballot_form import FormError, kind_of, most_marks
+from ballot.web.voting.ballot_form import FormError, first, kind_of, most_marks
 from ballot.web.voting.ballot_page import (
     VOTER,
     BallotPage,
@@ -113,7 +113,7 @@ class SecretBallotPage(BallotPage):
 
     def _valid_code(self) -> str:
         """Returns the public key of the voter. Raises FormError."""
-        key = "".join(self._form.get("voter", ())[:1])
+        key = first(self._form, "voter")
         if not _PUBLIC_KEY.fullmatch(key):
             raise FormError(say(texts.NO_CODE))
         return key
@@ -232,18 +232,14 @@ class SecretBallotPage(BallotPage):
             replaces=replaces,
         )
 
-    def _bytes(self, name: str, number: int) -> bytes:
-        try:
-            return bytes.fromhex("".join(self._form.get(f"{name}{number}", ())[:1]))
-        except ValueError:
-            raise FormError(say(texts.SEND_AGAIN)) from None
-
 
 def _question(question: BallotQuestion, keys: Mapping[Step, bytes]) -> SecretQuestion:
     title = visible(question.sealed.title)
     sealed, contest = question.sealed.contest, question.present.contest
     names = {**candidate_names(sealed), **candidate_names(contest)}
     most = most_marks(contest)
+    # Without names: the site of a secret vote does not know them.
+    twice = say("{title}: two have the same number. Give each another one.", title=title)
     return SecretQuestion(
         number=question.number,
         key=question.known.key,
@@ -252,7 +248,7 @@ def _question(question: BallotQuestion, keys: Mapping[Step, bytes]) -> SecretQue
         ids=tuple(each.id for each in sealed.candidates),  # envelopes have their places
         names=tuple(visible(names[each.id].full) for each in sealed.candidates),
         too_many=texts.too_many(title, most),
-        same_rank="" if contest.rules.ties_allowed else texts.rank_twice(title),
+        same_rank="" if contest.rules.ties_allowed else twice,
         limits=mark_limits(sealed),
         outer=keys["outer"].hex(),
         inner=keys["inner"].hex(),

@@ -14,7 +14,7 @@ from litestar.params import FromPath
 
 from ballot.election.messages import Step
 from ballot.election.opening import STEPS
-from ballot.i18n.language import say
+from ballot.i18n.language import later, say
 from ballot.office.mail.link_again import LinkRequests
 from ballot.report.html import Site
 from ballot.report.stages import STAGES
@@ -26,6 +26,7 @@ from ballot.web.secret.key_file import KeyFileError
 from ballot.web.secret.opener import CANNOT_CHECK
 from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
+from ballot.web.voting.ballot_form import first
 from ballot.web.voting.ballot_page import BallotPage, WriterClient
 from ballot.web.voting.secret_page import SecretBallotPage
 
@@ -41,7 +42,7 @@ async def find_vote(
     paper = reader.paper(key)
     keys = paper.questions if paper is not None else (key,)
     found = [*filter(None, map(reader.election, keys))]
-    unread = len(found) < len(keys) and any(map(reader.has_unread, keys))
+    unread = len(found) < len(keys) and any(map(reader.unread, keys))
     if unread or reader.may_be_contested(key) or not (found or reader.connected):
         raise ServiceUnavailableException(NOT_CONNECTED)  # browsers send the ballot again
     if not found:
@@ -79,7 +80,8 @@ async def _keys(writer_client: WriterClient, known: KnownElection) -> dict[Step,
     if known.sealed is not asked:  # the own copy has just answered for the first time
         raise ServiceUnavailableException(NOT_CONNECTED)
     if missing and known.broken is None:
-        return texts.waits_for_key(missing)
+        text = later("Voting has not opened yet: it waits for the key of this community: {name}.")
+        return say(text, name=missing)
     problem = _refusal(writer_client, known)
     if not (problem or keys):
         problem = say("The communities have not signed the keys of this vote.")
@@ -117,7 +119,7 @@ async def ballot_page(
     vote.can_send_link = links.are_possible(vote.key)
     action = "".join(form.get("action", ()))
     if action == "link" and vote.can_send_link:
-        links.add(vote.key, "".join(form.get("email", ())[:1]))
+        links.add(vote.key, first(form, "email"))
         return _message(reader, say(texts.LINK_ASKED))
     return await vote.answer(action)
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from ballot.election.counting.result import Votes
 from ballot.election.messages import RefusalReason
-from ballot.i18n.language import current, later, say, say_count
+from ballot.i18n.language import later, say, say_count
 
 NOT_SECRET = later("People who run the nodes can read your ballot.")
 BY_SHARE = later(
@@ -215,45 +215,6 @@ def too_many(title: str, most: int) -> str:
         "{title}: you can choose only one. Take the others out.",
         "{title}: you can choose up to {n}. Take some out.",
         title=title,
-    )
-
-
-def not_possible(title: str) -> str:
-    """The rules refuse the marks of a question, which no page of this site sends."""
-    return say(
-        "{title}: these marks are not possible. Load this page again, and choose anew.", title=title
-    )
-
-
-def same_rank(title: str, rank: int, names: list[str]) -> str:
-    """Several candidates have the same rank."""
-    return say(
-        "{title}: these have the same number, {rank}: {names}. Give each another one.",
-        title=title,
-        rank=rank,
-        names=current().listing(names),
-    )
-
-
-def waits_for_key(community: str) -> str:
-    """Voting cannot open: a community has not made the key of the envelopes yet."""
-    return say(
-        "Voting has not opened yet: it waits for the key of this community: {name}.", name=community
-    )
-
-
-def rank_twice(title: str) -> str:
-    """Says the same without names, which the site of a secret vote does not know."""
-    return say("{title}: two have the same number. Give each another one.", title=title)
-
-
-def not_a_rank(title: str, value: str, most: int) -> str:
-    """A rank or a score is not possible."""
-    return say(
-        "{title}: “{value}” is not possible. Use whole numbers up to {most}.",
-        title=title,
-        value=value,
-        most=most,
     )
 
 
