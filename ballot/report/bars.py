@@ -67,22 +67,18 @@ def bars(definition: Definition, result: Result, names: Mapping[str, Name]) -> B
     order = [id for id in standing(result) if id in tally]
     shown = order if len(order) <= BARS_MAX + 1 else order[:BARS_MAX]
     colour = colours(standing(result))
+
+    def bar(name: str, party: str, colour: str, votes: Votes, *, elected: bool = False) -> Bar:
+        width = _place(votes, room)
+        return Bar(name, party, colour, width, number(votes), percent(votes, cast), elected)
+
     rows = [
-        Bar(
-            name=names[id].full,
-            party=names[id].party,
-            colour=colour[id],
-            width=_place(tally[id], room),
-            votes=number(tally[id]),
-            share=percent(tally[id], cast),
-            elected=id in result.winners,
-        )
+        bar(names[id].full, names[id].party, colour[id], tally[id], elected=id in result.winners)
         for id in shown
     ]
     if rest := order[len(shown) :]:
-        votes = sum(tally[id] for id in rest)
         label = say("{n} others together", n=len(rest))
-        rows.append(Bar(label, "", "co", _place(votes, room), number(votes), percent(votes, cast)))
+        rows.append(bar(label, "", "co", sum(tally[id] for id in rest)))
     title = say("Votes")
     if result.method == "star":
         title = say("The runoff")

@@ -59,13 +59,9 @@ def conditions(definition: Definition, eligible: int | None = None) -> tuple[str
     ):
         rules = contest.rules.majorities or ("more than 1/2 of votes",)
         needed = current().listing(map(majority_text, rules))
-        return (
-            *(
-                say("Quorum: {quorum}.", quorum=quorum_text(rule))
-                for rule in contest.rules.quorums or ()
-            ),
-            say("Carried if “yes” has {majority}.", majority=needed),
-        )
+        quorums = map(quorum_text, contest.rules.quorums or ())
+        said = [say("Quorum: {quorum}.", quorum=each) for each in quorums]
+        return (*said, say("Carried if “yes” has {majority}.", majority=needed))
     if contest.method == "motion":
         return (*_quorum(definition, eligible), *_simple_majority(contest))
     return (*_over_default_option(definition, eligible), _seats(contest), _ties(contest))
@@ -78,12 +74,8 @@ def _simple_majority(contest: Contest) -> tuple[str, ...]:
     if part == whole:
         return (say("Carried if all votes for yes or no say yes."),)
     if part * 2 > whole:
-        return (
-            say(
-                "Carried if at least {part} of the votes for yes or no say yes.",
-                part=part_text(threshold),
-            ),
-        )
+        text = later("Carried if at least {part} of the votes for yes or no say yes.")
+        return (say(text, part=part_text(threshold)),)
     by_officers = contest.rules.tie == "officers"
     return (
         say("Carried if more than half of the votes for yes or no say yes."),
@@ -171,15 +163,10 @@ def _over_default_option(definition: Definition, eligible: int | None) -> tuple[
         return ()
     default = candidate_names(definition.contest)[rules.default_option].short
     more, less = ratio(rules.majority or "1:1")
+    beats = later("Majority: a winner must beat {name}.")
     if more > less:
-        majority = say(
-            "Majority: a winner must beat {name} by at least {more} to {less}.",
-            name=default,
-            more=more,
-            less=less,
-        )
-    else:
-        majority = say("Majority: a winner must beat {name}.", name=default)
+        beats = later("Majority: a winner must beat {name} by at least {more} to {less}.")
+    majority = say(beats, name=default, more=more, less=less)
     if not rules.quorum:
         return (majority,)
     needed, text = quorum_number(rules.quorum, eligible), part_text(rules.quorum)
@@ -191,19 +178,14 @@ def _over_default_option(definition: Definition, eligible: int | None) -> tuple[
             name=default,
             why=_why(definition, eligible),
         )
-    elif "sqrt" in text:
-        quorum = say(
-            "Quorum: {number} ballots must prefer a winner to {name}.", number=text, name=default
-        )
+        return (quorum, majority)
+    if "sqrt" in text:
+        quorum = later("Quorum: {number} ballots must prefer a winner to {name}.")
     elif definition.has_codes:
-        quorum = say(
-            "Quorum: {part} of all members must prefer a winner to {name}.", part=text, name=default
-        )
+        quorum = later("Quorum: {part} of all members must prefer a winner to {name}.")
     else:
-        quorum = say(
-            "Quorum: {part} of all voters must prefer a winner to {name}.", part=text, name=default
-        )
-    return (quorum, majority)
+        quorum = later("Quorum: {part} of all voters must prefer a winner to {name}.")
+    return (say(quorum, number=text, part=text, name=default), majority)
 
 
 def _seats(contest: Contest) -> str:
@@ -217,10 +199,7 @@ def _seats(contest: Contest) -> str:
             seats=seats,
         )
     return say_count(
-        seats,
-        "{n} of {candidates} can win.",
-        "{n} of {candidates} can win.",
-        candidates=candidates,
+        seats, "{n} of {candidates} can win.", "{n} of {candidates} can win.", candidates=candidates
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from functools import lru_cache
 from itertools import groupby
 from typing import TYPE_CHECKING, Any
@@ -11,7 +11,7 @@ import msgspec
 
 from ballot.election.counting.result import Result
 from ballot.election.messages import Definition
-from ballot.i18n.language import current, later, say, say_count
+from ballot.i18n.language import Language, current, later, say, say_count
 from ballot.report import sentences
 from ballot.report.bars import BARS_MAX, bars
 from ballot.report.conditions import conditions
@@ -128,25 +128,18 @@ def page_parts(page: ResultPage, mark: str, templates: Templates, frame: str) ->
 
 def sites_part(sites: tuple[SiteCount, ...], source: str, key: str) -> Markup:
     """Returns the counts of all communities, as a part of the page of this election."""
-    return _sites_part(current().query, sites, source, key)
+    title = _sites_title(sites)
+    return _part(current(), "sites.html", key=key, sites=sites, sites_title=title, source=source)
 
 
 def history_part(history: tuple[Line, ...]) -> Markup:
     """Returns what has happened to the election, as a part of the page."""
-    return _history_part(current().code, history)
+    return _part(current(), "history.html", history=history)
 
 
 @lru_cache(PARTS_KEPT_MAX)
-def _sites_part(query: str, sites: tuple[SiteCount, ...], source: str, key: str) -> Markup:
-    title = _sites_title(sites)
-    return safe(
-        TEMPLATES.fill("sites.html", key=key, sites=sites, sites_title=title, source=source)
-    )
-
-
-@lru_cache(PARTS_KEPT_MAX)
-def _history_part(code: str, history: tuple[Line, ...]) -> Markup:
-    return safe(TEMPLATES.fill("history.html", history=history))
+def _part(language: Language, template: str, **values: Hashable) -> Markup:
+    return safe(TEMPLATES.fill(template, site=None, **values))
 
 
 def _document(

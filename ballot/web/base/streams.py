@@ -188,20 +188,25 @@ class Streams:
         """Forgets a channel without readers."""
         self._channels.remove(channel)
 
-    def check_place(self, address: str) -> None:
-        """Raises TooManyReaders if all places are taken, and no other address has more of them."""
-        if self._is_full() and self._largest(address) is None:
+    def check_place(self, address: str) -> str | None:
+        """Returns the address that must give up a place for this one, None if a place is free.
+
+        That is the address with the most readers, if it still has as many after one has gone.
+        Raises TooManyReaders if there is none.
+        """
+        if sum(map(len, self._places.values())) < READERS_MAX:
+            return None
+        largest = max(self._places, key=lambda each: len(self._places[each]))
+        if len(self._places[largest]) <= len(self._places.get(address, ())) + 1:
             raise TooManyReaders
+        return largest
 
     def take_place(self, address: str, transport: asyncio.Transport) -> None:
         """Counts a new reader. If necessary, the oldest one of another address has to go.
 
         Raises TooManyReaders.
         """
-        if self._is_full():
-            largest = self._largest(address)
-            if largest is None:
-                raise TooManyReaders
+        if (largest := self.check_place(address)) is not None:
             oldest = next(iter(self._places[largest]))
             self.leave_place(largest, oldest)
             oldest.abort()
@@ -218,15 +223,6 @@ class Streams:
         if not self._places and self._timer is not None:
             self._timer.cancel()
             self._timer = None
-
-    def _is_full(self) -> bool:
-        return sum(map(len, self._places.values())) >= READERS_MAX
-
-    def _largest(self, address: str) -> str | None:
-        """Returns the address with the most readers, if it still has as many after one has gone."""
-        largest = max(self._places, key=lambda each: len(self._places[each]))
-        own = len(self._places.get(address, ()))
-        return largest if len(self._places[largest]) > own + 1 else None
 
     def _beat_later(self) -> None:
         loop = asyncio.get_running_loop()

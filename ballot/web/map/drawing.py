@@ -197,10 +197,8 @@ def _spots(rows: list[tuple[DataCentre, ...]], columns: int) -> Iterator[tuple[s
                 left, width = column + z / len(community.zones), 1 / len(community.zones)
                 for i, place in enumerate(zone.places):
                     x = left + width * (i % zone.columns + 0.5) / zone.columns
-                    yield (
-                        place.name,
-                        (100 * x / columns, top + HEAD + i // zone.columns * ROW + SPOT),
-                    )
+                    y = top + HEAD + i // zone.columns * ROW + SPOT
+                    yield place.name, (100 * x / columns, y)
         top += _height(row)
 
 

@@ -109,18 +109,7 @@ def after(old: MapState, new: MapState) -> MapState:
 
 def what_happened(old: MapState, new: MapState) -> tuple[MapLine, ...]:
     """Returns a line for each change between two states that follow each other."""
-    before = {node.name: node for node in old.nodes}
-    pairs = [(before[node.name], node) for node in new.nodes if node.name in before]
-    lines = [
-        *_downs(old, [node for was, node in pairs if was.state == "up"]),
-        *_writers(old, new),
-        *_returns([(was, node) for was, node in pairs if was.state != "up"], new),
-        *_members(old, new),
-    ]
-    was, voting = (VOTING.get(each.status) for each in (old, new))
-    if voting and voting != was:
-        lines.append(("voting", partial(say, voting)))
-    return tuple(MapLine(new.at, kind, text) for kind, text in lines)
+    return tuple(MapLine(new.at, kind, text) for kind, text in _changes(old, new))
 
 
 def score_after(score: Score, old: MapState, new: MapState) -> Score:
@@ -155,15 +144,28 @@ def duration(milliseconds: int) -> str:
     return say("{n} s", n=Decimal(f"{milliseconds / 1000:.1f}"))
 
 
-Text = tuple[Kind, Callable[[], str]]
-
-
-def _downs(old: MapState, nodes: list[MapNode]) -> Iterator[Text]:
-    """Nodes that are not up any more; those of one data centre often fail together."""
-    if killed := [node.name for node in nodes if node.state == "killed"]:
+def _changes(old: MapState, new: MapState) -> Iterator[tuple[Kind, Callable[[], str]]]:
+    """Nodes that are not up any more share a line: those of a data centre often fail together."""
+    before = {node.name: node for node in old.nodes}
+    pairs = [(before[node.name], node) for node in new.nodes if node.name in before]
+    were_up = [node for was, node in pairs if was.state == "up"]
+    if killed := [node.name for node in were_up if node.state == "killed"]:
         yield "killed", partial(_killed, killed, old)
-    if away := [node.name for node in nodes if node.state == "away"]:
+    if away := [node.name for node in were_up if node.state == "away"]:
         yield "away", partial(_away, away, old)
+    if new.writer and new.writer != old.writer:
+        if old.pause is not None:
+            yield "taken over", partial(_took_over, old, old.pause, new)
+        elif old.writer:
+            text = later("{name} writes now, before it was {other}")
+            yield "taken over", partial(say, text, name=new.writer, other=old.writer)
+    for was, node in pairs:
+        if was.state != "up" and node.state == "up":
+            yield "back", partial(_returned, node, new.at - was.since)
+    if added := [name for name in new.members if name not in old.members]:
+        yield "copy", partial(_added, added)
+    if (voting := VOTING.get(new.status)) and voting != VOTING.get(old.status):
+        yield "voting", partial(say, voting)
 
 
 def _killed(names: list[str], old: MapState) -> str:
@@ -203,45 +205,29 @@ def _away(names: list[str], old: MapState) -> str:
     )
 
 
-def _writers(old: MapState, new: MapState) -> Iterator[Text]:
-    if not new.writer or new.writer == old.writer:
-        return
-    if old.pause is not None:
-        yield "taken over", partial(_took_over, old, old.pause, new)
-    elif old.writer:
-        text = later("{name} writes now, before it was {other}")
-        yield "taken over", partial(say, text, name=new.writer, other=old.writer)
-
-
 def _took_over(old: MapState, pause: Pause, new: MapState) -> str:
     is_back, lost = new.writer == pause.writer, _lost(pause, new)
-    name, time = new.writer, duration(new.at - pause.since)
+    who = {"name": new.writer, "time": duration(new.at - pause.since)}
     if lost is None:
-        text = (
-            later("{name} writes again after {time}")
-            if is_back
-            else later("{name} took over after {time}")
-        )
-        said = say(text, name=name, time=time)
+        text = later("{name} took over after {time}")
+        said = say(later("{name} writes again after {time}") if is_back else text, **who)
     elif lost <= 0:
         text = later("{name} took over after {time}; no ballot lost")
         text = later("{name} writes again after {time}; no ballot lost") if is_back else text
-        said = say(text, name=name, time=time)
+        said = say(text, **who)
     elif is_back:
         said = say_count(
             lost,
             "{name} writes again after {time}; {n} ballot lost",
             "{name} writes again after {time}; {n} ballots lost",
-            name=name,
-            time=time,
+            **who,
         )
     else:
         said = say_count(
             lost,
             "{name} took over after {time}; {n} ballot lost",
             "{name} took over after {time}; {n} ballots lost",
-            name=name,
-            time=time,
+            **who,
         )
     waiting = max(pause.waiting, old.waiting)  # only the demo knows it
     return f"{said}, {waiting:,} sent again" if waiting else said
@@ -251,12 +237,6 @@ def _lost(pause: Pause, new: MapState) -> int | None:
     """Returns how many acknowledged ballots the new writer lacks; None if nobody knows it."""
     held = next((node.ballots for node in new.nodes if node.name == new.writer), None)
     return None if held is None or pause.ballots is None else pause.ballots - held
-
-
-def _returns(pairs: list[tuple[MapNode, MapNode]], new: MapState) -> Iterator[Text]:
-    for was, node in pairs:
-        if node.state == "up":
-            yield "back", partial(_returned, node, new.at - was.since)
 
 
 def _returned(node: MapNode, milliseconds: int) -> str:
@@ -270,11 +250,6 @@ def _returned(node: MapNode, milliseconds: int) -> str:
         name=node.name,
         time=time,
     )
-
-
-def _members(old: MapState, new: MapState) -> Iterator[Text]:
-    if added := [name for name in new.members if name not in old.members]:
-        yield "copy", partial(_added, added)
 
 
 def _added(names: list[str]) -> str:
