@@ -20,7 +20,6 @@ from typing import Any, Protocol
 
 import msgspec
 
-from otp.core import call_timer
 from otp.core.codec import encode
 from otp.core.frames import (
     Control,
@@ -46,6 +45,7 @@ from otp.core.frames import (
 )
 from otp.core.messages import KILLED, NORMAL, SHUTDOWN, Reason
 from otp.core.reactor import Descriptor, Heartbeat, Reactor, Timer
+from otp.core.system import call_timer
 from otp.core.system.linux import (
     children,
     kill_quietly,

@@ -16,12 +16,12 @@ from types import BuiltinFunctionType, FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from otp.core import importer, pickling, script
-from otp.core.call_timer import CallTimer
 from otp.core.errors import Stop
 from otp.core.frames import LEAVE
 from otp.core.marker import new_results
 from otp.core.messages import TRUSTED_MESSAGES, Message
 from otp.core.pickled import Pickled
+from otp.core.system.call_timer import CallTimer
 from otp.core.system.linux import resident_bytes
 from otp.core.system.safe_paths import folder, open_file
 from otp.worker import process_end

@@ -44,7 +44,7 @@ from otp.worker.process import ExitSignalReceived, Process, ShutdownRequested
 from otp.worker.system import SystemRequestHandler
 
 if TYPE_CHECKING:
-    from otp.core.call_timer import CallTimer
+    from otp.core.system.call_timer import CallTimer
 
 REASON_CHARS_MAX = 2_000
 """Length of an exception's text in an exit reason. The whole text goes to stderr."""
@@ -205,7 +205,7 @@ class ServerLoop:
     @cached_property
     def _timer(self) -> CallTimer:
         """The timer for `call_timeout`. Most servers have none."""
-        from otp.core.call_timer import CallTimer
+        from otp.core.system.call_timer import CallTimer
 
         return CallTimer()
 
