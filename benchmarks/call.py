@@ -117,9 +117,10 @@ class Source(otp.GenServer):
         return perf_counter() - start
 
     def handle_info(self, message: More) -> None:
-        for _ in range(min(self.remaining, CASTS_AT_ONCE)):
-            self.remaining -= 1
-            self.cast("sink", Count(self.remaining))
+        with self.batch():
+            for _ in range(min(self.remaining, CASTS_AT_ONCE)):
+                self.remaining -= 1
+                self.cast("sink", Count(self.remaining))
         if self.remaining > 0:
             self.send_after(0, More())
         else:

@@ -62,7 +62,7 @@ Write servers
                             WhichHandlers, HandlerFailed
     From, Forwarded         arguments of handlers
     Metric                  a figure for Prometheus, for `self.set_metrics`
-    NoReply, Stop, Ignore   what handlers return or raise
+    NoReply, Stop, Ignore   what handlers return or raise; NoReplyType
     sys                     inspects and suspends a running server
 
 Send messages
@@ -157,7 +157,7 @@ from otp.core.requests import (
     TerminateChild,
     WhichChildren,
 )
-from otp.worker.gen_server import Forwarded, From, GenServer, NoReply
+from otp.worker.gen_server import Forwarded, From, GenServer, NoReply, NoReplyType
 from otp.worker.lanes import Lane
 
 if TYPE_CHECKING:
@@ -166,8 +166,8 @@ if TYPE_CHECKING:
     from otp.client.client import Client
     from otp.client.node import Node
     from otp.client.start import StartedNode, become, certificate_expires_at, check_files, start
-    from otp.core.frozen import freeze_support
     from otp.core.messages import Topology
+    from otp.core.system.frozen import freeze_support
     from otp.core.tree import Backoff
     from otp.spec.checks import check
     from otp.spec.encode import start_child
@@ -243,6 +243,7 @@ __all__ = [
     "NoHandler",
     "NoProcess",
     "NoReply",
+    "NoReplyType",
     "Node",
     "NodeDown",
     "NodeFault",
@@ -344,7 +345,7 @@ _LATER = {
     "certificate_expires_at": "client.start",
     "check": "spec.checks",
     "check_files": "client.start",
-    "freeze_support": "core.frozen",
+    "freeze_support": "core.system.frozen",
     "load": "spec.loader",
     "load_config": "spec.loader",
     "loads": "spec.loader",

@@ -15,7 +15,6 @@ from otp.client.client import (
     connect_pauses,
     envelope,
     forked,
-    outcome,
     try_to_connect,
 )
 from otp.core import codec
@@ -23,7 +22,15 @@ from otp.core.codec import decode_frame, encode
 from otp.core.errors import Disconnected, NotRunning, Overloaded
 from otp.core.frames import CALL, CAST, HELLO, INFO, LANE, NEEDS_TRUST, Envelope, OpenLane
 from otp.core.large import LargeFrame
-from otp.core.messages import Address, ClassInsteadOfMessage, Pid, Request, node_of, wire_address
+from otp.core.messages import (
+    NODE,
+    Address,
+    ClassInsteadOfMessage,
+    Pid,
+    Request,
+    node_of,
+    wire_address,
+)
 from otp.core.transport import FrameSocket, ProtocolError, check_server
 from otp.worker.lanes import refuse_pickle
 from otp.worker.mailbox import disconnected
@@ -183,10 +190,19 @@ class AsyncClient:
         timer = loop.call_at(until, self._expire, ref, timeout)
         try:
             self._write(envelope(CALL, to, self._pid, ref, request, ttl))
-            return outcome(request, to, await future)
+            return codec.load_answer(request, to, await future)
+        except asyncio.CancelledError:
+            if future.cancelled():
+                self._cancel(to, ref)
+            raise
         finally:
             timer.cancel()
             del self._waiting[ref]
+
+    def _cancel(self, to: Address, ref: int) -> None:
+        """Says that nobody waits for a call any more, so that it leaves the queue of a pool."""
+        if self._connection is not None and not wire_address(to).startswith(NODE):
+            self._write(codec.cancellation(to, self._pid, ref))
 
     async def cast(self, to: Address, message: Any) -> None:
         """Sends a message to `handle_cast`. It is lost if no such process runs."""

@@ -66,18 +66,12 @@ RESOLUTION_SECONDS = 0.001
 
 def envelope(kind: int, to: Address, frm: str, ref: int, message: Any, ttl: int = 0) -> bytes:
     """Returns the encoded frame of a message."""
-    encoding, body = codec.dump(message)
+    if kind == CALL:
+        codec.check_reply_type(message, to)
+    encoding, body = codec.dump(message, frm[frm.rfind("@") + 1 : -1])
     return codec.encode_frame(
         Envelope(kind, wire_address(to), frm, ref, ttl, 0, encoding, "", body)
     )
-
-
-def outcome(request: Any, to: Address, answer: Envelope) -> Any:
-    """Returns the reply in an answer. Raises the error of an ERROR frame."""
-    if answer.kind == REPLY:
-        return codec.load_reply(request, answer.codec, answer.body)
-    what = f"call {codec.describe(request)}"
-    raise codec.to_exception(decode_failure(answer.body), what=what, to=wire_address(to))
 
 
 class NotSent(EOFError):
@@ -253,7 +247,7 @@ class ClientLane:
             raise codec.timed_out(request, self.to, timeout)
         if self._remote and answer.codec in NEEDS_TRUST:
             refuse_pickle(answer)
-        return outcome(request, self.to, answer)
+        return codec.load_answer(request, self.to, answer)
 
     def cast(self, message: Any) -> None:
         """Sends a message to `handle_cast`. Raises Disconnected, Overloaded."""
@@ -350,7 +344,7 @@ class Client:
             raise codec.timed_out(request, to, timeout) from error
         if answer is None:
             raise codec.timed_out(request, to, timeout)
-        return outcome(request, to, answer)
+        return codec.load_answer(request, to, answer)
 
     def cast(self, to: Address, message: Any) -> None:
         """Sends a message to `handle_cast`, without waiting. It is lost if no such process runs."""

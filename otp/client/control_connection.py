@@ -9,8 +9,9 @@ from typing import Any
 
 import msgspec
 
-from otp.client.client import Channel, envelope, outcome
+from otp.client.client import Channel, envelope
 from otp.client.run_dir import socket_in
+from otp.core import codec
 from otp.core.codec import decode_envelope, in_one_piece
 from otp.core.errors import Disconnected, OtpError
 from otp.core.frames import CALL, ERROR, INFO, REPLY, Envelope
@@ -55,7 +56,7 @@ class ControlConnection:
             self._is_usable = True
         if answer is None:
             raise OtpError(f"{what}: no reply from the node in time; is it suspended (SIGSTOP)?")
-        return outcome(request, to, answer)
+        return codec.load_answer(request, to, answer)
 
     def ask_first(self, request: Any) -> Any:
         """Sends the first request, as `ask` does. Closes the connection if it fails."""

@@ -31,7 +31,7 @@ from otp.core import importer, marker
 from otp.core.codec import decode_envelope
 from otp.core.errors import NotRunning, OtpError, StartError
 from otp.core.frames import NodeConfig, NodeExited, NodeStarted, TlsPem
-from otp.core.frozen import python_command
+from otp.core.system.frozen import python_command
 from otp.core.system.linux import create_memory_file
 from otp.core.transport import ProtocolError
 from otp.core.tree import DashboardConfig, MetricsConfig

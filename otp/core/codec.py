@@ -2,7 +2,8 @@
 
 A `Request` or `Message` is a Struct with a tag that names its class. The annotations of a server's
 handlers say which classes it accepts. A reply has no tag, since the request declares its type.
-Pickle is unsafe from outside, so mailrooms refuse it on network connections.
+Pickle is unsafe from outside, so mailrooms refuse it on network connections. A declared value that
+msgpack would change is sent in both forms: its own node gets the pickle, other nodes the msgpack.
 """
 
 from __future__ import annotations
@@ -10,15 +11,15 @@ from __future__ import annotations
 import functools
 import inspect
 import operator
-import sys
 import types
 import typing
+import warnings
 from collections.abc import Callable
 from typing import Any
 
 import msgspec
 
-from otp.core import pickled, pickling
+from otp.core import pickled, pickling, raised, values
 from otp.core.errors import (
     CallTimeout,
     Disconnected,
@@ -60,14 +61,15 @@ from otp.core.messages import (
     wire_address,
 )
 from otp.core.transport import FRAME_BYTES_MAX
+from otp.core.values import SCALARS
 
 encode = msgspec.msgpack.Encoder().encode
 decode_envelope = msgspec.msgpack.Decoder(Envelope).decode
 decode_failure = msgspec.msgpack.Decoder(Failure).decode
 decode_exit = msgspec.msgpack.Decoder(Exit).decode
 _decode_any = msgspec.msgpack.Decoder().decode
+_decode_raised = msgspec.msgpack.Decoder(raised.Raised).decode
 _DECLARED = (Request, Message)
-_SCALARS = frozenset({int, float, str, bytes, bool, type(None)})
 BODY_BYTES_MAX = FRAME_BYTES_MAX - 64 * 1024
 """The longest body inside a frame; the rest of the frame is for the envelope."""
 TTL_SECONDS_MAX = 365 * 24 * 3600.0
@@ -75,20 +77,66 @@ TTL_SECONDS_MAX = 365 * 24 * 3600.0
 KINDS = {CALL: "call", CAST: "cast", INFO: "send", REPLY: "reply", ERROR: "error"}
 
 
-def dump(value: Any) -> tuple[int, bytes]:
-    """Encodes a message: (codec, body). A long body is a `LargeBody`."""
+class Prepared:
+    """A message that encodes itself and decodes its reply: the call of an actor's method."""
+
+    __slots__ = ()
+
+    @property
+    def name(self) -> str:
+        """Names the message in an error."""
+        raise NotImplementedError
+
+    def dump(self, node: str) -> tuple[int, bytes]:
+        """Returns (codec, body). See the function `dump` for `node`."""
+        raise NotImplementedError
+
+    def load(self, codec: int, body: bytes) -> Any:
+        """Decodes the reply."""
+        raise NotImplementedError
+
+
+def dump(value: Any, node: str = "") -> tuple[int, bytes]:
+    """Encodes a message: (codec, body). A long body is a `LargeBody`.
+
+    `node` is that of the sender. It is empty if no node accepts pickles of the sender.
+    """
     if not isinstance(value, _DECLARED):
-        return _dump_value(value, declared=type(value) in _SCALARS)
-    if type(value) in SYSTEM_REQUESTS:
-        body = encode(value)
-        return SYSTEM, body if len(body) < LARGE_BYTES_MIN else _large(body)
-    return _marked(type(value), _dump_value(value, declared=True))
+        return value.dump(node) if isinstance(value, Prepared) else _dump_undeclared(value)
+    cls = type(value)
+    if cls in SYSTEM_REQUESTS:
+        return SYSTEM, sized(encode(value))
+    return _marked(cls, _dump_declared(value, _message_check(cls)))
+
+
+def check_reply_type(request: Any, to: Address) -> None:
+    """Raises Undecodable before a call, if no reply to it could be decoded."""
+    if problem := _reply_problem(request.__class__):
+        problem = f"its type of reply cannot be decoded ({problem})"
+        raise Undecodable(what=f"call {describe(request)}", to=wire_address(to), problem=problem)
 
 
 def dump_reply(request: type | None, value: Any) -> tuple[int, bytes]:
     """Encodes a reply to a request of this type: (codec, body). A long body is a `LargeBody`."""
-    declared = request is not None and reply_type(request) is not Any
-    return _marked(request, _dump_value(value, declared=declared or type(value) in _SCALARS))
+    if request is None or reply_type(request) is Any:
+        return _marked(request, _dump_undeclared(value))
+    check = None if type(value) in SCALARS else _reply_check(request)
+    return _marked(request, _dump_declared(value, check))
+
+
+@functools.cache
+def _message_check(cls: type) -> values.Check | None:
+    return values.loss_check(cls, is_exact=True)
+
+
+@functools.cache
+def _reply_check(request: type) -> values.Check | None:
+    return values.loss_check(reply_type(request))
+
+
+@functools.cache
+def _reply_problem(request: type) -> str:
+    return values.never_arrives(reply_type(request))
 
 
 def _marked(message: type | None, encoded: tuple[int, bytes]) -> tuple[int, bytes]:
@@ -98,15 +146,26 @@ def _marked(message: type | None, encoded: tuple[int, bytes]) -> tuple[int, byte
     return encoded
 
 
-def _dump_value(value: Any, *, declared: bool) -> tuple[int, bytes]:
-    if not declared:
-        data = pickling.pack(value)
-        return PICKLE, data if isinstance(data, bytes) else LargeBody(pickled.to_file(data))
+def _dump_undeclared(value: Any) -> tuple[int, bytes]:
+    return _dump_declared(value, None) if type(value) in SCALARS else dump_pickled(value)
+
+
+def _dump_declared(value: Any, would_change: values.Check | None) -> tuple[int, bytes]:
     try:
         body = encode(value)
-    except (TypeError, OverflowError):  # such as a number that is too large
-        return _dump_value(value, declared=False)
-    return MSGPACK, body if len(body) < LARGE_BYTES_MIN else _large(body)
+    except (TypeError, OverflowError):  # such as an array, or a number that is too large
+        fields = msgspec.structs.asdict(value) if isinstance(value, Request) else {}
+        names = value.__struct_encode_fields__ if fields else ()
+        keys = values.short_fields(zip(names, fields.values(), strict=True)) if fields else b""
+        return dump_pickled(value, keys)
+    if would_change is not None and would_change(value):
+        return dump_pickled(value, body, pickled.WHOLE)
+    return MSGPACK, body if len(body) < LARGE_BYTES_MIN else sized(body)
+
+
+def dump_pickled(value: Any, plain: bytes = b"", kind: bytes = pickled.KEYS) -> tuple[int, bytes]:
+    """Pickles a message: (codec, body). See `pickled.to_body` for the other arguments."""
+    return PICKLE, pickled.to_body(pickling.pack(value), plain, kind)
 
 
 def short(encoded: tuple[int, bytes]) -> tuple[int, bytes]:
@@ -116,8 +175,14 @@ def short(encoded: tuple[int, bytes]) -> tuple[int, bytes]:
     return encoded
 
 
-def _large(body: bytes) -> LargeBody:
-    return LargeBody(MemoryFile.write([(0, body)]))
+def sized(body: bytes) -> bytes:
+    """Returns encoded msgpack as a body: a long one goes into shared memory."""
+    return body if len(body) < LARGE_BYTES_MIN else LargeBody(MemoryFile.write([(0, body)]))
+
+
+def contents(body: bytes) -> bytes | memoryview:
+    """Returns the bytes of a body. The opposite of `sized`."""
+    return body.file.read() if isinstance(body, LargeBody) else body
 
 
 def encode_frame(envelope: Envelope) -> bytes:
@@ -139,20 +204,37 @@ def decode_frame(frame: bytes) -> Envelope:
     return envelope
 
 
-def in_one_piece(frame: bytes) -> bytes:
-    """Returns a frame with its body inside, for connections that cannot pass descriptors.
+def in_one_piece(frame: bytes, envelope: Envelope | None = None) -> bytes:
+    """Returns a frame for a connection that passes no descriptors, and refuses pickles.
 
-    Raises ValueError if it is too long.
+    `envelope` is the decoded frame, if the caller has it. Raises ValueError if it is too long.
     """
+    envelope = envelope or decode_frame(frame)
+    if envelope.codec == PICKLE and (plain := without_pickle(envelope)) is not None:
+        envelope, frame = plain, encode_frame(plain)
     if not isinstance(frame, LargeFrame):
         return frame
-    envelope = decode_envelope(frame)
-    if envelope.codec not in NEEDS_TRUST:  # the receiver refuses pickles, whatever they contain
-        if frame.file.size > BODY_BYTES_MAX:
-            where = "without shared memory (to other nodes, and to node processes)"
-            raise ValueError(too_long(frame.file.size, BODY_BYTES_MAX, where))
-        envelope.body = bytes(frame.file.read())
-    return encode(envelope)
+    if envelope.codec in NEEDS_TRUST:  # the receiver refuses it, whatever it contains
+        return bytes(frame)
+    if frame.file.size > BODY_BYTES_MAX:
+        where = "without shared memory (to other nodes, and to node processes)"
+        raise ValueError(too_long(frame.file.size, BODY_BYTES_MAX, where))
+    return encode(msgspec.structs.replace(envelope, body=frame.file.read()))
+
+
+def without_pickle(envelope: Envelope) -> Envelope | None:
+    """Returns the form of a message that needs no trust, or None if it has no such form."""
+    if envelope.kind == ERROR:  # the caller then reads only the description of the exception
+        return msgspec.structs.replace(envelope, codec=MSGPACK)
+    plain = pickled.plain_part(envelope.body, pickled.WHOLE) if envelope.codec == PICKLE else None
+    if plain is None:
+        return None
+    return msgspec.structs.replace(envelope, codec=MSGPACK, body=sized(plain))
+
+
+def cancellation(to: Address, frm: str, ref: int) -> bytes:
+    """Returns the frame that says that nobody waits for a call any more."""
+    return encode(Envelope(CAST, wire_address(to), frm, ref, 0, 0, SYSTEM))
 
 
 def too_long(size: int, limit: int, where: str) -> str:
@@ -169,19 +251,46 @@ def encode_answer(answer: Any) -> tuple[int, bytes]:
     return (ERROR if isinstance(answer, Failure) else REPLY), body
 
 
+def load_answer(request: Any, to: Address, answer: Envelope) -> Any:
+    """Returns the reply in an answer. Raises the error of an ERROR frame."""
+    if answer.kind == REPLY:
+        return load_reply(request, answer.codec, answer.body)
+    failure, what = decode_failure(answer.body), f"call {describe(request)}"
+    raise to_exception(failure, what=what, to=wire_address(to), trusted=answer.codec == TRUSTED)
+
+
 def load_reply(request: Any, codec: int, body: bytes) -> Any:
     """Decodes a reply to `request`. Raises OtpError if it is not of the declared type."""
+    cls = request.__class__
     try:
+        if isinstance(request, Prepared):
+            return request.load(codec, body)
         if codec == PICKLE:
-            return pickling.loads(body)
-        if codec != TRUSTED and request.__class__ in TRUSTED_MESSAGES:
+            if (plain := pickled.plain_part(body, pickled.WHOLE)) is None:
+                return pickling.loads(body)
+            reply = _reply_decoder(cls)(plain)
+            return reply if reply_type(cls) is Any else _as_it_was(body, reply)
+        if codec != TRUSTED and cls in TRUSTED_MESSAGES:
             raise ValueError(NO_PICKLE)
-        decode = _reply_decoder(request.__class__)
-        return decode(body.file.read() if isinstance(body, LargeBody) else body)
+        return _reply_decoder(cls)(body.file.read() if isinstance(body, LargeBody) else body)
     except Exception as error:  # unpickling can raise anything
         text = f"{type(error).__name__}: {error}"
         text = f"call {describe(request)}: the reply is not of the declared type ({text})"
         raise OtpError(text) from error
+
+
+def _as_it_was(body: bytes, decoded: Any) -> Any:
+    """Returns the pickled form of a value, unless the sender has other classes than this process.
+
+    `decoded` is what its msgpack has given.
+    """
+    try:
+        value = pickling.loads(body)
+    except (ImportError, AttributeError) as error:
+        text = f"{describe(decoded)} arrives with the declared types only: {error}"
+        warnings.warn(text, RuntimeWarning, stacklevel=1)
+        return decoded
+    return value if isinstance(value, type(decoded)) else decoded
 
 
 @functools.cache
@@ -211,12 +320,23 @@ def handler_types(cls: type) -> dict[str, Any]:
     that cannot be resolved.
     """
     handlers = ("handle_call", "handle_cast", "handle_info")
+    for name in ("handle_continue", "handle_drained", "handle_forward", "terminate", *handlers):
+        _refuse_coroutine(cls, name)
     try:
         inspect.signature(cls.handle_call).bind(None, None, None)  # type: ignore[attr-defined]
     except TypeError:
         text = f"{cls.__qualname__}.handle_call needs the arguments (self, request, sender)"
         raise TypeError(text) from None
     return {name: accepted_types(cls, *_states_of(cls, name)) for name in handlers}
+
+
+def _refuse_coroutine(cls: type, name: str) -> None:
+    function = getattr(cls, name, None)
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(
+            f"{cls.__qualname__}.{name} is an `async def`, which a GenServer never runs; "
+            "remove `async`, or write an otp.Actor"
+        )
 
 
 def _states_of(cls: type, name: str) -> tuple[str, ...]:
@@ -238,6 +358,7 @@ def accepted_types(cls: type, *names: str) -> Any:
 
 
 def _message_annotation(cls: type, name: str) -> Any:
+    _refuse_coroutine(cls, name)
     function = inspect.unwrap(getattr(cls, name))
     parameters = list(inspect.signature(function).parameters)
     if len(parameters) < 2 or _is_ours(function, "gen_server"):
@@ -274,6 +395,8 @@ class Decoder:
     def __call__(self, codec: int, body: bytes) -> Any:
         """Decodes a message. Raises msgspec.ValidationError if the handler does not accept it."""
         if codec == PICKLE:
+            if (plain := pickled.plain_part(body, pickled.WHOLE)) is not None:
+                return _as_it_was(body, self._decode(plain))
             message = pickling.loads(body)
             if self._objects and not isinstance(message, self._objects):
                 _refuse_built_in(message)
@@ -337,26 +460,26 @@ def decoders(annotations: dict[str, Any]) -> dict[int, Decoder]:
 
 def describe(value: Any) -> str:
     """Names a message in an error."""
-    return type(value).__name__
+    return value.name if isinstance(value, Prepared) else type(value).__name__
 
 
-def to_failure(error: Exception) -> Failure:
+def to_failure(error: Exception, *, pickles: bool = False) -> Failure:
     """Encodes an exception of a server for the caller, which raises it again.
 
-    It has the name of the class and plain arguments, so that the caller need not unpickle it.
+    `pickles`: the caller accepts pickles of this process. The frame must then be TRUSTED.
     """
-    cls = type(error)
-    try:
-        raised = encode((cls.__module__, cls.__qualname__, list(error.args)))
-    except (TypeError, OverflowError):
-        raised = encode((cls.__module__, cls.__qualname__, [str(error)]))
-    return Failure("refused", f"{cls.__name__}: {error}", raised=raised)
+    packed, cls = raised.pack(error, pickles=pickles), type(error)
+    arguments = values.encoded(list(error.args)) or encode([packed.text])
+    earlier = encode((cls.__module__, cls.__qualname__, msgspec.Raw(arguments)))
+    text = f"{cls.__name__}: {packed.text}"
+    return Failure("refused", text, raised=earlier, error=encode(packed))
 
 
-def to_exception(failure: Failure, *, what: str, to: str) -> Exception:
+def to_exception(failure: Failure, *, what: str, to: str, trusted: bool = False) -> Exception:
     """Returns the exception that the caller raises for an ERROR frame.
 
-    Its message names the request, `what` ("call Add"), and the receiver, `to`.
+    Its message names the request, `what` ("call Add"), and the receiver, `to`. `trusted`: the
+    frame is from the own node and user.
     """
     match failure.kind:
         case "noproc":
@@ -375,23 +498,23 @@ def to_exception(failure: Failure, *, what: str, to: str) -> Exception:
                 request=what, supervisor=to, child="", reason=word, detail=detail
             )
         case "refused":
-            return _rebuild_exception(failure)
+            return _refusal(failure, to, trusted)
         case "undecodable":
             return Undecodable(what=what, to=to, problem=failure.text)
 
 
-def _rebuild_exception(failure: Failure) -> Exception:
-    """Returns the exception that the server raised, or OtpError if its class is not loaded."""
+def _refusal(failure: Failure, server: str, trusted: bool) -> Exception:
+    """Returns the exception that the server raised."""
     try:
-        module, qualname, arguments = _decode_any(failure.raised)
-        cls: Any = sys.modules.get(module)
-        for part in qualname.split("."):
-            cls = getattr(cls, part, None)
-        if isinstance(cls, type) and issubclass(cls, Exception):
-            return cls(*arguments)
-    except Exception as error:  # the constructor may raise anything
-        return OtpError(f"{failure.text} (the exception could not be created here: {error!r})")
-    return OtpError(failure.text)
+        if failure.error:
+            packed = _decode_raised(failure.error)
+            return raised.unpack(packed, trusted=trusted, where=f"In {server}")
+        # An earlier version sends no fields, so only the constructor can restore them.
+        module, name, arguments = _decode_any(failure.raised)
+        cls = raised.loaded_class(module, name)
+        return cls(*arguments) if cls and issubclass(cls, Exception) else OtpError(failure.text)
+    except Exception:  # another node can send anything
+        return OtpError(failure.text)
 
 
 def ttl_ms(timeout: float) -> int:

@@ -65,8 +65,12 @@ PROBE = "<probe>"
 """The sender of a call that is a health check. The reply goes to the node process."""
 
 MSGPACK, PICKLE, SYSTEM, TRUSTED = range(4)
-"""The encoding of a body. SYSTEM and TRUSTED are msgpack, too: for requests of `otp.sys`, and for
-`messages.TRUSTED_MESSAGES` with their replies."""
+"""The encoding of a body. SYSTEM and TRUSTED are msgpack, too. SYSTEM is for requests of `otp.sys`.
+TRUSTED is for what only the own node and user may send: `messages.TRUSTED_MESSAGES` with their
+replies, and errors that contain a pickle.
+
+A CAST with the encoding SYSTEM cancels the call `ref` of its sender. It is no kind of its own,
+since earlier versions close the connection at an unknown kind. They ignore this message."""
 NEEDS_TRUST = frozenset({PICKLE, TRUSTED})
 """Bodies that can run code. They are refused from the network and from workers of other users."""
 HOPS_MAX = 3
@@ -88,7 +92,11 @@ class Envelope(msgspec.Struct, array_like=True):
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """The body of an ERROR frame, from which `codec.to_exception` makes the caller's exception."""
+    """The body of an ERROR frame, from which `codec.to_exception` makes the caller's exception.
+
+    `error` is an encoded `raised.Raised`. Earlier versions send and read only `raised`: the module,
+    the name and the arguments of the exception.
+    """
 
     kind: Literal[
         "noproc",
@@ -103,6 +111,7 @@ class Failure(msgspec.Struct, frozen=True):
     text: str
     reason: Reason = NOPROC
     raised: bytes = b""
+    error: bytes | msgspec.UnsetType = msgspec.UNSET
 
 
 # ---------------------------------------------------------------- host program <-> node process

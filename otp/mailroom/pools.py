@@ -6,15 +6,16 @@ only this call fails. With `hash_by`, all calls with the same value of a field g
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Iterator
 from math import inf
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
+from otp.core import codec, pickled
 from otp.core.frames import PICKLE, Envelope, Failure, OpenPool
-from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeBody, LargeFrame, MemoryFile
+from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeFrame, MemoryFile
 from otp.core.messages import replica_number
 from otp.mailroom.endpoint import QUEUE_BYTES_MAX, CallKey, Endpoint
 
@@ -29,6 +30,10 @@ class WaitingCall(NamedTuple):
     frame: bytes
     deadline: float
 
+    @property
+    def key(self) -> CallKey:
+        return self.envelope.frm, self.envelope.ref
+
 
 class WorkerPool:
     """The workers of one pool that can take calls, and the calls that wait for them."""
@@ -40,7 +45,7 @@ class WorkerPool:
         """The number of each free worker. The one that has been free for longest comes first."""
         self._calls: dict[str, tuple[int, CallKey]] = {}
         """By the pid of the worker that handles it."""
-        self._queues: dict[int, deque[WaitingCall]] = {}
+        self._queues: dict[int, OrderedDict[CallKey, WaitingCall]] = {}
         """By the number of the worker, or `ANY`."""
         self._waiting = self._bytes = 0
         self._expires = inf  # the first of their deadlines, or an earlier time
@@ -49,7 +54,7 @@ class WorkerPool:
         """Applies new options. With another size, keys can have other workers."""
         queues, self._queues = self._queues, {}
         self.options, self._waiting, self._bytes = options, 0, 0
-        for call in [call for queue in queues.values() for call in queue]:
+        for call in [call for queue in queues.values() for call in queue.values()]:
             self._put(call)
 
     def join(self, number: int, worker: Endpoint) -> None:
@@ -94,19 +99,38 @@ class WorkerPool:
                 text = f"the pool chooses a worker by the field {self.options.hash_by!r}"
                 return Failure("undecodable", f"{text}, which the request does not have")
             number = replica_number(value, self.options.size)
-        self._queues.setdefault(number, deque()).append(call)
+        queue = self._queues.setdefault(number, OrderedDict())
+        self._remove(queue, call.key)  # its caller has used the number twice
+        queue[call.key] = call
         self._waiting += 1
         self._bytes += len(call.frame)
         self._expires = min(self._expires, call.deadline)
         return None
 
     def _key(self, envelope: Envelope) -> str | None:
+        """Returns the value of the field `hash_by`. A pickled request has it as msgpack, too."""
         if envelope.codec == PICKLE:
+            plain: Any = pickled.plain_part(envelope.body, pickled.KEYS, pickled.WHOLE)
+        else:
+            plain = codec.contents(envelope.body)
+        try:
+            fields = msgspec.msgpack.decode(plain or b"")
+        except (ValueError, RecursionError):
             return None
-        body = envelope.body
-        fields = msgspec.msgpack.decode(body.file.read() if isinstance(body, LargeBody) else body)
         value = fields.get(self.options.hash_by) if isinstance(fields, dict) else None
         return None if value is None else str(value)
+
+    def _remove(self, queue: dict[CallKey, WaitingCall], key: CallKey) -> WaitingCall | None:
+        if (call := queue.pop(key, None)) is not None:
+            self._waiting -= 1
+            self._bytes -= len(call.frame)
+        return call
+
+    def cancel(self, key: CallKey) -> list[Endpoint]:
+        """Removes a call that waits. Otherwise returns the worker that has it."""
+        if any(self._remove(queue, key) for queue in self._queues.values()):
+            return []
+        return [self._workers[number] for number, one in self._calls.values() if one == key]
 
     def assign(self, now: float) -> Iterator[tuple[Endpoint, WaitingCall]]:
         """Yields each waiting call that a free worker can handle, with this worker."""
@@ -118,29 +142,27 @@ class WorkerPool:
             if (call := self._take(number, now)) is not None:
                 worker = self._workers[number]
                 del self._free[number]
-                self._calls[worker.process] = number, (call.envelope.frm, call.envelope.ref)
+                self._calls[worker.process] = number, call.key
                 yield worker, call
 
     def _take(self, number: int, now: float) -> WaitingCall | None:
         """Removes the next call for a worker, and those whose callers have timed out."""
-        queue = self._queues.get(number if self.options.hash_by else ANY, ())
+        queue = self._queues.get(number if self.options.hash_by else ANY)
         while queue:
-            call = queue.popleft()
-            self._waiting -= 1
-            self._bytes -= len(call.frame)
-            if call.deadline > now:
+            call = self._remove(queue, next(iter(queue)))
+            if call is not None and call.deadline > now:
                 return call
         return None
 
     def remove_expired(self, now: float) -> None:
         """Forgets the calls whose callers have timed out, so that they do not fill the queue."""
-        for number, queue in self._queues.items():
-            kept = deque(call for call in queue if call.deadline > now)
-            self._waiting -= len(queue) - len(kept)
-            self._queues[number] = kept
-        left = [call for queue in self._queues.values() for call in queue]
-        self._bytes = sum(len(call.frame) for call in left)
-        self._expires = min((call.deadline for call in left), default=inf)
+        self._expires = inf
+        for queue in self._queues.values():
+            for key, call in list(queue.items()):
+                if call.deadline > now:
+                    self._expires = min(self._expires, call.deadline)
+                else:
+                    self._remove(queue, key)
 
     def next_worker(self) -> Endpoint | None:
         """Returns the worker for a cast, in turn. A cast has no reply, so nobody knows its end."""
@@ -156,4 +178,4 @@ class WorkerPool:
             self.leave(worker)
         queues, self._queues = self._queues, {}
         self._waiting = self._bytes = 0
-        return [call.envelope for queue in queues.values() for call in queue]
+        return [call.envelope for queue in queues.values() for call in queue.values()]

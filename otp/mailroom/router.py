@@ -34,6 +34,7 @@ from otp.core.codec import (
     in_one_piece,
     to_failure,
     too_long,
+    without_pickle,
 )
 from otp.core.frames import (
     CALL,
@@ -74,6 +75,10 @@ FORWARDS_MAX = HOPS_MAX + 1
 """How often processes may forward a message, before it fails. This stops endless loops."""
 CONFINED = "otp.sys requests and forwarded calls are refused from workers of another user"
 _MESSAGES = frozenset({CALL, CAST, INFO, REPLY, ERROR})
+
+
+def _is_cancellation(envelope: Envelope) -> bool:
+    return envelope.kind == CAST and envelope.codec == SYSTEM
 
 
 class Router:
@@ -212,8 +217,12 @@ class Router:
         `frame` is the encoded envelope. `source` is the connection on which the message arrived, or
         None if it comes from the node process or from this router.
         """
-        if source is not None and not self._accept(envelope, frame, source):
-            return
+        if source is not None:
+            is_stranger = envelope.codec in NEEDS_TRUST and (source.remote or source.confined)
+            if is_stranger and (plain := without_pickle(envelope)) is not None:
+                envelope, frame = plain, encode_frame(plain)
+            if not self._accept(envelope, frame, source):
+                return
         to = envelope.to
         if (endpoint := self._local.get(to)) is not None:
             self._deliver(envelope, frame, endpoint)
@@ -283,6 +292,8 @@ class Router:
         is_own = caller == source.process
         if not is_own and (caller, envelope.ref) not in source.pending_calls:
             return False
+        if is_own and _is_cancellation(envelope):
+            return True
         if envelope.codec == SYSTEM or not (is_own or is_reply):
             self._fail(envelope, Failure("undecodable", CONFINED))
             return False
@@ -329,6 +340,10 @@ class Router:
             self._outbox.close(endpoint, text)
 
     def _route_to_pool(self, envelope: Envelope, frame: bytes, pool: WorkerPool) -> None:
+        if _is_cancellation(envelope):
+            for one in pool.cancel((envelope.frm, envelope.ref)):
+                self._deliver(envelope, frame, one)
+            return
         if envelope.kind != CALL:
             if (worker := pool.next_worker()) is not None:
                 self._deliver(envelope, frame, worker)
@@ -371,6 +386,8 @@ class Router:
     def _send_to_node_process(
         self, envelope: Envelope, frame: bytes, source: Endpoint | None
     ) -> None:
+        if _is_cancellation(envelope):
+            return
         # Another node can choose the address of a key, so a call for a key has no known source.
         remote = source is None or source.remote or source.confined
         if not (frame := self._in_one_piece(envelope, frame)):
@@ -472,7 +489,7 @@ class Router:
     def _in_one_piece(self, envelope: Envelope, frame: bytes) -> bytes:
         """Puts a large body into its frame. If it is too long, the caller gets an error: b""."""
         try:
-            return in_one_piece(frame)
+            return in_one_piece(frame, envelope)
         except ValueError as error:
             self._refuse_long(envelope, str(error))
             return b""

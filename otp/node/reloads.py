@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import IO
 
 from otp.core.frames import NodeConfig
-from otp.core.frozen import python_command
+from otp.core.system.frozen import python_command
 from otp.core.system.linux import create_memory_file
 
 

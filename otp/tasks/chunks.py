@@ -17,6 +17,7 @@ import os
 import pickle
 import struct
 from collections.abc import Callable
+from types import CoroutineType
 from typing import Any
 
 from otp.core import pickling
@@ -101,6 +102,8 @@ def run_chunk(function: Callable[..., Any], path: str, items: bytes | Pickled) -
             if restart_timer is not None:
                 restart_timer()
             value = function(*arguments)
+            if type(value) is CoroutineType:
+                value = process_end.run_coroutine(value)
             if process_end.is_forked_again:
                 process_end.end_fork()
             result = (

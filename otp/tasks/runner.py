@@ -12,15 +12,15 @@ import traceback
 import warnings
 from collections.abc import Callable
 from functools import partial
-from types import BuiltinFunctionType, FunctionType
+from types import BuiltinFunctionType, CoroutineType, FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
-from otp.core import importer, pickling, script
+from otp.core import importer, pickling, raised, script
 from otp.core.errors import Stop
 from otp.core.frames import LEAVE
 from otp.core.marker import new_results
 from otp.core.messages import TRUSTED_MESSAGES, Message
-from otp.core.pickled import Pickled
+from otp.core.pickled import Pickled, dump_beside
 from otp.core.system.call_timer import CallTimer
 from otp.core.system.linux import resident_bytes
 from otp.core.system.safe_paths import folder, open_file
@@ -40,8 +40,6 @@ PLAIN = frozenset([bool, int, float, type(None)])
 """Types of small results, which need no care. This makes tiny tasks faster."""
 FUNCTIONS_BYTES_MAX = 16 * 1024 * 1024
 """Functions that a process keeps for later calls, as the size of their pickles."""
-CHAIN_MAX = 20
-"""An exception brings so many causes of causes."""
 
 
 def encode_result(
@@ -49,76 +47,21 @@ def encode_result(
 ) -> tuple[bytes | Pickled, Exception | None]:
     """Calls a function. Returns its result for `unpack_result`, and the exception that it raised.
 
-    The result is pickled: (value, exception, reason, traceback).
+    The result is pickled: (value, packed exception, reason).
     """
     try:
         value = function(*arguments)
+        if type(value) is CoroutineType:
+            value = process_end.run_coroutine(value)
         process_end.end_fork()
         if type(value) in PLAIN:
-            return pickle.dumps((value, None, None, ""), PROTOCOL), None
-        return pickling.refer((value, None, None, ""))[0], None
+            return pickle.dumps((value, None, None), PROTOCOL), None
+        return pickling.refer((value, None, None))[0], None
     except Exception as problem:
         process_end.end_fork(problem)
         error = script.current().explain(problem)
-        reason = exception_reason(error)
-        text = "".join(traceback.format_exception(error))
-        data = _pickled((None, _sendable(error), reason, text))
-        if data is not None:
-            return data, error
-        return pickling.dumps((None, RuntimeError(reason.text), reason, text)), error
-
-
-def _pickled(value: Any) -> bytes | Pickled | None:
-    """Pickles a value. Returns None for exceptions that cannot be pickled, or not unpickled."""
-    try:
-        data, _ = pickling.refer(value)
-        pickling.loads(data)
-    except Exception:  # both run user code
-        return None
-    return data
-
-
-def _sendable(error: BaseException, more: int = CHAIN_MAX) -> Any:
-    """Returns what to pickle for an exception, so that its causes and members arrive, too."""
-    state = type(error), error.args, error.__dict__
-    if isinstance(error, BaseExceptionGroup):
-        members = [_sendable(member, more - 1) for member in error.exceptions]
-        same: Any = _Rebuilt(_make_error, type(error), (error.message, members), error.__dict__)
-    else:
-        same = next(filter(_pickled, (error, _Rebuilt(_make_error, *state))), None)
-    if same is None:
-        same = RuntimeError(exception_reason(error).text)
-    cause, context = error.__cause__, error.__context__
-    if more <= 0 or (cause is context is None):
-        return same
-    sent = {id(one): _sendable(one, more - 1) for one in (cause, context) if one}
-    links = (sent.get(id(one)) for one in (cause, context))
-    return _Rebuilt(_link_error, same, *links, error.__suppress_context__)
-
-
-class _Rebuilt:
-    """Is pickled as the result of a function with these arguments."""
-
-    def __init__(self, *reduced: Any) -> None:
-        self._reduced = reduced
-
-    def __reduce__(self) -> Any:
-        return self._reduced[0], self._reduced[1:]
-
-
-def _make_error(cls: Any, arguments: tuple[Any, ...], state: dict[str, Any]) -> BaseException:
-    """Creates an exception without a call of its `__init__`, which may need other arguments."""
-    error: BaseException = cls.__new__(cls, *arguments)
-    error.__dict__.update(state)
-    return error
-
-
-def _link_error(
-    error: BaseException, cause: Any, context: Any, suppress_context: bool
-) -> BaseException:
-    error.__cause__, error.__context__ = cause, context
-    error.__suppress_context__ = suppress_context
-    return error
+        packed = raised.pack(error, pickles=True)
+        return dump_beside((None, packed, exception_reason(error))), error
 
 
 def _loads(data: bytes | Pickled) -> Any:
@@ -289,7 +232,7 @@ class PoolRunner(Runner):
         claims = self._claims.get(sender.pid)
         if claims is not None and not claims.claim(sender.ref):
             self._process.lanes.forget(sender.pid, sender.ref)
-            return NoReply  # type: ignore[no-any-return]
+            return NoReply
         if self._broken:
             self._reply_and_exit(sender, self._broken)
         if PoolRunner.restart_timer is not None:
@@ -304,9 +247,8 @@ class PoolRunner(Runner):
         if claims is None:
             return reply
         sender.reply(reply)
-        while self._process.lanes.unwritten:  # a crash in the next call must not lose this reply
-            self._process.lanes.flush()
-        return NoReply  # type: ignore[no-any-return]
+        self._process.flush_lanes()  # a crash in the next call must not lose a long reply
+        return NoReply
 
     def handle_cast(self, message: ReleaseTask | UseClaims) -> None:
         if isinstance(message, UseClaims):

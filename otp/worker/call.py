@@ -6,7 +6,7 @@ import functools
 from collections.abc import Callable
 from typing import Any, ClassVar
 
-from otp.core import pickling, script
+from otp.core import pickling, raised, script
 from otp.core.errors import NoProcess, ServerDown, TaskFailed
 from otp.core.messages import NOPROC, TRUSTED_MESSAGES, Message, Reason, Request
 from otp.core.pickled import Pickled
@@ -123,10 +123,10 @@ class ReleaseTask(Message, frozen=True, tag="otp.Release"):
 
 def unpack_result(data: bytes | Pickled) -> tuple[Any, Exception | None, Reason]:
     """Returns what a task has sent: the value, or the exception of its function and the reason."""
-    value, error, reason, text = pickling.loads(data)
-    if error is not None:
-        error.add_note(f"\nIn the process of the task:\n{text}")
-    return value, error, reason
+    value, packed, reason = pickling.loads(data)
+    if packed is None:
+        return value, None, reason
+    return value, raised.unpack(packed, trusted=True, where="In the process of the task"), reason
 
 
 def call_name(function: Callable[..., Any], *arguments: Any) -> str:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager
 from functools import cached_property
-from typing import Any, ClassVar, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, overload
 
 import msgspec
 
@@ -48,20 +49,30 @@ from otp.worker.task import ServerTaskClient, TaskMixin, call_with_retries, run
 R = TypeVar("R")
 
 
-class _NoReply:
-    """Return it from `handle_call` to reply later, with `sender.reply`."""
+if TYPE_CHECKING:  # a checker accepts an instance of it for any type, as with `NotImplemented`
+    _Anything = Any
+else:
+    _Anything = object
+
+
+class NoReplyType(_Anything):  # type: ignore[misc]
+    """The type of `otp.NoReply`, for annotations: `-> int | otp.NoReplyType`. It is optional.
+
+    Return `otp.NoReply` from `handle_call` to reply later, with `sender.reply`.
+    """
 
     def __repr__(self) -> str:
         return "NoReply"
 
 
-NoReply: Any = _NoReply()
+NoReply = NoReplyType()
 
 
 class From(Generic[R]):
     """The sender of a call. Use it to reply later, after `handle_call` has returned `NoReply`.
 
     `pid` is the process id of the sender, `ref` the number of this call among those of its sender.
+    `reply` and `refuse` work in any thread.
     """
 
     __slots__ = ("_envelope", "_process", "_request", "pid", "ref")
@@ -80,7 +91,7 @@ class From(Generic[R]):
 
     def refuse(self, error: Exception) -> None:
         """Raises this exception at the caller. Its class should be listed in `refuses`."""
-        self._process.fail(self.pid, self.ref, codec.to_failure(error))
+        self._process.refuse(self.pid, self.ref, error)
 
     def overloaded(self, limit: str) -> None:
         """Raises `Overloaded` at the caller; `limit` describes the limit that was reached."""
@@ -99,12 +110,7 @@ class From(Generic[R]):
             return
         if not remember:
             envelope = msgspec.structs.replace(envelope, via="")
-        _pass_on(self._process, envelope, to)
-
-
-def _pass_on(process: Process, envelope: Envelope, to: str) -> None:
-    passed = msgspec.structs.replace(envelope, to=to, hops=envelope.hops + 1)
-    process.forward(codec.encode(passed), to)
+        self._process.pass_on(envelope, to)
 
 
 class Forwarded:
@@ -131,7 +137,7 @@ class Forwarded:
 
     def pass_on(self, to: str) -> None:
         """Forwards the message. The sender's next message to this key goes there directly."""
-        _pass_on(self._process, self._envelope, to)
+        self._process.pass_on(self._envelope, to)
 
     def reply(self, value: Any) -> None:
         """Replies to a call in place of the process that it was sent to."""
@@ -206,10 +212,16 @@ class GenServer(TaskMixin, RegistryMixin):
     """If True, the exit of a linked process arrives as `otp.Exit` in `handle_info`. If False, this
     server exits, too, unless the reason is "normal"."""
     refuses: ClassVar[tuple[type[Exception], ...]] = ()
-    """Exceptions of `handle_call` that go to the caller. Any other one crashes the server."""
+    """Exceptions of `handle_call` that go to the caller. Any other one crashes the server.
+    `otp.Stop` goes to the caller only if it is listed itself."""
     call_timeout: ClassVar[float | None] = None
     """Seconds for `handle_call`. If it takes longer, the kernel kills the process, and the caller
-    gets ServerDown. So an endless loop does not occupy a worker of a pool for ever."""
+    gets ServerDown. So an endless loop does not occupy a worker of a pool for ever. For a call
+    through a pool, the time lasts until the reply, also after `otp.NoReply`."""
+    holds_messages: ClassVar[bool | None] = None
+    """If True, the messages of all handlers leave together, after `handle_drained` or at a blocking
+    call. If False, a message leaves when it is sent. By default, only a server with its own
+    `handle_drained` holds them, since it may save there what it has answered."""
 
     idle_timeout: float | None = None
     """Seconds without a message after which `handle_info` gets an `otp.Timeout`. It comes once, and
@@ -249,7 +261,8 @@ class GenServer(TaskMixin, RegistryMixin):
 
     def handle_drained(self) -> None:
         """Runs when all messages that had arrived are handled. Use it to do work once for all of
-        them, such as one write to a disk. OTP has no counterpart."""
+        them, such as one write to a disk. Their replies leave after it: see `holds_messages`. OTP
+        has no counterpart."""
 
     def terminate(self, reason: Reason, /) -> None:
         """Cleans up before the server exits: at shutdown, after `otp.Stop`, and after a crash.
@@ -336,10 +349,20 @@ class GenServer(TaskMixin, RegistryMixin):
         """Casts one message to several processes, also over lanes. It is encoded once."""
         encoding, body = codec.dump(message)
         if lanes := [each for each in to if isinstance(each, Lane)]:
-            self._process.lanes.abcast(lanes, encoding, body)
-        for address in to:
-            if not isinstance(address, Lane):
-                self._process.post(CAST, wire_address(address), 0, body, codec=encoding)
+            self._process.sending(self._process.lanes.abcast, lanes, encoding, body)
+        if len(lanes) < len(to):
+            with self._process.batch():
+                for address in to:
+                    if not isinstance(address, Lane):
+                        self._process.post(CAST, wire_address(address), 0, body, codec=encoding)
+
+    def batch(self) -> AbstractContextManager[None]:
+        """Writes all messages of a block together, at its end: `with self.batch():`.
+
+        For many casts, this needs much less CPU time. They leave earlier at a blocking call, and
+        after each MiB.
+        """
+        return self._process.batch()
 
     def send(self, to: Address, message: Any) -> None:
         """Sends a message to `handle_info`. There is no error if it does not arrive."""

@@ -8,11 +8,12 @@ Messages over one lane arrive in order. There is no order between a lane and the
 
 from __future__ import annotations
 
+import contextlib
 import select
 import socket
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from otp.core import codec
@@ -37,7 +38,7 @@ from otp.core.frames import (
 from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeFrame
 from otp.core.messages import Pid, wire_address
 from otp.core.transport import FrameSocket, ProtocolError
-from otp.worker.mailbox import WRITE_BUFFER_BYTES_MAX, Callback, Mailbox, PendingCall, PendingCalls
+from otp.worker.mailbox import WRITE_BUFFER_BYTES_MAX, Callback, PendingCall, PendingCalls
 
 LANES_MAX = 1_024
 """Lanes of one process, including those that other processes opened."""
@@ -92,11 +93,12 @@ class Lane:
 
     def close(self) -> None:
         """Closes the lane after writing what was sent. Pending calls raise Disconnected."""
-        self._lanes.close(self)
+        self._lanes.process.sending(self._lanes.close, self)
 
     def _send(self, kind: int, message: Any) -> None:
         encoding, body = codec.dump(message)
-        self._lanes.post(self, Envelope(kind, "", "", 0, 0, 0, encoding, "", body), message)
+        envelope = Envelope(kind, "", "", 0, 0, 0, encoding, "", body)
+        self._lanes.process.sending(self._lanes.post, self, envelope, message)
 
     def fileno(self) -> int:
         return self._sock.fileno()
@@ -106,17 +108,21 @@ class LaneOwner(Protocol):
     """The part of a process that its lanes use."""
 
     calls: PendingCalls
-    mailbox: Mailbox
 
     @property
     def refs(self) -> Iterator[int]: ...
+    def in_main_thread(self) -> bool: ...
+    def sending(self, queue: Callable[..., object], *arguments: Any) -> None: ...
     def wait_for(self, call: PendingCall) -> Any: ...
     def report(self, message: Control) -> None: ...
     def receive(self, envelope: Envelope) -> None: ...
 
 
 class Lanes:
-    """All lanes of one process, including those that other processes opened to it."""
+    """All lanes of one process, including those that other processes opened to it.
+
+    Methods that queue or write frames are called through `process.sending`.
+    """
 
     def __init__(self, process: LaneOwner, poller: select.poll) -> None:
         self.process, self._poller = process, poller
@@ -183,6 +189,12 @@ class Lanes:
             self.write()
 
     def _remove(self, lane: Lane) -> None:
+        if not self.process.in_main_thread():  # the main thread does it, when it reads the end
+            lane.open = lane._blocked = False
+            self.unwritten.pop(lane, None)
+            with contextlib.suppress(OSError):
+                lane._sock.sock.shutdown(socket.SHUT_RDWR)
+            return
         if self._lanes.pop(lane.fileno(), None) is None:
             return
         self._poller.unregister(lane.fileno())
@@ -203,12 +215,13 @@ class Lanes:
     ) -> PendingCall:
         """Sends a request. The callback runs between two handlers, after the reply or timeout."""
         calls, ttl = self.process.calls, codec.ttl_ms(timeout)
+        codec.check_reply_type(request, lane.to)
         encoding, body = codec.dump(request)
         call = PendingCall(next(self.process.refs), lane.to, request, timeout, callback, lane)
         calls.add(call)
         envelope = Envelope(CALL, "", "", call.ref, ttl, 0, encoding, "", body)
         try:
-            self.post(lane, envelope, request, now=callback is None)
+            self.process.sending(self.post, lane, envelope, request)
         except BaseException:
             calls.pop(call.ref)
             raise
@@ -216,9 +229,10 @@ class Lanes:
 
     def abcast(self, lanes: list[Lane], encoding: int, body: bytes) -> None:
         """Sends one encoded message over several lanes. Like a cast, it may not arrive."""
-        shared = encode_frame(Envelope(CAST, "", "", 0, 0, 0, encoding, "", body))
+        envelope = Envelope(CAST, "", "", 0, 0, 0, encoding, "", body)
+        shared = encode_frame(envelope)
         for lane in lanes:
-            frame = in_one_piece(shared) if lane.remote else shared
+            frame = in_one_piece(shared, envelope) if lane.remote else shared
             if lane.open and lane._sock.waiting + len(frame) <= LANE_BYTES_MAX:
                 lane._sock.send(frame)
                 self.unwritten[lane] = None
@@ -227,18 +241,15 @@ class Lanes:
         """Forgets a call that gets no reply."""
         self.unanswered.pop((caller, ref), None)
 
-    def reply(self, kind: int, to: str, ref: int, body: bytes, encoding: int) -> bool:
-        """Replies over the lane of the call. Returns False for a call over the mailroom."""
-        lane = self.unanswered.pop((to, ref), None) if kind in (REPLY, ERROR) else None
-        if lane is None:
-            return False
-        self._reply(lane, kind, ref, body, encoding)
-        return True
+    def reply(self, kind: int, to: str, ref: int, body: bytes, encoding: int) -> None:
+        """Replies over the lane of the call, unless it is closed."""
+        if (lane := self.unanswered.pop((to, ref), None)) is not None:
+            self._reply(lane, kind, ref, body, encoding)
 
     def _reply(self, lane: Lane, kind: int, ref: int, body: bytes, encoding: int) -> None:
         envelope = Envelope(kind, "", "", ref, 0, 0, encoding, "", body)
-        try:  # several replies are written together
-            self.post(lane, envelope, None, now=not self.process.mailbox.queue)
+        try:
+            self.post(lane, envelope, None)
         except Disconnected:
             return  # the caller has closed the lane
         except Overloaded:
@@ -246,8 +257,8 @@ class Lanes:
         except ValueError as error:
             self._reply(lane, ERROR, ref, encode(to_failure(error)), MSGPACK)
 
-    def post(self, lane: Lane, envelope: Envelope, message: Any, *, now: bool = False) -> None:
-        """Queues a frame; with `now`, writes it at once if the queue is empty.
+    def post(self, lane: Lane, envelope: Envelope, message: Any) -> None:
+        """Queues a frame.
 
         Raises Disconnected or Overloaded, or ValueError if the message is too long for a lane to
         another node.
@@ -256,31 +267,27 @@ class Lanes:
             raise Disconnected(what=_description(envelope, message), to=lane.to)
         frame, sock = encode_frame(envelope), lane._sock
         if lane.remote:
-            frame = in_one_piece(frame)
-        try:
-            if now and not sock.waiting:
-                sock.send_now(frame)
-            else:
-                bytes_max = REPLY_BYTES_MAX if envelope.kind in (REPLY, ERROR) else LANE_BYTES_MAX
-                limit = ""
-                if sock.waiting and sock.waiting + len(frame) > bytes_max:
-                    limit = f"{bytes_max} bytes unwritten in the lane"
-                elif isinstance(frame, LargeFrame) and sock.large_waiting() > LARGE_QUEUE_BYTES_MAX:
-                    limit = f"{LARGE_QUEUE_BYTES_MAX} bytes unread in the lane"
-                if limit:
-                    what = _description(envelope, message)
-                    raise Overloaded(what=what, to=lane.to, limit=limit)
-                sock.send(frame)
-                if sock.waiting > WRITE_BUFFER_BYTES_MAX:
-                    sock.flush()
-        except EOFError:
-            self._remove(lane)
-        if sock.waiting:
-            self.unwritten[lane] = None
+            frame = in_one_piece(frame, envelope)
+        bytes_max = REPLY_BYTES_MAX if envelope.kind in (REPLY, ERROR) else LANE_BYTES_MAX
+        limit = ""
+        if sock.waiting and sock.waiting + len(frame) > bytes_max:
+            limit = f"{bytes_max} bytes unwritten in the lane"
+        elif isinstance(frame, LargeFrame) and sock.large_waiting() > LARGE_QUEUE_BYTES_MAX:
+            limit = f"{LARGE_QUEUE_BYTES_MAX} bytes unread in the lane"
+        if limit:
+            raise Overloaded(what=_description(envelope, message), to=lane.to, limit=limit)
+        sock.send(frame)
+        self.unwritten[lane] = None
+        if sock.waiting > WRITE_BUFFER_BYTES_MAX:
+            try:
+                sock.flush()
+            except EOFError:
+                self._remove(lane)
 
-    def write(self) -> None:
-        """Writes as much as the sockets accept."""
+    def write(self) -> bool:
+        """Writes as much as the sockets accept. Returns True if the poller has a new task."""
         unwritten, self.unwritten = self.unwritten, {}
+        is_new = False
         for lane in unwritten:
             if self._lanes.get(lane.fileno()) is not lane:
                 continue  # closed meanwhile
@@ -291,13 +298,20 @@ class Lanes:
                 continue
             if blocked != lane._blocked:
                 lane._blocked = blocked
+                is_new |= blocked
                 events = select.POLLIN | select.POLLOUT if blocked else select.POLLIN
                 self._poller.modify(lane.fileno(), events)
             if not lane.open and not blocked:
                 self._remove(lane)
+        return is_new
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether a lane has frames that its socket has not accepted yet."""
+        return any(lane._blocked for lane in self._lanes.values())
 
     def flush(self) -> None:
-        """Writes everything before the process exits; waits for at most FLUSH_SECONDS_MAX."""
+        """Writes everything; waits for at most FLUSH_SECONDS_MAX."""
         deadline = time.monotonic() + FLUSH_SECONDS_MAX
         writable = select.poll()
         self.unwritten |= dict.fromkeys(self._lanes.values())
@@ -356,8 +370,9 @@ class Lanes:
 
 def refuse_pickle(answer: Envelope) -> None:
     """Replaces a pickled answer of another node by an error, since unpickling runs code."""
+    if answer.kind != ERROR:
+        answer.body = encode(Failure("undecodable", NO_PICKLE))
     answer.kind, answer.codec = ERROR, MSGPACK
-    answer.body = encode(Failure("undecodable", NO_PICKLE))
 
 
 def _description(envelope: Envelope, message: Any) -> str:

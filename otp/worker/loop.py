@@ -15,12 +15,13 @@ import time
 import traceback
 from collections.abc import Callable
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from types import CoroutineType
+from typing import Any
 
 import msgspec
 
-from otp.core import codec
-from otp.core.errors import Ignore, Stop
+from otp.core import codec, raised
+from otp.core.errors import Ignore, InjectedCrash, Stop
 from otp.core.frames import (
     CALL,
     CAST,
@@ -43,12 +44,11 @@ from otp.worker.mailbox import ENVELOPE_BYTES
 from otp.worker.process import ExitSignalReceived, Process, ShutdownRequested
 from otp.worker.system import SystemRequestHandler
 
-if TYPE_CHECKING:
-    from otp.core.system.call_timer import CallTimer
-
 REASON_CHARS_MAX = 2_000
 """Length of an exception's text in an exit reason. The whole text goes to stderr."""
 _REFUSED: Any = object()
+_HANDLER = "handler"
+"""The key of the time limit for the running `handle_call`."""
 _malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # only glibc has it
 
 
@@ -81,6 +81,10 @@ class ServerLoop:
         process.trap_exit = self._cls.trap_exit
         self._server = server = self._cls.__new__(self._cls)
         server._process = process  # `__init__` may make calls
+        saves_later = self._cls.handle_drained is not GenServer.handle_drained
+        process.holds_messages = (
+            saves_later if server.holds_messages is None else server.holds_messages
+        )
         server.__init__(**args)  # type: ignore[misc]
         try:
             process.report_started()  # an exception from here on leads to `terminate`
@@ -89,7 +93,7 @@ class ServerLoop:
             process_end.end_fork(error)
             reason = crash_reason(error)
         process_end.end_fork()
-        process.ignore_exit_signals()
+        process.begin_exit()
         reason = self._terminate(reason)
         process.flush()
         return reason
@@ -186,28 +190,24 @@ class ServerLoop:
         request = self._decode(envelope, CALL)
         if request is _REFUSED:
             return
-        sender: From[Any] = From(self._process, envelope, type(request))
-        limit = self._server.call_timeout
+        process, server = self._process, self._server
+        sender: From[Any] = From(process, envelope, type(request))
+        if (limit := server.call_timeout) is not None:
+            until_reply = [(sender.pid, sender.ref)] if process.came_through_pool(envelope) else []
+            process.limits.begin(limit, _HANDLER, *until_reply)
         try:
-            if limit is not None:
-                self._timer.start(limit)
-            reply = self._server.handle_call(request, sender)
+            reply = server.handle_call(request, sender)
             process_end.end_fork()
             if reply is not NoReply:
                 sender.reply(reply)  # pickling it can raise, too
-        except self._server.refuses as error:
+        except server.refuses as error:
             process_end.end_fork(error)
-            self._process.fail(envelope.frm, envelope.ref, codec.to_failure(error))
+            if not is_refusal(error, server.refuses):
+                raise
+            sender.refuse(error)
         finally:
             if limit is not None:
-                self._timer.stop()
-
-    @cached_property
-    def _timer(self) -> CallTimer:
-        """The timer for `call_timeout`. Most servers have none."""
-        from otp.core.system.call_timer import CallTimer
-
-        return CallTimer()
+                process.limits.end(_HANDLER)
 
     def _handle_cast(self, envelope: Envelope) -> None:
         message = self._decode(envelope, CAST)
@@ -266,6 +266,14 @@ class ServerLoop:
         return reason
 
 
+def is_refusal(error: Exception, refuses: tuple[type[Exception], ...]) -> bool:
+    """Whether an exception goes to the caller. Those that end a server must be listed by name."""
+    listed = refuses if isinstance(refuses, tuple) else (refuses,)
+    if isinstance(error, Stop | InjectedCrash):
+        listed = tuple(cls for cls in listed if issubclass(cls, Stop | InjectedCrash))
+    return isinstance(error, listed)
+
+
 def crash_reason(error: BaseException) -> Reason:
     """Prints the traceback, and returns the exit reason for an exception."""
     traceback.print_exception(error)
@@ -276,11 +284,7 @@ def exception_reason(error: BaseException) -> Reason:
     """Returns the exception's type, text and place as an exit reason."""
     frames = traceback.extract_tb(error.__traceback__)
     where = f" ({os.path.basename(frames[-1].filename)}:{frames[-1].lineno})" if frames else ""
-    try:
-        text = str(error)
-    except Exception:  # a broken `__str__` must not hide the crash
-        text = "(no text: its __str__ raised)"
-    text = text[:REASON_CHARS_MAX].encode(errors="replace").decode()
+    text = raised.text_of(error)[:REASON_CHARS_MAX]
     return Reason("crash", f"{type(error).__name__}: {text}{where}")
 
 
@@ -291,7 +295,8 @@ def run_child(
     if decoders is None:
         process.report_started()
         process.flush()
-        start(**args)
+        if isinstance(result := start(**args), CoroutineType):
+            process_end.run_coroutine(result)
         return NORMAL
     try:
         return ServerLoop(process, start, decoders).run(args)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import math
 import select
 import time
 from collections import deque
@@ -10,9 +11,8 @@ from collections.abc import Callable
 from typing import Any
 
 from otp.core import codec
-from otp.core.codec import decode_failure
-from otp.core.errors import Disconnected, OtpError, Overloaded
-from otp.core.frames import REPLY, SYSTEM, Envelope
+from otp.core.errors import Disconnected, Overloaded
+from otp.core.frames import SYSTEM, Envelope
 from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeFrame, MemoryFile, size_of
 from otp.core.messages import Address, wire_address
 from otp.core.transport import FrameSocket
@@ -84,7 +84,9 @@ class Mailbox:
 UNSENT_BYTES_MAX = 64 * 1024 * 1024
 """Size of the queue for messages that are sent while the mailroom restarts."""
 WRITE_BUFFER_BYTES_MAX = 1024 * 1024
-"""Unwritten bytes after which a handler's messages are written before it returns."""
+"""Unwritten bytes after which messages are written, although a batch or the server holds them."""
+WRITE_SECONDS_MAX = 1.0
+"""How long a sender waits for the mailroom to read a message that the socket has no room for."""
 SEND_SECONDS_MAX = 30.0
 """Timeout for a mailroom that does not read, unless the call has a timeout of its own."""
 POLL_MS_MAX = 60_000
@@ -116,6 +118,11 @@ class MailroomConnection:
     def drained(self) -> bool:
         """True if the last `receive` has read everything that had arrived."""
         return self._sock is None or self._sock.drained
+
+    @property
+    def unwritten(self) -> bool:
+        """True if `write` has something to do."""
+        return self._blocked or (self._sock is not None and self._sock.waiting > 0)
 
     def send(self, frame: bytes, to: str, until: float | None = None) -> None:
         """Queues a frame. If the write buffer is full, waits until the mailroom has read it.
@@ -151,6 +158,18 @@ class MailroomConnection:
             self._blocked = blocked
             events = select.POLLIN | select.POLLOUT if blocked else select.POLLIN
             self._poller.modify(self.fd, events)
+
+    def write_now(self, until: float | None) -> None:
+        """Writes everything, and waits briefly for the mailroom, at most until this time.
+
+        If the mailroom has not read in time before, it does not wait again.
+        """
+        sock = self._sock
+        if sock is None or (sock.flush() and not self._blocked):
+            return
+        if not self._blocked:
+            flush(sock, min(until or math.inf, time.monotonic() + WRITE_SECONDS_MAX))
+        self.write()
 
     def flush(self) -> None:
         """Writes everything; waits for at most SEND_SECONDS_MAX."""
@@ -296,13 +315,8 @@ class PendingCall:
     def answered(self, answer: Envelope) -> None:
         """Completes the call with a REPLY or an ERROR."""
         try:
-            if answer.kind == REPLY:
-                self.reply = codec.load_reply(self.request, answer.codec, answer.body)
-            else:
-                failure = decode_failure(answer.body)
-                what = f"call {codec.describe(self.request)}"
-                self.error = codec.to_exception(failure, what=what, to=wire_address(self.to))
-        except (OtpError, ValueError) as error:
+            self.reply = codec.load_answer(self.request, self.to, answer)
+        except Exception as error:  # whatever the server has raised
             self.error = error
         self.settle()
 

@@ -2,13 +2,17 @@
 
 A worker runs plain synchronous code in an OS process of its own. It has two sockets: one to the
 mailroom, which routes messages, and one to the node, which supervises it. Between two handlers, it
-writes what the last one has sent. Then it waits for both sockets and for its timers.
+waits for both sockets and for its timers.
+
+A message is written when it is sent, from any thread. A batch, or a server that `holds_messages`,
+delays that until its end or until the next wait. Only the main thread reads.
 
 Links and monitors go to the node, which holds them all. So a restart of the mailroom loses none.
 """
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import itertools
 import os
@@ -16,8 +20,8 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -35,6 +39,8 @@ from otp.core.frames import (
     MSGPACK,
     PROBE,
     REPLY,
+    SYSTEM,
+    TRUSTED,
     Control,
     Envelope,
     Failure,
@@ -49,8 +55,9 @@ from otp.core.frames import (
     ToWorker,
     WorkerStarted,
 )
-from otp.core.messages import Address, Pid, Reason, wire_address
+from otp.core.messages import Address, Pid, Reason, local_address, node_of, wire_address
 from otp.core.transport import FrameSocket
+from otp.worker import process_end
 from otp.worker.lanes import Lanes
 from otp.worker.mailbox import (
     MAILBOX_BYTES_MAX,
@@ -63,6 +70,10 @@ from otp.worker.mailbox import (
     Timers,
     flush,
 )
+from otp.worker.socket_guard import FORKED, SocketGuard
+
+if TYPE_CHECKING:
+    from otp.worker.call_limits import CallLimits
 
 WAKEUP_BYTES = 4096
 """Bytes read at once from the wake-up descriptor. Their number and content do not matter."""
@@ -82,12 +93,24 @@ class ExitSignalReceived(BaseException):
 
 
 class Process:
-    """The running worker process. There is one per OS process."""
+    """The running worker process. There is one per OS process.
+
+    `confined`: it runs as another user than its node, which therefore refuses its pickles.
+    """
 
     def __init__(
-        self, pid: Pid, path: str, node: str, control: FrameSocket, mailroom: FrameSocket
+        self,
+        pid: Pid,
+        path: str,
+        node: str,
+        control: FrameSocket,
+        mailroom: FrameSocket,
+        *,
+        confined: bool = False,
     ) -> None:
         self.pid, self.path, self.node = pid, path, node
+        self._trusted_at = "" if confined else node
+        self.holds_messages = False
         self.started = False
         self.shutting_down = False
         self.trap_exit = False
@@ -108,6 +131,11 @@ class Process:
         self._exit_reason: Reason | None = None
         self._last_signal = 0
         self._dropped = 0
+        self._limits: CallLimits | None = None
+        self._guard = SocketGuard()
+        self.in_main_thread = self._guard.in_main_thread
+        self._batches: dict[int, int] = {}  # by thread: how many blocks it is in
+        self._has_held = self._is_polling = False
 
     def set_wakeup_fd(self, fd: int) -> None:
         """Interrupts a wait when this descriptor is readable; see `signal.set_wakeup_fd`."""
@@ -118,7 +146,7 @@ class Process:
 
     def cast(self, to: Address, message: Any) -> None:
         """Sends a message to `handle_cast`."""
-        encoding, body = codec.dump(message)
+        encoding, body = codec.dump(message, self._trusted_at)
         self.post(CAST, wire_address(to), 0, body, codec=encoding)
 
     def send(self, to: Address, message: Any) -> None:
@@ -129,6 +157,16 @@ class Process:
     def fail(self, to: str, ref: int, failure: Failure) -> None:
         """Replies to a call with an error."""
         self.post(ERROR, to, ref, encode_answer(failure)[1])
+
+    def refuse(self, to: str, ref: int, error: Exception) -> None:
+        """Replies to a call with an exception, which the caller raises."""
+        pickles = self.is_trusted_by(to)
+        body = encode_answer(codec.to_failure(error, pickles=pickles))[1]
+        self.post(ERROR, to, ref, body, codec=TRUSTED if pickles else MSGPACK)
+
+    def is_trusted_by(self, pid: str) -> bool:
+        """Whether a process accepts pickles of this one."""
+        return bool(self._trusted_at) and node_of(pid) == self._trusted_at
 
     def post(
         self,
@@ -141,14 +179,24 @@ class Process:
         ttl: int = 0,
         until: float | None = None,
     ) -> None:
-        """Queues an encoded message. It is written after the handler, or before the next wait."""
-        if to == PROBE:  # the reply to a health check of the node
-            return self.report(ProbeReply(ref, "" if kind == REPLY else decode_failure(body).text))
-        lanes = self._lanes
-        if lanes is not None and lanes.unanswered and lanes.reply(kind, to, ref, body, codec):
-            return
+        """Sends an encoded message."""
+        if kind in (REPLY, ERROR):
+            if to == PROBE:  # the reply to a health check of the node
+                problem = "" if kind == REPLY else decode_failure(body).text
+                return self.report(ProbeReply(ref, problem))
+            if self._limits is not None:
+                self._limits.end((to, ref))
+            if self._lanes is not None and (to, ref) in self._lanes.unanswered:
+                return self.sending(self._lanes.reply, kind, to, ref, body, codec)
         envelope = Envelope(kind, to, self.pid, ref, ttl, 0, codec, "", body)
         self.forward(encode_frame(envelope), to, until)
+
+    def pass_on(self, envelope: Envelope, to: str) -> None:
+        """Forwards a message that this process has received. `to` has to reply to a call."""
+        if self._limits is not None:
+            self._limits.end((envelope.frm, envelope.ref))
+        passed = msgspec.structs.replace(envelope, to=to, hops=envelope.hops + 1)
+        self.forward(encode_frame(passed), to)
 
     @property
     def lanes(self) -> Lanes:
@@ -157,22 +205,75 @@ class Process:
             self._lanes = Lanes(self, self._poller)
         return self._lanes
 
+    @property
+    def limits(self) -> CallLimits:
+        """The limits of `call_timeout`. A reply ends the one with the key (caller, reference)."""
+        if self._limits is None:
+            from otp.worker.call_limits import CallLimits  # most servers have none
+
+            self._limits = CallLimits()
+        return self._limits
+
     def came_over_lane(self, caller: str, ref: int) -> bool:
         """Returns whether the reply to this call has to leave over a lane."""
         return self._lanes is not None and (caller, ref) in self._lanes.unanswered
 
+    def came_through_pool(self, envelope: Envelope) -> bool:
+        """Returns whether a pool has given this call to this worker, and waits for the reply."""
+        pool = self.path.rpartition("/")[0]
+        return bool(pool) and local_address(envelope.to, self.node) == pool
+
     def forward(self, frame: bytes, to: str, until: float | None = None) -> None:
-        """Queues an encoded envelope. Raises Overloaded if the mailroom does not read."""
+        """Sends an encoded envelope. Raises Overloaded if the mailroom does not read."""
         self.sent += 1
         if self.trace is not None:
             self.trace(frame)
+        self._guard.run(self._send, self._mailroom.send, (frame, to, until), until)
+
+    def sending(self, queue: Callable[..., object], *arguments: Any) -> None:
+        """Calls a function that queues frames, and writes them unless they are held."""
+        self._guard.run(self._send, queue, arguments, None)
+
+    def _send(
+        self, queue: Callable[..., object], arguments: tuple[Any, ...], until: float | None
+    ) -> None:
         try:
-            self._mailroom.send(frame, to, until)
+            queue(*arguments)
+            if (self.holds_messages or self._batches) and self._holds():
+                return
+            lanes = self._lanes
+            if lanes is not None and lanes.unwritten and lanes.write() and self._is_polling:
+                # The wait has to begin again, to learn when the lane takes the rest.
+                self._mailroom.send(codec.cancellation(self.pid, self.pid, 0), self.pid)
+            self._mailroom.write_now(until)
         except EOFError:
-            self._mailroom_lost()
+            if self.in_main_thread():  # else the main thread notices it when it reads
+                self._mailroom_lost()
+
+    def _holds(self) -> bool:
+        """Whether the frames that this thread has just queued must wait."""
+        if self.holds_messages and not self._is_polling and self.in_main_thread():
+            self._has_held = True
+        return self._has_held or _thread.get_ident() in self._batches
+
+    @contextlib.contextmanager
+    def batch(self) -> Iterator[None]:
+        """Holds the messages of this thread until the end of the block."""
+        thread = _thread.get_ident()
+        self._batches[thread] = self._batches.get(thread, 0) + 1
+        try:
+            yield
+        finally:
+            self._batches[thread] -= 1
+            if not self._batches[thread]:
+                del self._batches[thread]
+                self.sending(lambda: None)
 
     def flush(self) -> None:
         """Writes all queued messages. Blocks while the mailroom is slow."""
+        self._guard.run(self._flush)
+
+    def _flush(self) -> None:
         if self._lanes is not None:
             self._lanes.flush()
         try:
@@ -180,8 +281,16 @@ class Process:
         except EOFError:
             self._mailroom_lost()
 
+    def flush_lanes(self) -> None:
+        """Waits until the other ends of the lanes have taken everything, or have closed them."""
+        while self._lanes is not None and self._lanes.is_blocked:
+            self._guard.run(self._lanes.flush)
+
     def report(self, message: Control) -> None:
-        """Sends a control message to the node, without a queue."""
+        """Sends a control message to the node. Nothing holds it."""
+        self._guard.run(self._report, message)
+
+    def _report(self, message: Control) -> None:
         self._control.send(encode(message))
         with contextlib.suppress(EOFError):  # the next read from this socket raises it again
             flush(self._control)
@@ -202,7 +311,8 @@ class Process:
     ) -> PendingCall:
         """Sends a request. The callback runs between two handlers, after the reply or timeout."""
         ttl = codec.ttl_ms(timeout)
-        encoding, body = codec.dump(request)
+        codec.check_reply_type(request, to)
+        encoding, body = codec.dump(request, self._trusted_at)
         call = PendingCall(next(self.refs), to, request, timeout, callback)
         self.calls.add(call)
         try:
@@ -271,15 +381,36 @@ class Process:
 
     def _exchange(self, seconds: float) -> None:
         """Writes queued messages, waits for new ones or for `seconds`, and reads them."""
+        if process_end.is_forked_again:
+            raise RuntimeError(FORKED)
+        lanes, mailroom = self._lanes, self._mailroom
+        pause = int(min(POLL_MS_MAX, seconds * 1000 + 1)) if seconds > 0 else 0
+        if self._has_held or mailroom.unwritten or (lanes is not None and lanes.unwritten):
+            was_connected = mailroom.connected
+            self._guard.run(self._write)
+            if was_connected and not mailroom.connected:
+                return  # a blocking call has failed by now: do not wait
+        try:
+            self._is_polling = True
+            ready = self._poller.poll(pause)
+        finally:
+            self._is_polling = False
+        if ready:
+            self._guard.run(self._read, ready)
+        if self._interruptible and self._exit_reason is not None:
+            raise ExitSignalReceived(self._exit_reason)
+
+    def _write(self) -> None:
+        self._has_held = False
         if self._lanes is not None and self._lanes.unwritten:
             self._lanes.write()
         try:
             self._mailroom.write()
         except EOFError:
             self._mailroom_lost()
-            return  # a blocking call has failed by now: do not wait
-        pause = int(min(POLL_MS_MAX, seconds * 1000 + 1)) if seconds > 0 else 0
-        for fd, events in self._poller.poll(pause):
+
+    def _read(self, ready: list[tuple[int, int]]) -> None:
+        for fd, events in ready:
             if fd == self._mailroom.fd:
                 if events != select.POLLOUT:
                     self._read_mailroom()
@@ -289,8 +420,6 @@ class Process:
                 os.read(fd, WAKEUP_BYTES)
             else:
                 self.lanes.handle_events(fd, events)
-        if self._interruptible and self._exit_reason is not None:
-            raise ExitSignalReceived(self._exit_reason)
 
     def _read_mailroom(self) -> None:
         try:
@@ -302,7 +431,7 @@ class Process:
         for frame in frames:
             self.receive(decode_frame(frame))
         if self._last_signal != last_signal:
-            self.report(SignalsReceived(self._last_signal))
+            self._report(SignalsReceived(self._last_signal))
 
     def receive(self, envelope: Envelope) -> None:
         """Handles a reply to a blocking call, and puts other messages into the mailbox."""
@@ -315,6 +444,8 @@ class Process:
                 self.calls.settle(envelope)
         elif kind in (DOWN, EXIT):
             self._receive_signal(envelope)
+        elif kind == CAST and envelope.codec == SYSTEM:
+            return  # a cancellation: a GenServer still handles the call
         elif self.mailbox.full and not self.mailbox.is_urgent(envelope):
             self._refuse(envelope)
         else:
@@ -346,7 +477,7 @@ class Process:
                 case NewMailroom():
                     self._connect_mailroom(self._control.fds.popleft())
                 case Ping(serial):
-                    self.report(Pong(serial))
+                    self._report(Pong(serial))
                 case ProbeRequest(ref, encoding, body):
                     self.mailbox.put(Envelope(CALL, "", PROBE, ref, 0, 0, encoding, "", body))
                 case lane_message:
@@ -376,9 +507,11 @@ class Process:
         """Asks the node to kill this process when its owner exits."""
         self.signal(MONITOR, owner, body=KILL_WITH_TARGET)
 
-    def ignore_exit_signals(self) -> None:
-        """Lets `terminate` make calls: exit signals no longer interrupt them."""
+    def begin_exit(self) -> None:
+        """Lets `terminate` do its work: exit signals and `call_timeout` no longer interrupt it."""
         self._exit_reason, self.trap_exit = None, True
+        if self._limits is not None:
+            self._limits.end_all()
 
     def _receive_signal(self, envelope: Envelope) -> None:
         if envelope.ref <= self._last_signal:

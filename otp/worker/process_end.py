@@ -19,6 +19,7 @@ import stat
 import sys
 import traceback
 import weakref
+from collections.abc import Coroutine
 from functools import partial
 from typing import Any, NoReturn
 
@@ -48,6 +49,37 @@ def end_at(number: int) -> None:
 def _stop(number: int, _: object) -> NoReturn:
     signal.signal(number, signal.SIG_DFL)  # a second signal kills at once
     raise StopSignal(number)
+
+
+def run_coroutine(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    """Runs what an `async def` has returned, in a new event loop.
+
+    A stop signal cancels it, and is raised afterwards: asyncio could swallow the exception.
+    """
+    import asyncio  # most workers never need it
+
+    numbers = [one for one in signal.valid_signals() if signal.getsignal(one) is _stop]
+    received: list[int] = []
+
+    async def run() -> Any:
+        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        assert task is not None
+
+        def cancel(number: int, _: object) -> None:
+            signal.signal(number, signal.SIG_DFL)
+            received.append(number)
+            loop.call_soon_threadsafe(task.cancel)
+
+        for number in numbers:
+            signal.signal(number, cancel)
+        return await coroutine
+
+    try:
+        return asyncio.run(run())
+    except asyncio.CancelledError as error:
+        if received:
+            raise StopSignal(received[0]) from None
+        raise RuntimeError("the function raised CancelledError") from error
 
 
 def prepare() -> None:

@@ -30,10 +30,10 @@ import msgspec
 from otp.core import codec, importer, pickling, script
 from otp.core.errors import Stop
 from otp.core.frames import Spawn, WorkerExiting, WorkerStarted
-from otp.core.frozen import python_command
 from otp.core.importer import find
 from otp.core.messages import NORMAL, SHUTDOWN, Pid, Reason, stop_reason
 from otp.core.system import executables
+from otp.core.system.frozen import python_command
 from otp.core.system.linux import (
     create_memory_file,
     die_with_parent,
@@ -214,6 +214,7 @@ def run_worker(
         spawn.node,
         FrameSocket(control, fds=True, frame_bytes_max=CONTROL_FRAME_BYTES_MAX),
         FrameSocket(mailroom, large=True),
+        confined=spawn.child.limits is not None and is_confined(spawn.child),
     )
     if wakeup_fd is not None:
         process.set_wakeup_fd(wakeup_fd)

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from otp.core.frozen import python_command
+from otp.core.system.frozen import python_command
 
 if TYPE_CHECKING:
     from otp.core.tree import WireChild

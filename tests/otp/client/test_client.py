@@ -15,8 +15,9 @@ import pytest
 
 import otp
 from otp.client import client as client_module
-from otp.client.client import Client, outcome
+from otp.client.client import Client
 from otp.client.run_dir import socket_in
+from otp.core import codec
 from otp.core.codec import decode_envelope, dump_reply, encode, to_failure
 from otp.core.errors import CallTimeout, Disconnected, NotRunning, Overloaded, ServerDown
 from otp.core.frames import CALL, CAST, ERROR, HELLO, INFO, MSGPACK, REPLY, Envelope, Failure
@@ -343,9 +344,9 @@ def test_each_object_is_reset_after_a_fork(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_an_answer_is_a_reply_or_an_error() -> None:
     asked = Envelope(CALL, "counter", PID, 1, 0, 0, MSGPACK, "", b"")
-    assert outcome(Ask(), "counter", reply(asked, 4)) == 4
+    assert codec.load_answer(Ask(), "counter", reply(asked, 4)) == 4
     with pytest.raises(Overloaded, match=r"call Ask to counter.*8 MiB"):
-        outcome(Ask(), "counter", error(asked, Failure("overloaded", "8 MiB")))
+        codec.load_answer(Ask(), "counter", error(asked, Failure("overloaded", "8 MiB")))
 
 
 def test_socket_paths() -> None:

@@ -294,13 +294,6 @@ class NoFunds(Exception):
         super().__init__(account, missing)
 
 
-class Shouted(Exception):
-    """Cannot be made from its arguments."""
-
-    def __init__(self, text: str) -> None:
-        super().__init__(text.upper(), 2)
-
-
 def test_a_servers_exception_is_raised_again_in_the_caller() -> None:
     failure = codec.to_failure(NoFunds("alice", 3))
     assert failure.text.startswith("NoFunds: ")
@@ -319,9 +312,8 @@ def test_an_unknown_exception_becomes_an_error_with_its_text() -> None:
     class Local(Exception):
         pass
 
-    for error in (Local("no"), Shouted("no")):
-        again = codec.to_exception(codec.to_failure(error), what="call Pay", to="bank")
-        assert type(again) is errors.OtpError and type(error).__name__ in str(again)
+    again = codec.to_exception(codec.to_failure(Local("no")), what="call Pay", to="bank")
+    assert type(again) is errors.OtpError and str(again) == "Local: no"
 
 
 @pytest.mark.parametrize(

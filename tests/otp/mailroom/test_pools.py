@@ -4,10 +4,23 @@ from __future__ import annotations
 
 import pytest
 
-from otp.core.codec import encode
-from otp.core.frames import CALL, CAST, ERROR, PICKLE, REPLY, Failure, JoinPool, OpenPool
+import otp
+from otp.core.codec import dump, encode
+from otp.core.frames import (
+    CALL,
+    CAST,
+    ERROR,
+    PICKLE,
+    REPLY,
+    SYSTEM,
+    Envelope,
+    Failure,
+    JoinPool,
+    OpenPool,
+)
 from otp.core.messages import KILLED
 from otp.mailroom.endpoint import Endpoint
+from otp.mailroom.pools import WaitingCall, WorkerPool
 from tests.otp.mailroom.router_room import CLIENT, Room, failures, taken
 
 
@@ -182,3 +195,33 @@ def test_a_call_without_the_key_is_refused(fields: dict[str, object]) -> None:
     ((ref, failure),) = failures(caller)
     assert (ref, failure.kind) == (1, "undecodable")
     assert "by the field 'customer', which the request does not have" in failure.text
+
+
+def test_a_cancelled_call_leaves_the_queue_or_is_told_to_its_worker(room: PoolRoom) -> None:
+    room.call(1, 2, 3, 4)
+    room.taken()
+    for ref in (3, 2):
+        room.send(room.caller, CAST, "thumbs", ref=ref, codec=SYSTEM)
+    assert room.taken() == [[], [2]]
+    room.send(room.workers[0], REPLY, CLIENT, ref=1)
+    assert room.taken() == [[4], []]
+
+
+class Score(otp.Request[int], frozen=True):
+    customer: tuple[str, int]
+    features: object = None
+
+
+@pytest.mark.parametrize(
+    "features", [range(3), [range(3), bytes(5_000_000)]], ids=["short", "long"]
+)
+def test_a_pickled_request_has_the_same_worker(features: object) -> None:
+    for customer in range(8):
+        chosen = []
+        for request in (Score(("ann", customer)), Score(("ann", customer), features)):
+            pool = WorkerPool(OpenPool("thumbs", 4, 1, "customer"))
+            encoding, body = dump(request)
+            envelope = Envelope(CALL, "thumbs", CLIENT, codec=encoding, body=body)
+            assert pool.add(WaitingCall(envelope, b"", 1.0), 0.0) is None
+            chosen += pool._queues
+        assert encoding == PICKLE and chosen[0] == chosen[1]

@@ -105,7 +105,7 @@ def test_a_task_is_done_when_its_node_was_stopped(home: Path) -> None:
 def test_a_result_in_the_moment_of_the_timeout_counts() -> None:
     class Client:
         async def call(self, to: str, request: Any, timeout: float) -> bytes:
-            return pickle.dumps((49, None, None, ""))
+            return pickle.dumps((49, None, None))
 
         async def cast(self, to: str, message: Any) -> None:
             """It was released."""

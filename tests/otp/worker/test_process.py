@@ -304,7 +304,7 @@ def test_an_exit_signal_interrupts_a_call_except_in_terminate(world: World) -> N
     world.deliver(EXIT, ref=2, body=killed)
     with pytest.raises(ExitSignalReceived, match="crash: boom"):
         me.call("x", Add(1), 5.0)
-    me.ignore_exit_signals()
+    me.begin_exit()
     world.deliver(EXIT, ref=3, body=killed)
     with pytest.raises(otp.CallTimeout):
         me.call("x", Add(1), 0.02)

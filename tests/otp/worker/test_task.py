@@ -30,7 +30,7 @@ class Client:
         if self.errors:
             call.failed(self.errors.pop(0))
         else:
-            call.reply = pickle.dumps((49, None, None, ""))
+            call.reply = pickle.dumps((49, None, None))
             call.settle()
         return call
 

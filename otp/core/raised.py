@@ -1,0 +1,283 @@
+"""Carries an exception to another process, for servers, actors and tasks.
+
+An exception travels in two forms. Its pickle is exact, but only processes of the same node and user
+accept it. Its description has the names of its classes and its plain fields. To read that, a
+process imports nothing, and runs no code of the class.
+"""
+
+from __future__ import annotations
+
+import functools
+import pickle
+import sys
+import traceback
+from contextlib import suppress
+from types import MemberDescriptorType
+from typing import Any, cast
+
+import msgspec
+
+from otp.core import pickling, values
+from otp.core.errors import OtpError
+from otp.core.pickled import Pickled
+
+LINKED_MAX = 20
+"""An exception brings so many causes of causes."""
+TEXT_CHARS_MAX = 64 * 1024
+"""Longer texts and tracebacks are cut in a description."""
+FIELD_BYTES_MAX = 1024 * 1024
+"""A description leaves out larger fields."""
+_IMMUTABLE_TYPE = 1 << 8
+"""The flag of the classes that are written in C."""
+
+
+class Raised(msgspec.Struct, omit_defaults=True):
+    """An exception, with those that belong to it.
+
+    `classes` are its class and the bases, each as (module, name). `arguments` is None if they are
+    not plain. `members` are those of an exception group.
+    """
+
+    classes: list[tuple[str, str]]
+    text: str
+    arguments: list[Any] | None = None
+    fields: dict[str, Any] = {}
+    pickled: bytes = b""
+    members: list[Raised] = []
+    cause: Raised | None = None
+    context: Raised | None = None
+    context_is_cause: bool = False
+    hides_context: bool = False
+    traceback: str = ""
+
+
+def text_of(error: BaseException) -> str:
+    """Returns the text of an exception, also if its `__str__` is broken."""
+    try:
+        return _encodable(str(error))
+    except Exception:  # it must not hide the exception
+        return "(no text: its __str__ raised)"
+
+
+def _encodable(text: str) -> str:
+    return text.encode(errors="replace").decode()
+
+
+# ---------------------------------------------------------------- in the process that raised it
+
+
+def pack(error: BaseException, *, pickles: bool) -> Raised:
+    """Describes an exception. `pickles`: the receiver accepts pickles of this process."""
+    raised = _pack(error, pickles, ())
+    if error.__traceback__ is not None:
+        lines = "".join(traceback.format_exception(error))
+        raised.traceback = _encodable(lines[-TEXT_CHARS_MAX:])
+    return raised
+
+
+def _pack(error: BaseException, pickles: bool, outer: tuple[BaseException, ...]) -> Raised:
+    outer = (*outer, error)
+
+    def linked(other: BaseException | None) -> Raised | None:
+        is_circle = any(other is one for one in outer)
+        if other is None or is_circle or len(outer) > LINKED_MAX:
+            return None
+        return _pack(other, pickles, outer)
+
+    bases = [cls for cls in type(error).__mro__ if issubclass(cls, BaseException)]
+    fields, arguments = _fields(error), list(error.args)
+    raised = Raised(
+        classes=[(cls.__module__, cls.__qualname__) for cls in bases],
+        text=text_of(error)[:TEXT_CHARS_MAX],
+        arguments=arguments if _is_plain(arguments) else None,
+        fields={name: value for name, value in fields.items() if _is_plain(value)},
+        cause=linked(error.__cause__),
+        context_is_cause=error.__context__ is error.__cause__,
+        hides_context=error.__suppress_context__,
+    )
+    if not raised.context_is_cause:
+        raised.context = linked(error.__context__)
+    if isinstance(error, BaseExceptionGroup):
+        raised.members = [_pack(member, pickles, outer) for member in error.exceptions]
+        raised.arguments = [_encodable(error.message)]
+    if pickles:
+        raised.pickled = _pickle(error, fields)
+    return raised
+
+
+def _fields(error: BaseException) -> dict[str, Any]:
+    """Returns the attributes, also those in slots, such as the `filename` of an OSError."""
+    names = [
+        name
+        for cls in type(error).__mro__
+        if cls is not BaseExceptionGroup
+        for name, member in vars(cls).items()
+        if isinstance(member, MemberDescriptorType) and not name.startswith("__")
+        if (cls, name) != (AttributeError, "obj")  # it could be the whole server
+    ]
+    slots = {name: value for name in names if (value := getattr(error, name, None)) is not None}
+    return slots | vars(error)
+
+
+def _is_plain(value: Any) -> bool:
+    """Whether msgpack has room for a value, and returns it. A tuple may become a list."""
+    data = values.encoded(value)
+    return data is not None and len(data) <= FIELD_BYTES_MAX and values.is_plain(value)
+
+
+def _pickle(error: BaseException, fields: dict[str, Any]) -> bytes:
+    """Returns the first pickle that gives the exception back, or b"" if there is none.
+
+    Python's own way calls `__init__` with `args`, which is wrong for most classes that have one.
+    A group is only its class and its fields here, since each of its members is packed by itself.
+    """
+    fields = {name: value for name, value in fields.items() if _dumps(value)}
+    if isinstance(error, BaseExceptionGroup):
+        return _dumps((type(error), None, fields))
+    forms = [(error, error.args, fields), (type(error), error.args, fields), (error, None, fields)]
+    if type(error).__reduce__ in (BaseException.__reduce__, OSError.__reduce__):
+        forms[:2] = forms[1], forms[0]
+    for form in forms:
+        if (data := _dumps(form)) and _gives_back(data, error):
+            return data
+    return b""
+
+
+def _dumps(value: Any) -> bytes:
+    """Pickles a value. Returns b"" if it cannot be pickled, or not unpickled."""
+    try:
+        data = pickling.refer(value)[0]
+        pickling.loads(data)
+        return data if isinstance(data, bytes) else pickle.dumps(data, 5)
+    except Exception:  # both run code of the user
+        return b""
+
+
+def _gives_back(data: bytes, error: BaseException) -> bool:
+    back = _unpickle(data, [])
+    if type(back) is not type(error):
+        return False
+    # The text of an object without `__repr__` has its address.
+    return text_of(back) == text_of(error) or " at 0x" in text_of(error)
+
+
+# ---------------------------------------------------------------- in the process that receives it
+
+
+def unpack(raised: Raised, *, trusted: bool, where: str) -> Exception:
+    """Returns the exception, with its traceback as a note. `where` is the heading of the note.
+
+    Only with `trusted` is anything unpickled. If this process does not have the class, the result
+    is an OtpError, and also of the nearest base class that it has.
+    """
+    error = _unpack(raised, trusted)
+    if not isinstance(error, Exception):
+        error = _stand_in(raised, [])
+    if raised.traceback:
+        notes = vars(error).get("__notes__")
+        note = f"\n{where}:\n{raised.traceback}"
+        vars(error)["__notes__"] = [*notes, note] if isinstance(notes, list) else [note]
+    return error
+
+
+def _unpack(raised: Raised, trusted: bool) -> BaseException:
+    members = [_unpack(member, trusted) for member in raised.members]
+    group = [*(raised.arguments or ()), members] if members else []
+    error = _unpickle(raised.pickled, group) if trusted and raised.pickled else None
+    if error is None:
+        error = _from_description(raised, group)
+    cause = raised.cause and _unpack(raised.cause, trusted)
+    context = raised.context and _unpack(raised.context, trusted)
+    # A frozen dataclass refuses an ordinary assignment.
+    BaseException.__setattr__(error, "__cause__", cause)
+    BaseException.__setattr__(error, "__context__", cause if raised.context_is_cause else context)
+    BaseException.__setattr__(error, "__suppress_context__", raised.hides_context)
+    return error
+
+
+def _unpickle(data: bytes, group: list[Any]) -> BaseException | None:
+    """Returns None if this process cannot load it. `group` has the arguments of a group."""
+    try:
+        form = pickling.loads(data)
+        error, arguments, fields = form.load() if isinstance(form, Pickled) else form
+        if isinstance(error, type):
+            return _create(error, group or arguments, fields)
+        return _restore(error, arguments, fields)
+    except Exception:  # such as a module that is missing here
+        return None
+
+
+def _from_description(raised: Raised, group: list[Any]) -> BaseException:
+    classes = [loaded_class(module, name) for module, name in raised.classes]
+    if classes and classes[0] is not None:
+        arguments = group or ([raised.text] if raised.arguments is None else raised.arguments)
+        try:
+            error = _create(classes[0], arguments, _plain_fields(raised))
+            str(error)  # it may need a field that is not plain
+        except Exception:  # or the class is written in C, and has a constructor of its own
+            return _stand_in(raised, classes)
+        return error
+    return _stand_in(raised, classes)
+
+
+def _plain_fields(raised: Raised) -> dict[str, Any]:
+    """Returns the fields that another node may set."""
+    fields = raised.fields.items()
+    return {name: value for name, value in fields if name == "__notes__" or name[:2] != "__"}
+
+
+def loaded_class(module: str, name: str) -> type[BaseException] | None:
+    """Returns the class of exceptions with this name, if this process has imported it."""
+    found: Any = sys.modules.get(module)
+    for part in name.split("."):  # `getattr` could import a module
+        found = getattr(found, "__dict__", {}).get(part)
+    return found if isinstance(found, type) and issubclass(found, BaseException) else None
+
+
+def _create(cls: type[BaseException], arguments: Any, fields: dict[str, Any]) -> BaseException:
+    """Creates an exception without a call of its own `__new__` or `__init__`."""
+    built_in: Any = cls
+    while not built_in.__flags__ & _IMMUTABLE_TYPE:
+        built_in = built_in.__base__
+    is_group = issubclass(cls, BaseExceptionGroup)
+    error = built_in.__new__(cls, *arguments) if is_group else built_in.__new__(cls)
+    return _restore(error, arguments, fields)
+
+
+def _restore(error: BaseException, arguments: Any, fields: dict[str, Any]) -> BaseException:
+    if arguments is not None:
+        BaseException.__setattr__(error, "args", tuple(arguments))
+    for name, value in fields.items():
+        if isinstance(getattr(type(error), name, None), MemberDescriptorType):
+            BaseException.__setattr__(error, name, value)
+        else:
+            vars(error)[name] = value
+    return error
+
+
+def _stand_in(raised: Raised, classes: list[type[BaseException] | None]) -> Exception:
+    """Returns an OtpError that is also of the first of these classes that allows it."""
+    name = raised.classes[0][1].rpartition(".")[2] if raised.classes else "Exception"
+    text = f"{name}: {raised.text}"
+    for base in classes:
+        if base is not None and issubclass(base, Exception):
+            with suppress(TypeError, ValueError):  # a final class, or a group without members
+                return _make_stand_in(base, (text,), _plain_fields(raised))
+    return OtpError(text)
+
+
+def _make_stand_in(base: type, arguments: Any, fields: dict[str, Any]) -> Exception:
+    return cast(Exception, _create(_stand_in_class(base), arguments, fields))
+
+
+@functools.cache
+def _stand_in_class(base: type) -> type[OtpError]:
+    if issubclass(OtpError, base):
+        return OtpError
+
+    def reduce(self: Exception) -> tuple[Any, ...]:
+        return _make_stand_in, (base, self.args, _fields(self))
+
+    bases = (base,) if issubclass(base, OtpError) else (OtpError, base)
+    methods = {"__str__": Exception.__str__, "__repr__": Exception.__repr__, "__reduce__": reduce}
+    return type(f"Remote{base.__name__}", bases, methods)

@@ -1,0 +1,224 @@
+"""Finds out whether msgpack would change a value.
+
+msgpack has few types, so the receiver decodes a value by its annotation. An object of a subclass
+then becomes one of the declared class, and a `datetime` loses its time zone.
+"""
+
+from __future__ import annotations
+
+import datetime
+import typing
+from collections.abc import Callable, Iterable, Sized
+from typing import Any
+
+import msgspec
+from msgspec import inspect as types
+
+SCALARS = frozenset({int, float, str, bytes, bool, type(None)})
+KEY_BYTES_MAX = 4096
+"""The longest field by which a pool can choose a worker, if the request is pickled."""
+
+Check = Callable[[Any], bool]
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder().decode
+_SEQUENCES = (list, tuple, set, frozenset)
+_RECORDS = (types.DataclassType, types.NamedTupleType, types.StructType)
+
+
+def encoded(value: Any) -> bytes | None:
+    """Returns a value as msgpack, or None if it has no such form."""
+    try:
+        return _encode(value)
+    except (TypeError, ValueError, OverflowError, RecursionError):
+        return None
+
+
+def is_plain(value: Any) -> bool:
+    """Whether a value consists of scalars, lists, tuples and dictionaries with scalar keys."""
+    if type(value) in (list, tuple):
+        return all(map(is_plain, value))
+    if type(value) is dict:
+        return SCALARS.issuperset(map(type, value)) and all(map(is_plain, value.values()))
+    return type(value) in SCALARS
+
+
+def short_fields(fields: Iterable[tuple[str, Any]]) -> bytes:
+    """Returns those fields as msgpack that can be the key for `hash_by`."""
+    short = {}
+    for name, value in fields:
+        is_long = type(value).__module__ == "builtins" and _length(value) > KEY_BYTES_MAX
+        if not is_long and (data := encoded(value)) is not None and len(data) <= KEY_BYTES_MAX:
+            short[name] = msgspec.Raw(data)
+    return _encode(short)
+
+
+def _length(value: Any) -> int:
+    return len(value) if isinstance(value, Sized) else 0
+
+
+# ---------------------------------------------------------------- by trying it: for actors
+
+
+def converted(plain: Any, annotation: Any) -> Any:
+    """Returns decoded msgpack as the type of an annotation. Raises ValidationError."""
+    try:
+        return msgspec.convert(plain, annotation)
+    except (TypeError, NameError) as error:  # msgspec does not support the annotation
+        raise msgspec.ValidationError(str(error)) from None
+
+
+def survives(value: Any, annotation: Any, *, exactly: bool = False) -> bool:
+    """Whether msgpack and the annotation give a value back, with the same types in all its parts.
+
+    An `int` may become a `float`, unless `exactly` is set.
+    """
+    if (data := encoded(value)) is None:
+        return False
+    try:
+        return _same(value, converted(_decode(data), annotation), exactly)
+    except Exception:  # `__eq__` and `__post_init__` can raise anything
+        return False
+
+
+def _same(sent: Any, got: Any, exactly: bool) -> bool:
+    kind = type(sent)
+    if kind is not type(got):
+        return not exactly and kind is int and type(got) is float and sent == got
+    if kind in SCALARS:
+        return bool(sent == got or sent != sent)
+    if isinstance(sent, set | frozenset):
+        equal = {member: member for member in got}
+        return sent == got and all(_same(member, equal[member], exactly) for member in sent)
+    if isinstance(sent, datetime.datetime | datetime.time):
+        return bool(sent == got and sent.tzinfo == got.tzinfo)
+    parts, others = _parts(sent), _parts(got)
+    if parts is None or others is None:
+        return bool(sent == got)
+    pairs = zip(parts, others, strict=False)
+    return len(parts) == len(others) and all(_same(a, b, exactly) for a, b in pairs)
+
+
+def _parts(value: Any) -> list[Any] | None:
+    """Returns what a container or a record consists of; None for other values."""
+    if isinstance(value, list | tuple):
+        return list(value)
+    if isinstance(value, dict):
+        return [*value, *value.values()]
+    if isinstance(value, msgspec.Struct):
+        return list(msgspec.structs.astuple(value))
+    if fields := getattr(value, "__dataclass_fields__", None):
+        names = sorted({*fields, *getattr(value, "__dict__", ())})
+        return [*names, *(getattr(value, name, None) for name in names)]
+    return None
+
+
+# ---------------------------------------------------------------- by the types: for requests
+
+
+def loss_check(annotation: Any, *, is_exact: bool = False) -> Check | None:
+    """Returns a function that says whether a value would lose its subclass or its time zone.
+
+    Returns None if no value of this type can, so that most messages cost nothing. `is_exact`: the
+    values are of this very class.
+    """
+    try:
+        info = types.type_info(annotation)
+    except (TypeError, NameError):  # its values are pickled, or cannot be decoded at all
+        return None
+    return _fields_check(info, {}) if is_exact else _check(info, {})
+
+
+def _check(info: types.Type, outer: dict[int, list[Check | None]]) -> Check | None:
+    """`outer` has a place for the check of each record that contains this type."""
+    match info:
+        case types.DateTimeType() | types.TimeType():
+            return lambda value: getattr(value, "tzinfo", None) not in (None, datetime.UTC)
+        case types.Metadata():
+            return _check(info.type, outer)
+        case types.UnionType():
+            return _any_of([_check(member, outer) for member in info.types])
+        case types.CollectionType():
+            return _each(_check(info.item_type, outer), _SEQUENCES, iter)
+        case types.TupleType():
+            items = enumerate(_check(item, outer) for item in info.item_types)
+            return _any_of([_each(check, (tuple, list), _item(at)) for at, check in items])
+        case types.DictType():
+            keys = _each(_check(info.key_type, outer), dict, iter)
+            return _any_of([keys, _each(_check(info.value_type, outer), dict, dict.values)])
+    if (known := outer.get(id(info))) is not None:
+        return lambda value: known[0] is not None and known[0](value)
+    place: list[Check | None] = [None]
+    checks = [_fields_check(info, {**outer, id(info): place})]
+    # A subclass of a struct with a tag has another tag, which the receiver refuses.
+    if isinstance(info, _RECORDS) and getattr(info, "tag", None) is None:
+        cls = typing.get_origin(info.cls) or info.cls
+        checks.append(lambda value: type(value) is not cls and isinstance(value, cls))
+    place[0] = _any_of(checks)
+    return place[0]
+
+
+def _fields_check(info: types.Type, outer: dict[int, list[Check | None]]) -> Check | None:
+    cls: Any
+    if isinstance(info, types.TypedDictType):
+        cls, read = dict, _entry
+    elif isinstance(info, _RECORDS):
+        cls, read = typing.get_origin(info.cls) or info.cls, _attribute
+    else:
+        return None
+    return _any_of([_each(_check(one.type, outer), cls, read(one.name)) for one in info.fields])
+
+
+def _item(index: int) -> Callable[[Any], Iterable[Any]]:
+    return lambda value: value[index : index + 1]
+
+
+def _entry(name: str) -> Callable[[Any], Iterable[Any]]:
+    return lambda value: (value.get(name),)
+
+
+def _attribute(name: str) -> Callable[[Any], Iterable[Any]]:
+    return lambda value: (getattr(value, name, None),)
+
+
+def _each(check: Check | None, cls: Any, parts: Callable[[Any], Iterable[Any]]) -> Check | None:
+    """Returns a check of the parts of a value, if it has this class."""
+    if check is None:
+        return None
+    return lambda value: isinstance(value, cls) and any(map(check, parts(value)))
+
+
+def _any_of(checks: list[Check | None]) -> Check | None:
+    found = [check for check in checks if check is not None]
+    if len(found) > 1:
+        return lambda value: any(check(value) for check in found)
+    return found[0] if found else None
+
+
+def never_arrives(annotation: Any) -> str:
+    """Returns why no value of this type can be decoded, such as a union of two dataclasses.
+
+    Returns "" also if its values may be pickled, since these need no decoding.
+    """
+    try:
+        msgspec.msgpack.Decoder(annotation)
+    except (TypeError, NameError) as error:
+        return "" if _may_be_pickled(annotation) else str(error)
+    return ""
+
+
+def _may_be_pickled(annotation: Any) -> bool:
+    try:
+        todo: list[Any] = [types.type_info(annotation)]
+    except (TypeError, NameError):
+        parts = typing.get_args(annotation)
+        return not parts or any(map(_may_be_pickled, parts))
+    seen: set[int] = set()
+    while todo:
+        if isinstance(info := todo.pop(), types.AnyType | types.CustomType):
+            return True
+        if isinstance(info, tuple):
+            todo += info
+        elif isinstance(info, types.Type | types.Field) and id(info) not in seen:
+            seen.add(id(info))
+            todo += msgspec.structs.astuple(info)
+    return False

@@ -1,0 +1,57 @@
+"""Lets one sender at a time use the sockets of a worker."""
+
+from __future__ import annotations
+
+import _thread
+import sys
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from otp.core.errors import OtpError
+from otp.worker import process_end
+
+FORKED = "a process that a worker has forked cannot use its connections; use an otp.Client there"
+
+
+class SocketGuard:
+    """Threads wait for each other. A signal handler cannot wait for the code that it interrupts,
+    so its action runs when that code is done. In a forked process, no action runs."""
+
+    def __init__(self) -> None:
+        self._lock = _thread.RLock()
+        self._main = _thread.get_ident()
+        self._is_busy = self._has_warned = False
+        self._deferred: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
+
+    def in_main_thread(self) -> bool:
+        """Whether this is the thread that runs the handlers."""
+        return _thread.get_ident() == self._main
+
+    def run(self, action: Callable[..., object], *arguments: Any) -> None:
+        """Calls an action that reads or writes the sockets."""
+        if process_end.is_forked_again:  # before the lock, which a thread of the parent may hold
+            if not self._has_warned:
+                self._has_warned = True
+                print(f"message dropped: {FORKED}", file=sys.stderr)
+            return
+        with self._lock:
+            if self._is_busy:
+                self._deferred.append((action, arguments))
+                return
+            try:
+                self._is_busy = True
+                action(*arguments)
+            finally:
+                try:
+                    while self._deferred:
+                        self._run_deferred()
+                finally:
+                    self._is_busy = False
+
+    def _run_deferred(self) -> None:
+        action, arguments = self._deferred.popleft()
+        try:
+            action(*arguments)
+        except OtpError as error:  # its sender has gone on
+            print(f"message dropped: {error}", file=sys.stderr)

@@ -1,0 +1,152 @@
+"""An exception arrives in another process as it was raised."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import pickle
+import threading
+
+import msgspec
+import pytest
+
+import otp
+from otp.core import codec, raised
+from otp.core.frames import Failure
+
+CREATED: list[str] = []
+
+
+class NoEntry(LookupError):
+    def __init__(self, key):
+        CREATED.append(key)
+        super().__init__(f"no entry {key}")
+        self.key = key
+
+
+@dataclasses.dataclass(frozen=True)
+class Frozen(Exception):
+    code: int
+
+
+class Slotted(Exception):
+    __slots__ = ("code",)
+
+
+class Locked(ValueError):
+    def __init__(self):
+        super().__init__("locked")
+        self.lock, self.owner = threading.Lock(), "ann"
+
+
+class NeedsItsField(ValueError):
+    def __init__(self):
+        self.inner = NoEntry("x")
+
+    def __str__(self):
+        return f"because of {self.inner.key}"
+
+
+def slotted():
+    error = Slotted("text")
+    error.code = 7
+    return error
+
+
+def caught(work):
+    try:
+        work()
+    except Exception as error:
+        return error
+    raise AssertionError("it did not raise")
+
+
+def sent(error, *, trusted):
+    data = codec.encode(codec.to_failure(error, pickles=True))
+    failure = codec.decode_failure(data)
+    return codec.to_exception(failure, what="call", to="shop", trusted=trusted)
+
+
+EXAMPLES = {
+    "own __init__": (lambda: NoEntry("a"), ["key"]),
+    "OSError": (lambda: caught(lambda: open("/nowhere/a")), ["filename", "errno"]),  # noqa: SIM115
+    "JSON": (lambda: caught(lambda: json.loads("[1,")), ["pos", "msg", "doc"]),
+    "Unicode": (lambda: caught(b"\xff".decode), ["start", "object"]),
+    "KeyError": (lambda: caught(lambda: {}["a"]), ["args"]),
+    "frozen": (lambda: Frozen(3), ["code"]),
+    "slots": (slotted, ["code"]),
+    "a field that cannot travel": (Locked, ["owner"]),
+    "of otp": (lambda: otp.CallTimeout(what="call", to="a", seconds=2), ["seconds"]),
+}
+
+
+@pytest.mark.parametrize("trusted", [True, False])
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_type_text_and_fields_arrive(name, trusted):
+    create, fields = EXAMPLES[name]
+    error = create()
+    back = sent(error, trusted=trusted)
+    assert (type(back), str(back)) == (type(error), str(error))
+    assert [getattr(back, one) for one in fields] == [getattr(error, one) for one in fields]
+
+
+@pytest.mark.parametrize("trusted", [True, False])
+def test_the_cause_and_the_members_arrive_and_the_traceback_is_a_note(trusted):
+    def fail():
+        raise ExceptionGroup("both", [NoEntry("a"), KeyError("b")]) from NoEntry("c")
+
+    back = sent(caught(fail), trusted=trusted)
+    assert [str(member) for member in back.exceptions] == ["no entry a", "'b'"]
+    assert (back.message, back.__cause__.key) == ("both", "c")
+    assert back.__notes__[-1].startswith("\nIn shop:\n") and "in fail" in back.__notes__[-1]
+
+
+def test_causes_in_a_circle_end():
+    first, second = ValueError("a"), ValueError("b")
+    first.__cause__, second.__cause__ = second, first
+    back = sent(first, trusted=True)
+    assert (str(back.__cause__), back.__cause__.__cause__) == ("b", None)
+
+
+def test_without_trust_no_code_runs(monkeypatch):
+    failure = codec.to_failure(NoEntry("a"), pickles=True)
+    CREATED.clear()
+    monkeypatch.setattr(pickle, "loads", lambda *_: pytest.fail("unpickled"))
+    assert codec.to_exception(failure, what="call", to="shop").key == "a"
+    assert not CREATED
+
+
+def test_a_class_that_is_not_loaded_becomes_its_base_and_an_otp_error():
+    packed = raised.pack(NoEntry("a"), pickles=False)
+    packed.classes[0] = ("this", "NoEntry")  # a module that exists, and is not imported
+    back = raised.unpack(packed, trusted=False, where="")
+    for error in (back, pickle.loads(pickle.dumps(back))):
+        assert isinstance(error, LookupError) and isinstance(error, otp.OtpError)
+        assert (str(error), error.key) == ("NoEntry: no entry a", "a")
+
+
+def test_a_text_that_needs_an_object_still_arrives():
+    assert sent(NeedsItsField(), trusted=True).inner.key == "x"
+    back = sent(NeedsItsField(), trusted=False)
+    assert isinstance(back, NeedsItsField) and str(back).endswith("because of x")
+
+
+def test_an_error_of_pydantic_is_a_value_error():
+    pydantic = pytest.importorskip("pydantic")
+    error = caught(lambda: pydantic.TypeAdapter(int).validate_python("many"))
+    assert sent(error, trusted=True).errors()[0]["type"] == "int_parsing"
+    back = sent(error, trusted=False)
+    assert isinstance(back, ValueError) and "valid integer" in str(back)
+
+
+def test_earlier_versions_read_the_failure_and_are_read():
+    failure = codec.to_failure(KeyError("a"))
+    assert msgspec.msgpack.decode(failure.raised) == ["builtins", "KeyError", ["a"]]
+    earlier = Failure("refused", failure.text, raised=failure.raised)
+    assert repr(codec.to_exception(earlier, what="call", to="shop")) == "KeyError('a')"
+
+
+@pytest.mark.parametrize("name", ["SystemExit", "print", "nothing.at.all"])
+def test_another_node_can_name_only_exceptions(name):
+    packed = raised.Raised([("builtins", name)], "text", [])
+    assert type(raised.unpack(packed, trusted=False, where="")) is otp.OtpError
