@@ -5,21 +5,18 @@ restarts them when they crash, and passes messages between them:
 
     import otp
 
-    class Add(otp.Request[int], frozen=True):
-        n: int
-
-    class Counter(otp.GenServer):
+    class Counter(otp.Actor):
         count = 0
 
-        def handle_call(self, request: Add, sender: otp.From[int]) -> int:
-            self.count += request.n
+        def add(self, n: int) -> int:
+            self.count += n
             return self.count
 
     tree = otp.Supervisor("root", children=[otp.ChildSpec("counter", Counter)])
 
     if __name__ == "__main__":
         with otp.start(tree) as node:
-            assert node.call("counter", Add(5)) == 5
+            assert node.ref(Counter, "counter").add(5) == 5
 
 These are all public names, by topic. `help(otp.start)` explains one of them.
 
@@ -53,7 +50,12 @@ Run a tree
     Client, AsyncClient     only send messages to a running node
     aio                     the same API for asyncio
 
-Write servers
+Write actors
+    Actor, method           a class whose methods other processes call
+    ActorServer             its `self.otp`: timers, handles, monitors
+    Ref, AsyncRef           the types of the handles that `node.ref` returns
+
+Write servers with handlers
     GenServer               keeps state, handles one message at a time
     StateMachine            has handlers for each state;
                             Postpone, StateTimeout
@@ -92,7 +94,7 @@ Wait for reports of a node, with `node.expect`
 Handle errors (each is an OtpError)
     of a call               CallTimeout, NoProcess, ServerDown, NodeDown,
                             Overloaded, Disconnected, Undecodable,
-                            NotRunning
+                            NotRunning, RemoteError, StreamClosed
     of a start              SpecError, StartError, SupervisorError
     others                  AlreadyRegistered, NoHandler, TaskFailed,
                             Unexpected
@@ -112,10 +114,12 @@ from otp.core.errors import (
     NotRunning,
     OtpError,
     Overloaded,
+    RemoteError,
     ServerDown,
     SpecError,
     StartError,
     Stop,
+    StreamClosed,
     SupervisorError,
     TaskFailed,
     Undecodable,
@@ -162,6 +166,9 @@ from otp.worker.lanes import Lane
 
 if TYPE_CHECKING:
     from otp import aio
+    from otp.actor.actor import Actor
+    from otp.actor.host import ActorServer
+    from otp.actor.signatures import AsyncRef, Ref, method
     from otp.client.async_client import AsyncClient, AsyncLane
     from otp.client.client import Client
     from otp.client.node import Node
@@ -206,9 +213,12 @@ if TYPE_CHECKING:
 __version__ = "0.2.0.dev0"
 
 __all__ = [
+    "Actor",
+    "ActorServer",
     "AlreadyRegistered",
     "AsyncClient",
     "AsyncLane",
+    "AsyncRef",
     "Backoff",
     "CallHandler",
     "CallTimeout",
@@ -262,6 +272,8 @@ __all__ = [
     "Postpone",
     "Ready",
     "Reason",
+    "Ref",
+    "RemoteError",
     "RemoveHandler",
     "Replicas",
     "Request",
@@ -277,6 +289,7 @@ __all__ = [
     "StateTimeout",
     "Stop",
     "StrangerRejected",
+    "StreamClosed",
     "Supervisor",
     "SupervisorError",
     "Task",
@@ -301,6 +314,7 @@ __all__ = [
     "load",
     "load_config",
     "loads",
+    "method",
     "replica",
     "start",
     "start_child",
@@ -311,6 +325,11 @@ __all__ = [
 
 
 _LATER = {
+    "Actor": "actor.actor",
+    "ActorServer": "actor.host",
+    "AsyncRef": "actor.signatures",
+    "Ref": "actor.signatures",
+    "method": "actor.signatures",
     "AsyncClient": "client.async_client",
     "AsyncLane": "client.async_client",
     "Backoff": "core.tree",

@@ -24,6 +24,8 @@ PRELOAD = (
     "otp.tasks.runner",
     "tests.otp.programs",
     "tests.otp.counters",
+    "tests.otp.actor.actors",
+    "otp.actor.blocking_loop",
     "tests.system.workers",
     "tests.system.odd_workers",
     "tests.system.messages.task_workers",

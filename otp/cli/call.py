@@ -8,7 +8,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from contextlib import closing
 from typing import Any
 
@@ -30,10 +30,13 @@ from otp.cli.selection import find
 from otp.client.client import Client
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
+from otp.core import codec
 from otp.core.errors import NoProcess, OtpError
 from otp.core.messages import SYSTEM_REQUESTS, Request
 from otp.core.requests import NodeInfo
 from otp.core.text import shown
+from otp.worker.handles import CALL_SECONDS, Caller, StreamReader
+from otp.worker.methods import END, Stream
 
 _SYSTEM = {str(cls.__struct_config__.tag): cls for cls in SYSTEM_REQUESTS}
 """Requests that every server answers, by the name that `type` gives."""
@@ -96,10 +99,6 @@ def _struct(fields: dict[str, Any]) -> Any:
         raise ValueError(f"{system_class.__name__}: {error}") from None
 
 
-CALL_SECONDS = 5.0
-"""Default timeout, the same as in `Node.call`."""
-
-
 def _call(arguments: argparse.Namespace) -> None:
     try:
         words = [sys.stdin.read()] if arguments.request == ["-"] else arguments.request
@@ -107,14 +106,35 @@ def _call(arguments: argparse.Namespace) -> None:
     except ValueError as error:
         raise UsageError(str(error)) from None
     arguments.run_dir = run_dir(arguments)
-    with closing(Client(socket_in(arguments.run_dir, "mailroom.sock"))) as client:
-        try:
-            reply = _reply(client, arguments, request)
-        except OtpError:
-            raise
-        except Exception as error:  # any exception that the server lists in `refuses`
-            raise OtpError(f"call {arguments.path}: {type(error).__name__}: {error}") from error
-    print_lines(msgspec.json.encode(reply, enc_hook=repr).decode())
+    with (
+        closing(Client(socket_in(arguments.run_dir, "mailroom.sock"))) as client,
+        closing(_replies(client, arguments, request)) as replies,
+    ):
+        for reply in replies:
+            print_lines(msgspec.json.encode(reply, enc_hook=repr).decode())
+            sys.stdout.flush()
+
+
+def _replies(
+    client: Client, arguments: argparse.Namespace, request: Any
+) -> Generator[Any, None, None]:
+    """Yields the reply, or each item of a stream."""
+
+    def load(encoding: int, body: bytes) -> Any:
+        return codec.load_reply(request, encoding, body) if len(body) else END
+
+    try:
+        reply = _reply(client, arguments, request)
+        if isinstance(reply, dict) and reply.get("type") == Stream.__struct_config__.tag:
+            caller = Caller(client.call, client.cast, time.sleep, client.cast)
+            stream, name = msgspec.convert(reply, Stream), codec.describe(request)
+            yield from StreamReader(caller, stream, name, load).items(arguments.timeout)
+        else:
+            yield reply
+    except OtpError:
+        raise
+    except Exception as error:  # any exception that the server lists in `refuses`
+        raise OtpError(f"call {arguments.path}: {type(error).__name__}: {error}") from error
 
 
 def _reply(client: Client, arguments: argparse.Namespace, request: Any) -> Any:
@@ -126,7 +146,7 @@ def _reply(client: Client, arguments: argparse.Namespace, request: Any) -> Any:
             raise
         target = find(ask(arguments, NodeInfo()), path)
         if target.address == path or target.row.type in ("node", "zygote", "mailroom"):
-            why = "is not a GenServer" if target.row.type != "worker" else "is not running"
+            why = "is not a server" if target.row.type != "worker" else "is not running"
             raise OtpError(f"{path} {why}; see `otp ps`") from None
         return client.call(target.address, request, timeout=seconds)
 
@@ -140,9 +160,9 @@ def _timeout(text: str) -> float:
 def _call_arguments(parser: argparse.ArgumentParser) -> None:
     path = "path or registered name: pool/w1, counter; on another node: counter@NODE"
     parser.add_argument("path", metavar="PATH", help=path)
-    text = "TYPE FIELD=VALUE .., or JSON with `type`, or - to read JSON from stdin"
+    text = "METHOD or TYPE, then NAME=VALUE ..; or JSON with `type`; or - for JSON from stdin"
     parser.add_argument("request", metavar="REQUEST", nargs="+", help=text)
-    text = f"timeout for the reply: 5, 5s, 1m (default: {CALL_SECONDS:g}s)"
+    text = f"timeout for the reply, or for each item: 5, 5s, 1m (default: {CALL_SECONDS:g}s)"
     parser.add_argument("--timeout", metavar="TIME", type=_timeout, default=CALL_SECONDS, help=text)
 
 
@@ -223,10 +243,11 @@ def _shell_arguments(parser: argparse.ArgumentParser) -> None:
 CALL = Command(
     arguments=(_call_arguments, node_arguments),
     run=_call,
-    json="no effect: the reply is always JSON on one line",
+    json="no effect: a reply is always JSON on one line",
     examples="""\
 examples:
-  otp call counter Add n=5
+  otp call model count text=hi          a method of an actor; a stream prints each item
+  otp call counter Add n=5              a request to a GenServer
   otp call pool/w1 '{"type": "Add", "n": 5}' --timeout 1s
   otp call counter - < request.json
   otp call counter otp.sys.GetState     any server; also Statistics, Suspend, Resume, Trace

@@ -40,7 +40,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "restart": ("lifecycle", "shut down a child and start it again"),
     "events": ("logs", "show reports of a node: starts, exits, restarts, failures"),
     "logs": ("logs", "show the output of children, and reports about them"),
-    "call": ("call", "call a GenServer and print its reply as JSON"),
+    "call": ("call", "call a server and print its reply as JSON"),
     "kill": ("processes", "kill one process (SIGKILL) and print its pid"),
     "signal": ("processes", "send a signal to processes, such as HUP"),
     "shell": ("call", "open a Python prompt that is connected to a node"),

@@ -116,6 +116,7 @@ class AsyncNode(AsyncNames):
         self.client = AsyncClient(socket_in(node.run_dir, "mailroom.sock"))
         self.client.exit_reason = node.lifeline.exit_reason
         self.call = self.client.call
+        self.ref = self.client.ref
         self.cast = self.client.cast
         self.send = self.client.send
         self.lane = self.client.lane
@@ -195,6 +196,7 @@ class AsyncNode(AsyncNames):
 # Each node has these methods from its own parts; `help()` shows only those of the class.
 for _name, _method in {
     "call": AsyncClient.call,
+    "ref": AsyncClient.ref,
     "cast": AsyncClient.cast,
     "send": AsyncClient.send,
     "start_task": AsyncTasks.start,

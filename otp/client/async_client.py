@@ -7,7 +7,7 @@ import itertools
 import math
 import socket
 from collections.abc import Callable
-from typing import Any, TypeVar, overload
+from typing import Any, TypeVar, cast, overload
 
 from otp.client.client import (
     CONNECT_SECONDS_MAX,
@@ -19,7 +19,7 @@ from otp.client.client import (
 )
 from otp.core import codec
 from otp.core.codec import decode_frame, encode
-from otp.core.errors import Disconnected, NotRunning, Overloaded
+from otp.core.errors import CallTimeout, Disconnected, NotRunning, Overloaded
 from otp.core.frames import CALL, CAST, HELLO, INFO, LANE, NEEDS_TRUST, Envelope, OpenLane
 from otp.core.large import LargeFrame
 from otp.core.messages import (
@@ -192,12 +192,27 @@ class AsyncClient:
             self._write(envelope(CALL, to, self._pid, ref, request, ttl))
             return codec.load_answer(request, to, await future)
         except asyncio.CancelledError:
-            if future.cancelled():
+            self._cancel(to, ref)  # also after the reply, which may have opened a stream
+            raise
+        except CallTimeout:
+            if isinstance(request, codec.Prepared):
                 self._cancel(to, ref)
             raise
         finally:
             timer.cancel()
             del self._waiting[ref]
+
+    def ref(self, cls: type[R], to: Address, *, timeout: float | None = None) -> type[R]:
+        """Returns a handle of an actor, whose methods and casts are awaited. See `Client.ref`."""
+        from otp.worker.handles import Caller, Handle
+
+        caller = Caller(self.call, self.cast, asyncio.sleep, self._cast_now, awaits=True)
+        return cast("type[R]", Handle(caller, cls, to, timeout))
+
+    def _cast_now(self, to: Address, message: Any) -> None:
+        """Casts without waiting, and only if the connection is open."""
+        if self._connection is not None and asyncio._get_running_loop() is self._loop:
+            self._write(envelope(CAST, to, self._pid, 0, message))
 
     def _cancel(self, to: Address, ref: int) -> None:
         """Says that nobody waits for a call any more, so that it leaves the queue of a pool."""

@@ -17,7 +17,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Self, TypeVar, cast, overload
 
 from otp.core import codec
 from otp.core.codec import decode_envelope, decode_failure, decode_frame, encode
@@ -346,6 +346,20 @@ class Client:
             raise codec.timed_out(request, to, timeout)
         return codec.load_answer(request, to, answer)
 
+    def ref(self, cls: type[R], to: Address, *, timeout: float | None = None) -> R:
+        """Returns a handle of the actor at an address. It has the public methods of `cls`.
+
+        A method blocks until its result arrives, also if it is an `async def`. `method.cast(..)`
+        does not wait. The timeout is this one, else that of `otp.method`, else 5 seconds. If the
+        child is being restarted, a call waits for the new process. It raises the exception of the
+        method, or an error as `call` does.
+        """
+        from otp.worker.handles import Caller, Handle
+
+        return cast(
+            R, Handle(Caller(self.call, self.cast, time.sleep, self.cast), cls, to, timeout)
+        )
+
     def cast(self, to: Address, message: Any) -> None:
         """Sends a message to `handle_cast`, without waiting. It is lost if no such process runs."""
         self._post(CAST, to, message)
@@ -418,7 +432,13 @@ class Client:
             is_usable = False
             if not channel.send(frame, None if deadline == math.inf else deadline):
                 return None
-            answer = _answer(channel, ref, deadline) if kind == CALL else _SENT
+            answer = None
+            try:
+                answer = _answer(channel, ref, deadline) if kind == CALL else _SENT
+            finally:
+                if answer is None and isinstance(message, codec.Prepared):  # a timeout, or Ctrl-C
+                    with contextlib.suppress(EOFError):
+                        channel.frames.send_now(codec.cancellation(to, channel.pid, ref))
             is_usable = True
             return answer
         except EOFError as error:

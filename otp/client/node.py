@@ -56,6 +56,7 @@ class Node(TaskMixin, RegistryMixin):
         forked.add(self)  # from now on, another thread may fork
         self.client = Client(socket_in(run_dir, "mailroom.sock"))
         self.call = self.client.call
+        self.ref = self.client.ref
         self.cast = self.client.cast
         self.send = self.client.send
         self.lane = self.client.lane
@@ -232,5 +233,5 @@ class Node(TaskMixin, RegistryMixin):
 
 
 # Each node has these methods from its own client; `help(otp.Node)` shows only those of the class.
-for _name in ("call", "cast", "send", "lane", "whereis", "nodes"):
+for _name in ("call", "ref", "cast", "send", "lane", "whereis", "nodes"):
     setattr(Node, _name, getattr(Client, _name))

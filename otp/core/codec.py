@@ -485,7 +485,9 @@ def to_exception(failure: Failure, *, what: str, to: str, trusted: bool = False)
         case "noproc":
             return NoProcess(what=what, to=to)
         case "serverdown":
-            return ServerDown(what=what, to=to, reason=failure.reason)
+            down = ServerDown(what=what, to=to, reason=failure.reason)
+            down._unread = failure.unread is True
+            return down
         case "nodedown":
             return NodeDown(what=what, to=to, node=failure.text, sent=failure.reason != NOPROC)
         case "overloaded":

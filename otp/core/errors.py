@@ -85,8 +85,20 @@ class NoProcess(OtpError, LookupError):
         super().__init__(text)
 
 
+class NotRestarted(NoProcess, CallTimeout):
+    """The child at this address was being restarted during the whole timeout of a call."""
+
+    def __init__(self, *, what: str, to: str, seconds: float) -> None:
+        self.what, self.to, self.seconds, self.killed = what, to, seconds, False
+        text = f"it was not restarted within {seconds:g} s; the request was not processed"
+        self.args = (f"{what} to {to}: {text}",)
+
+
 class ServerDown(OtpError):
     """The server exited, for `reason`, before it replied. The request may have been processed."""
+
+    _unread = False
+    """True if the server has certainly not begun with the request."""
 
     def __init__(self, *, what: str, to: str, reason: Any) -> None:
         self.what, self.to, self.reason = what, to, reason
@@ -133,11 +145,38 @@ class Overloaded(OtpError):
 
 
 class Undecodable(OtpError, ValueError):
-    """The receiver does not accept this message; `problem` says why. It was not processed."""
+    """The receiver does not accept this message; `problem` says why. It was not processed.
 
-    def __init__(self, *, what: str, to: str, problem: str) -> None:
-        self.what, self.to, self.problem = what, to, problem
-        super().__init__(f"{what} to {to}: {problem}; the message was not processed")
+    Only if `processed` is True has a method of an actor run, whose result cannot be sent.
+    """
+
+    processed = False
+
+    def __init__(self, *, what: str, to: str, problem: str, processed: bool = False) -> None:
+        self.what, self.to, self.problem, self.processed = what, to, problem, processed
+        outcome = "the method has run" if processed else "the message was not processed"
+        super().__init__(f"{what} to {to}: {problem}; {outcome}")
+
+
+class RemoteError(OtpError):
+    """The method `what` has run, and raised an OtpError, usually that of one of its own calls.
+
+    That error is the `__cause__`. It does not arrive as itself, since it would make a false
+    promise: `NoProcess` says that nothing has run.
+    """
+
+    def __init__(self, *, what: str, error: Exception) -> None:
+        self.what, self.__cause__ = what, error
+        super().__init__(f"{what} raised {type(error).__name__}: {error}")
+
+
+class StreamClosed(OtpError):
+    """The actor `to` has closed the stream, since nobody read it for `seconds`."""
+
+    def __init__(self, *, to: str, seconds: float) -> None:
+        self.to, self.seconds = to, seconds
+        text = f"nobody read it for {seconds:g} s; read faster, or raise `stream_timeout`"
+        super().__init__(f"{to} has closed the stream: {text}")
 
 
 class TaskFailed(OtpError, RuntimeError):

@@ -52,7 +52,9 @@ DOWN, EXIT, MONITOR, DEMONITOR, LINK, UNLINK = 6, 7, 8, 9, 10, 11
 HELLO, MOVED, EXIT_SIGNAL, HEARTBEAT, LANE, GROUPS = 12, 13, 14, 15, 16, 17
 # LEAVE: the worker of a pool gets no further call. The worker says so before its last reply, or the
 # mailroom when the pool shuts the worker down.
-LEAVE = 18
+# CAPACITY, from an actor to its own mailroom: it takes `ref` calls of its pool at once, and has
+# `ttl` open streams. With `ref` 0, it has answered all calls that it has begun, and begins no more.
+LEAVE, CAPACITY = 18, 19
 
 LINK_KINDS = frozenset({DOWN, EXIT, MONITOR, DEMONITOR, LINK, UNLINK, EXIT_SIGNAL, GROUPS})
 """The kinds that node processes handle; mailrooms only pass them on."""
@@ -67,7 +69,7 @@ PROBE = "<probe>"
 MSGPACK, PICKLE, SYSTEM, TRUSTED = range(4)
 """The encoding of a body. SYSTEM and TRUSTED are msgpack, too. SYSTEM is for requests of `otp.sys`.
 TRUSTED is for what only the own node and user may send: `messages.TRUSTED_MESSAGES` with their
-replies, and errors that contain a pickle.
+replies, errors that contain a pickle, and the scalars in calls of actors.
 
 A CAST with the encoding SYSTEM cancels the call `ref` of its sender. It is no kind of its own,
 since earlier versions close the connection at an unknown kind. They ignore this message."""
@@ -95,7 +97,7 @@ class Failure(msgspec.Struct, frozen=True):
     """The body of an ERROR frame, from which `codec.to_exception` makes the caller's exception.
 
     `error` is an encoded `raised.Raised`. Earlier versions send and read only `raised`: the module,
-    the name and the arguments of the exception.
+    the name and the arguments of the exception. `unread`: the server has not begun with the call.
     """
 
     kind: Literal[
@@ -112,6 +114,7 @@ class Failure(msgspec.Struct, frozen=True):
     reason: Reason = NOPROC
     raised: bytes = b""
     error: bytes | msgspec.UnsetType = msgspec.UNSET
+    unread: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 # ---------------------------------------------------------------- host program <-> node process

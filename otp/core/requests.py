@@ -263,6 +263,12 @@ class Whereis(Request[Pid | None], frozen=True, tag="otp.Whereis"):
     address: str
 
 
+class WillRun(Request[bool], frozen=True, tag="otp.WillRun"):
+    """Returns whether a server or pool with this path or name runs, or is about to be started."""
+
+    address: str
+
+
 def whereis(address: str) -> tuple[str, Whereis]:
     """Returns the address of the responsible node, and the request to it."""
     node = node_of(address)
@@ -353,6 +359,7 @@ ServiceRequest = (
     Nodes
     | SetPeers
     | Whereis
+    | WillRun
     | Register
     | Unregister
     | Lookup

@@ -61,13 +61,21 @@ class Endpoint(msgspec.Struct, eq=False):
     addresses: list[str] = []  # all that lead to it, besides its pid
     pool: Any = None  # the `WorkerPool` of a worker that can take calls
     pending_calls: dict[CallKey, float] = {}  # those that wait for its reply, with their deadlines
+    capacity: int | None = None  # the calls of its pool that an actor takes at once
+    streams: int = 0  # open streams of an actor, each of which counts as a call
+    last_call: CallKey | None = None  # the last message that it got, if that is a call
+    left_unread: bool = False  # the connection closed before it had read that message
 
     def receive(self) -> None:
         """Reads messages into `received`.
 
         Raises EOFError when the connection is lost, ProtocolError for an invalid message.
         """
-        frames = self.channel.receive()
+        try:
+            frames = self.channel.receive()
+        except EOFError as error:  # the kernel resets a connection that is closed with unread data
+            self.left_unread |= isinstance(error.__cause__, ConnectionResetError)
+            raise
         try:
             for frame in frames:
                 envelope = decode_envelope(frame)
@@ -110,7 +118,14 @@ class Endpoint(msgspec.Struct, eq=False):
     def close(self) -> None:
         """Closes the connection. Pending calls stay, until the router fails them."""
         self.open = False
+        self.left_unread |= self.channel.waiting > 0
         self.channel.close()
+
+    def has_not_begun(self, call: CallKey) -> bool:
+        """Whether this process, which has exited, has certainly not begun with a call."""
+        return self.capacity is not None and (
+            self.capacity == 0 or (self.left_unread and call == self.last_call)
+        )
 
 
 class Outbox:

@@ -1,7 +1,8 @@
 """Worker pools: each call goes to a free worker, or waits in a queue until there is one.
 
 A worker gets one call at a time, so a slow call delays only its own caller. If the worker exits,
-only this call fails. With `hash_by`, all calls with the same value of a field go to one worker.
+only this call fails. An actor says how many calls it takes at once, and an open stream counts as
+one of them. With `hash_by`, all calls with the same value of a field go to one worker.
 """
 
 from __future__ import annotations
@@ -43,8 +44,8 @@ class WorkerPool:
         self._workers: dict[int, Endpoint] = {}
         self._free: dict[int, None] = {}
         """The number of each free worker. The one that has been free for longest comes first."""
-        self._calls: dict[str, tuple[int, CallKey]] = {}
-        """By the pid of the worker that handles it."""
+        self._calls: dict[str, tuple[int, set[CallKey]]] = {}
+        """By the pid of each worker: its number, and the calls that it handles."""
         self._queues: dict[int, OrderedDict[CallKey, WaitingCall]] = {}
         """By the number of the worker, or `ANY`."""
         self._waiting = self._bytes = 0
@@ -61,7 +62,22 @@ class WorkerPool:
         """A worker has started."""
         worker.pool = self
         self._workers[number] = worker
-        self._free[number] = None
+        self._calls[worker.process] = number, set()
+        self.update(worker)
+
+    def update(self, worker: Endpoint) -> None:
+        """A worker has more calls or streams than before, or fewer."""
+        number = self._calls[worker.process][0]
+        if self._workers.get(number) is not worker:
+            return
+        if self._load(number) < (1 if worker.capacity is None else worker.capacity):
+            self._free[number] = None
+        else:
+            self._free.pop(number, None)
+
+    def _load(self, number: int) -> int:
+        worker = self._workers[number]
+        return len(self._calls[worker.process][1]) + worker.streams
 
     def leave(self, worker: Endpoint) -> None:
         """A worker has exited, or shuts down after its current call."""
@@ -73,10 +89,9 @@ class WorkerPool:
 
     def finished(self, worker: Endpoint, key: CallKey) -> None:
         """A worker has replied to a call, or forwarded it. Its caller may have timed out before."""
-        number, current = self._calls.get(worker.process, (ANY, None))
-        if current == key:
-            del self._calls[worker.process]
-            self._free[number] = None
+        if key in (calls := self._calls[worker.process][1]):
+            calls.remove(key)
+            self.update(worker)
 
     def add(self, call: WaitingCall, now: float) -> Failure | None:
         """Adds a call to its queue. Returns the error if that is not possible."""
@@ -127,27 +142,41 @@ class WorkerPool:
         return call
 
     def cancel(self, key: CallKey) -> list[Endpoint]:
-        """Removes a call that waits. Otherwise returns the worker that has it."""
+        """Removes a call that waits. Else returns the workers that may have it or its stream."""
         if any(self._remove(queue, key) for queue in self._queues.values()):
             return []
-        return [self._workers[number] for number, one in self._calls.values() if one == key]
+        workers = self._workers.values()
+        handling = [one for one in workers if key in self._calls[one.process][1]]
+        return handling or [one for one in workers if one.streams]
 
     def assign(self, now: float) -> Iterator[tuple[Endpoint, WaitingCall]]:
         """Yields each waiting call that a free worker can handle, with this worker."""
-        for number in list(self._free):
-            if not self._waiting:
-                return
-            if not self._workers[number].open:  # killed, and the node has not reported it yet
-                continue
+        while self._waiting and (number := self._next_free()) is not None:
             if (call := self._take(number, now)) is not None:
                 worker = self._workers[number]
                 del self._free[number]
-                self._calls[worker.process] = number, call.key
+                self._calls[worker.process][1].add(call.key)
+                self.update(worker)
                 yield worker, call
+
+    def _next_free(self) -> int | None:
+        """Returns the free worker with the fewest calls, among those for which a call waits."""
+        best, least = None, inf
+        for number in self._free:
+            # A worker that is not open was killed, and the node has not reported it yet.
+            if self._workers[number].open and self._queue_of(number):
+                if not (load := self._load(number)):
+                    return number
+                if load < least:
+                    best, least = number, load
+        return best
+
+    def _queue_of(self, number: int) -> dict[CallKey, WaitingCall] | None:
+        return self._queues.get(number if self.options.hash_by else ANY)
 
     def _take(self, number: int, now: float) -> WaitingCall | None:
         """Removes the next call for a worker, and those whose callers have timed out."""
-        queue = self._queues.get(number if self.options.hash_by else ANY)
+        queue = self._queue_of(number)
         while queue:
             call = self._remove(queue, next(iter(queue)))
             if call is not None and call.deadline > now:
@@ -164,8 +193,14 @@ class WorkerPool:
                 else:
                     self._remove(queue, key)
 
-    def next_worker(self) -> Endpoint | None:
-        """Returns the worker for a cast, in turn. A cast has no reply, so nobody knows its end."""
+    def worker_for_cast(self, envelope: Envelope) -> Endpoint | None:
+        """Returns the workers in turn. A cast has no reply, so nobody knows its end.
+
+        With `hash_by`, a cast to actors goes where a call with the same arguments goes.
+        """
+        by_key = self.options.hash_by and any(one.capacity for one in self._workers.values())
+        if by_key and (key := self._key(envelope)) is not None:
+            return self._workers.get(replica_number(key, self.options.size))
         number = next((number for number, one in self._workers.items() if one.open), None)
         if number is None:
             return None

@@ -38,6 +38,7 @@ from otp.core.codec import (
 )
 from otp.core.frames import (
     CALL,
+    CAPACITY,
     CAST,
     ERROR,
     HEARTBEAT,
@@ -79,6 +80,10 @@ _MESSAGES = frozenset({CALL, CAST, INFO, REPLY, ERROR})
 
 def _is_cancellation(envelope: Envelope) -> bool:
     return envelope.kind == CAST and envelope.codec == SYSTEM
+
+
+def _needs_trust(envelope: Envelope) -> bool:
+    return envelope.codec in NEEDS_TRUST and without_pickle(envelope) is None
 
 
 class Router:
@@ -168,8 +173,10 @@ class Router:
         if endpoint.pool is not None:
             endpoint.pool.leave(endpoint)
         calls, endpoint.pending_calls = endpoint.pending_calls, {}
-        for caller, ref in calls:
-            self._reply_error(caller, ref, Failure("serverdown", str(reason), reason))
+        down = Failure("serverdown", str(reason), reason)
+        unread = Failure("serverdown", str(reason), reason, unread=True)
+        for call in calls:
+            self._reply_error(*call, unread if endpoint.has_not_begun(call) else down)
         self._outbox.close(endpoint, "")
 
     def connection_closed(self, endpoint: Endpoint) -> None:
@@ -310,6 +317,11 @@ class Router:
         elif source.kind == "worker" and envelope.kind == LEAVE:
             if source.pool is not None:
                 source.pool.leave(source)
+        elif source.kind == "worker" and envelope.kind == CAPACITY:
+            source.capacity, source.streams = envelope.ref, envelope.ttl
+            if source.pool is not None:
+                source.pool.update(source)
+                self._assign_calls(source.pool)
         else:
             self._outbox.close(source, f"invalid frame: kind {envelope.kind}")
 
@@ -323,6 +335,7 @@ class Router:
         if envelope.kind == CALL and not self._remember_call(envelope, endpoint):
             return
         if endpoint.send(envelope, frame, now=self.write_now):
+            endpoint.last_call = (envelope.frm, envelope.ref) if envelope.kind == CALL else None
             if endpoint.channel.waiting:
                 self._outbox.flush_later(endpoint)
             return
@@ -345,7 +358,7 @@ class Router:
                 self._deliver(envelope, frame, one)
             return
         if envelope.kind != CALL:
-            if (worker := pool.next_worker()) is not None:
+            if (worker := pool.worker_for_cast(envelope)) is not None:
                 self._deliver(envelope, frame, worker)
             return
         now = self._outbox.now()
@@ -400,6 +413,9 @@ class Router:
             self._others.disconnect(source.node, "the local node process is overloaded")
 
     def _send_to_peer(self, envelope: Envelope, frame: bytes, node: str) -> None:
+        if envelope.kind == CAST and envelope.via and _needs_trust(envelope):
+            self._outbox.report(Dropped(envelope.to, 1, NO_PICKLE))  # its sender could not know
+            return
         peer = self._others.find(node)
         if peer is not None and peer.endpoint is not None:
             self._deliver(envelope, frame, peer.endpoint)

@@ -69,6 +69,7 @@ from otp.node.name_service import NameService
 from otp.spec.rules import peer_problem
 from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
 from otp.supervisor.supervisor import RunningSupervisor, SupervisorRunner
+from otp.supervisor.upcoming import will_run
 
 BACKLOG = 128
 """The limit of connections that wait to be accepted."""
@@ -120,6 +121,7 @@ class MailroomManager:
             send_signal=self._links.send,
             set_peers=self._set_peers,
             has_worker=self._workers.__contains__,
+            will_run=lambda address: will_run(supervisors, local_address(address, config.name)),
         )
         self.metrics: dict[str, tuple[Metric, ...]] = {}
         """By the pid of the process that has set them."""

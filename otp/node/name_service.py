@@ -27,6 +27,7 @@ from otp.core.requests import (
     Unregister,
     Whereis,
     WhichGroups,
+    WillRun,
 )
 from otp.node.connected_nodes import ConnectedNodes
 from otp.node.groups import Effect, GroupTable, GroupUpdate
@@ -48,6 +49,7 @@ class NameService:
 
     `send` sends a message to the mailroom, `send_signal` one to a worker that must not miss it.
     `set_peers` replaces the other nodes. `has_worker` says whether a pid is that of a worker here.
+    `will_run` answers `WillRun`.
     """
 
     def __init__(
@@ -61,6 +63,7 @@ class NameService:
         send_signal: Callable[[str, Message], None],
         set_peers: Callable[[dict[str, str]], None],
         has_worker: Callable[[str], bool],
+        will_run: Callable[[str], bool],
     ) -> None:
         self._node, self._topologies = node, frozenset(topologies)
         self._addresses, self._send, self._send_signal = addresses, send, send_signal
@@ -72,6 +75,7 @@ class NameService:
             Nodes: lambda *_: sorted(nodes.names),
             SetPeers: lambda r, _: set_peers(r.peers),
             Whereis: lambda r, _: addresses.whereis(r.address),
+            WillRun: lambda r, _: will_run(r.address),
             Register: self._register,
             Unregister: self._unregister,
             Lookup: lambda r, _: self._registries.lookup(r.registry, r.key),

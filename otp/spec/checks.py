@@ -357,7 +357,7 @@ def _pool(spec: ChildSpec, where: Where, imports: bool) -> Iterator[Fault]:
     if spec.replicas is not None:
         yield (*where, "replicas"), "a pool has `size` instead of `replicas`: remove one"
     if spec.command is not None or is_server(spec, imports) is False:
-        text = "only a GenServer can be the worker of a pool: use `replicas`"
+        text = "only an Actor or a GenServer can be the worker of a pool: use `replicas`"
         yield (*where, "pool"), text
 
 
@@ -435,12 +435,15 @@ def _health(spec: ChildSpec, where: Where, imports: bool) -> Iterator[Fault]:
             text = "a daemon runs until it is stopped: use `tcp` or another probe"
             yield (*where, "ready"), text
         if is_server(spec, imports):
-            text = "a GenServer runs until it is stopped: use a function or a `command`"
+            text = "a server runs until it is stopped: use a function or a `command`"
             yield (*where, "ready"), text
     if spec.heartbeat is not None and spec.command is not None:
         yield (*where, "heartbeat"), "a program cannot answer heartbeats: use `liveness`"
     elif spec.heartbeat is not None and is_server(spec, imports) is False:
-        yield (*where, "heartbeat"), "only a GenServer answers heartbeats: use `liveness`"
+        yield (
+            (*where, "heartbeat"),
+            "only an Actor or a GenServer answers heartbeats: use `liveness`",
+        )
     if spec.start_timeout != "infinity" and spec.command is not None:
         text = "`start_timeout` is for workers: use `ready`, which has a `timeout`"
         yield (*where, "start_timeout"), text
@@ -469,18 +472,37 @@ def _call(spec: ChildSpec, call: Any, where: Where, imports: bool) -> Iterator[F
         yield where, "a program cannot answer calls: use tcp, http or exec"
         return
     if is_server(spec, imports) is False:
-        yield where, "only a GenServer answers calls: use tcp, http or exec"
+        yield where, "only an Actor or a GenServer answers calls: use tcp, http or exec"
     try:
         request_of(call, imports=imports)
+        if isinstance(call, str) and call.isidentifier():
+            _check_method(_start_of(spec, imports), call)
     except (LookupError, TypeError) as error:
         yield where, str(error)
+
+
+def _check_method(start: Any, name: str) -> None:
+    """Raises LookupError or TypeError unless a probe can call this method."""
+    if start is None:
+        return
+    if not hasattr(start, "_otp_methods"):
+        raise TypeError(f"{shown(name)} is a method only in an otp.Actor: write 'module:Class'")
+    methods = start._otp_methods()
+    if name not in methods:
+        hint = did_you_mean(name, list(methods)) or f"; use {', '.join(methods) or 'another probe'}"
+        raise LookupError(f"{start.__name__} has no public method {shown(name)}{hint}")
+    if methods[name].required or methods[name].streams:
+        raise TypeError(f"a probe calls {shown(name)} without arguments, and reads no stream")
 
 
 def request_of(call: Any, *, imports: bool = True) -> Any:
     """Returns the request of a `call` probe: an instance, a class, or "module:Class" of one.
 
+    The name of a method gives the request that calls it.
     Returns None if that needs an import and `imports` is False. Raises LookupError and TypeError.
     """
+    if isinstance(call, str) and call.isidentifier():
+        return msgspec.defstruct(call, [], bases=(Request,), tag=call, frozen=True)()
     if isinstance(call, str):
         importer.parse(call)
         if not imports:
@@ -498,16 +520,24 @@ def request_of(call: Any, *, imports: bool = True) -> Any:
 
 
 def is_server(spec: ChildSpec, imports: bool) -> bool | None:
-    """Returns whether `start` is a GenServer; None if that is unknown."""
-    start = spec.start
-    if isinstance(start, str):
-        try:
-            start = importer.find(start) if imports else None
-        except LookupError:
-            return None  # `_start` has reported it
-    if start is None:
-        return None
-    return isinstance(start, type) and hasattr(start, "handle_call")
+    """Returns whether `start` is an Actor or a GenServer; None if that is unknown."""
+    start = _start_of(spec, imports)
+    return None if start is None else is_server_class(start)
+
+
+def is_server_class(start: Any) -> bool:
+    """Returns whether this is a subclass of Actor or GenServer."""
+    marks = ("handle_call", "_otp_methods")
+    return isinstance(start, type) and any(hasattr(start, name) for name in marks)
+
+
+def _start_of(spec: ChildSpec, imports: bool) -> Any:
+    if not isinstance(spec.start, str):
+        return spec.start
+    try:
+        return importer.find(spec.start) if imports else None
+    except LookupError:
+        return None  # `_start` has reported it
 
 
 # ---------------------------------------------------------------- the node

@@ -51,7 +51,8 @@ class Ready(msgspec.Struct, frozen=True, kw_only=True):
     - `exec`: this command exits with 0. It has the environment, directory and user of the child.
     - `log`: a line of the child's output matches this regular expression.
     - `notify`: the child sends READY=1, as for systemd (`sd_notify`).
-    - `call`: the worker replies to this request, an instance or "module:Class".
+    - `call`: the worker replies to this request, an instance or "module:Class". For an actor, it
+      is the name of a method.
     - `after`: the child has run for this time. Use it for a program that none of the others suits.
     - `exit`: the child is a job, such as a database migration. It exits with 0, or its function
       returns, before the next child starts. If it fails, its start has failed.
@@ -160,7 +161,8 @@ class PoolOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     - `size`: the number of workers. `otp scale` changes it while the pool runs.
     - `queue_max`: so many calls may wait for a free worker. More calls fail as `Overloaded`.
-    - `hash_by`: a field of the requests. Those with the same value go to the same worker.
+    - `hash_by`: a field of the requests, or an argument of the methods. Calls with the same value
+      go to the same worker.
     """
 
     size: Annotated[
@@ -208,7 +210,7 @@ class ChildSpec(_Started, frozen=True, kw_only=True):
 
     What runs:
 
-    - `start`: a class (such as a GenServer), a function, or text "module:Class". `args` are its
+    - `start`: an Actor, a GenServer, a function, or text "module:Class". `args` are its
       keyword arguments.
     - `command`: a program and its arguments. `stop_signal` asks it to exit. With `stop_group`, its
       subprocesses get the signal, too.
@@ -244,7 +246,7 @@ class ChildSpec(_Started, frozen=True, kw_only=True):
     - `ready`: a readiness probe (`Ready`), "notify" or "exit".
     - `liveness`: a liveness probe (`Liveness`).
     - `start_timeout`: the time for `__init__` of a worker.
-    - `heartbeat`: a GenServer that does not respond for this time is killed.
+    - `heartbeat`: a server that does not respond for this time is killed.
 
     Limits:
 
@@ -322,15 +324,15 @@ def Pool(
     hash_by: str | None = None,
     **fields: Any,
 ) -> ChildSpec:
-    """Returns the spec of a worker pool: equal GenServers that share the calls to one address.
+    """Returns the spec of a worker pool: equal servers that share the calls to one address.
 
         tree = otp.Supervisor("root", children=[otp.Pool("thumbs", Thumbnailer, size=4)])
         with otp.start(tree) as node:
             node.call("thumbs", Thumbnail("a.jpg"))      # reaches a free worker
 
-    Each worker gets one call at a time, the others wait. If a worker crashes, only its current call
-    fails, as `ServerDown`, and a new worker starts. No call is ever repeated. See `PoolOptions` for
-    the options, and `ChildSpec` for the `fields`.
+    Each worker gets one call at a time, or as many as the `concurrency` of an actor. The others
+    wait. If a worker crashes, only its current calls fail, as `ServerDown`, and a new worker
+    starts. No call runs twice. See `PoolOptions` for the options, and `ChildSpec` for the `fields`.
     """
     options = PoolOptions(size=size, queue_max=queue_max, hash_by=hash_by)
     return ChildSpec(id, start, pool=options, **fields)

@@ -193,6 +193,15 @@ class SupervisorMachine:
             for entry in self._children.entries()
         )
 
+    def upcoming(self, name: str) -> Slot | None:
+        """The child with this id or label, if it runs or is going to be started."""
+        labelled = (slot for slot in self._children.by_key.values() if slot.label == name)
+        slot = next(labelled, None) if self._simple else self._children.by_id.get(name)
+        if slot is None:
+            return None
+        is_planned = any(slot.key in keys for keys in (self._waits, self._starting, self._awaited))
+        return slot if is_planned or slot.running or slot.restarting or slot.starts_again else None
+
     def _run(self, task: Task[None] | None, answer: e.Input | None = None) -> None:
         """Run a task until it waits for an input or is done. `answer` is the awaited input."""
         assert task is not None

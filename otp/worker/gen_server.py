@@ -332,6 +332,26 @@ class GenServer(TaskMixin, RegistryMixin):
         """
         return self._process.call(to, request, timeout)
 
+    def ref(self, cls: type[R], to: Address, *, timeout: float | None = None) -> R:
+        """Returns a handle of an actor, whose methods block. See `Client.ref`.
+
+        Other threads can only cast with it.
+        """
+        from otp.worker.handles import Caller, Handle  # most servers need none
+
+        process = self._process
+
+        def call(to: Address, request: Any, *, timeout: float) -> Any:
+            if not process.in_main_thread():
+                text = "a handle of a worker blocks only in its main thread; `cast` works in any"
+                raise RuntimeError(f"call {codec.describe(request)}: {text}")
+            return process.call(to, request, timeout)
+
+        handle: Any = Handle(
+            Caller(call, process.cast, process.pause, process.cast), cls, to, timeout
+        )
+        return handle  # type: ignore[no-any-return]
+
     def send_request(
         self, to: Address, request: Any, then: Callback, *, timeout: float = 5.0
     ) -> None:

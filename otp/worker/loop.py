@@ -46,7 +46,7 @@ from otp.worker.system import SystemRequestHandler
 
 REASON_CHARS_MAX = 2_000
 """Length of an exception's text in an exit reason. The whole text goes to stderr."""
-_REFUSED: Any = object()
+REFUSED: Any = object()
 _HANDLER = "handler"
 """The key of the time limit for the running `handle_call`."""
 _malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # only glibc has it
@@ -63,6 +63,8 @@ class ServerLoop:
         self._decoders = decoders
         self._server: GenServer
         self._started = (time.time(), time.monotonic())
+        self._idle_since: float | None = None
+        self._idle_at: float | None = None
         self._forwards = hasattr(cls, "handle_forward")
         self._handlers: dict[int, Callable[[Envelope], None]] = {
             CALL: self._handle_call,
@@ -85,7 +87,8 @@ class ServerLoop:
         process.holds_messages = (
             saves_later if server.holds_messages is None else server.holds_messages
         )
-        server.__init__(**args)  # type: ignore[misc]
+        self._start(args)
+        self._idle_since = time.monotonic()
         try:
             process.report_started()  # an exception from here on leads to `terminate`
             reason = self._serve()
@@ -97,6 +100,9 @@ class ServerLoop:
         reason = self._terminate(reason)
         process.flush()
         return reason
+
+    def _start(self, args: dict[str, Any]) -> None:
+        self._server.__init__(**args)  # type: ignore[misc]
 
     @cached_property
     def _system(self) -> SystemRequestHandler:
@@ -115,28 +121,39 @@ class ServerLoop:
         return SHUTDOWN
 
     def _handle_until_shutdown(self) -> None:
-        process, server, mailbox = self._process, self._server, self._mailbox
-        idle_since: float | None = time.monotonic()
         self._handle_continues()
-        while not process.shutting_down:
-            if server._otp_hibernates and not mailbox.has_next:
-                self._hibernate()
-            until = None
-            if server.idle_timeout is not None and idle_since is not None and not mailbox.suspended:
-                until = idle_since + server.idle_timeout
-            process.wait(until)
-            if mailbox.suspended:
-                while mailbox.suspended and mailbox.has_next:
-                    self._system.handle(mailbox.get())
-                continue
-            if self._handle_messages():
-                idle_since = time.monotonic()
-            elif until is not None and time.monotonic() >= until:
-                idle_since = None  # one Timeout only, until the next message
-                server.handle_info(Timeout())
-                self._handle_continues()
-            server.handle_drained()
+        while self._goes_on():
+            self._process.wait(self._prepare_wait())
+            self._round()
+
+    def _goes_on(self) -> bool:
+        return not self._process.shutting_down
+
+    def _prepare_wait(self) -> float | None:
+        """Returns when the next round must begin, even without a message or a timer."""
+        server, mailbox = self._server, self._mailbox
+        if server._otp_hibernates and not mailbox.has_next:
+            self._hibernate()
+        seconds, self._idle_at = server.idle_timeout, None
+        if seconds is not None and self._idle_since is not None and not mailbox.suspended:
+            self._idle_at = self._idle_since + seconds
+        return self._idle_at
+
+    def _round(self) -> None:
+        """Handles all that has happened during a wait."""
+        server, mailbox = self._server, self._mailbox
+        if mailbox.suspended:
+            while mailbox.suspended and mailbox.has_next:
+                self._system.handle(mailbox.get())
+            return
+        if self._handle_messages():
+            self._idle_since = time.monotonic()
+        elif self._idle_at is not None and time.monotonic() >= self._idle_at:
+            self._idle_since = None  # one Timeout only, until the next message
+            server.handle_info(Timeout())
             self._handle_continues()
+        server.handle_drained()
+        self._handle_continues()
 
     def _hibernate(self) -> None:
         self._server._otp_hibernates = False
@@ -162,8 +179,7 @@ class ServerLoop:
             mailbox.bytes -= len(envelope.body) + ENVELOPE_BYTES
             mailbox.handled += 1
             if envelope.codec == SYSTEM:
-                self._system.handle(envelope)
-                if mailbox.suspended:
+                if not self._handle_system(envelope):
                     return handled
                 continue
             handled = True
@@ -186,9 +202,14 @@ class ServerLoop:
             self._handle_continues()
         return handled
 
+    def _handle_system(self, envelope: Envelope) -> bool:
+        """Answers a request of `otp.sys`. Returns False if the other messages have to wait."""
+        self._system.handle(envelope)
+        return not self._mailbox.suspended
+
     def _handle_call(self, envelope: Envelope) -> None:
         request = self._decode(envelope, CALL)
-        if request is _REFUSED:
+        if request is REFUSED:
             return
         process, server = self._process, self._server
         sender: From[Any] = From(process, envelope, type(request))
@@ -211,12 +232,12 @@ class ServerLoop:
 
     def _handle_cast(self, envelope: Envelope) -> None:
         message = self._decode(envelope, CAST)
-        if message is not _REFUSED:
+        if message is not REFUSED:
             self._server.handle_cast(message)
 
     def _handle_info(self, envelope: Envelope) -> None:
         message = self._decode(envelope, INFO)
-        if message is not _REFUSED:
+        if message is not REFUSED:
             self._server.handle_info(message)
 
     def _handle_exit(self, envelope: Envelope) -> None:
@@ -233,7 +254,7 @@ class ServerLoop:
     def _decode(self, envelope: Envelope, kind: int) -> Any:
         """Decodes the message for the handler of this `kind`: CALL, CAST or INFO.
 
-        Returns _REFUSED if the handler does not accept it. The caller then gets an error.
+        Returns REFUSED if the handler does not accept it. The caller then gets an error.
         Other messages are dropped, with a line on stderr.
         """
         try:
@@ -247,7 +268,7 @@ class ServerLoop:
                 self._process.fail(envelope.frm, envelope.ref, Failure("undecodable", problem))
             else:
                 print(f"{self._process.path}: message dropped: {problem}", file=sys.stderr)
-            return _REFUSED
+            return REFUSED
         if self._process.trace is not None:
             self._system.trace_received(envelope, message)
         return message
@@ -299,7 +320,8 @@ def run_child(
             process_end.run_coroutine(result)
         return NORMAL
     try:
-        return ServerLoop(process, start, decoders).run(args)
+        loop: type[ServerLoop] = getattr(start, "_otp_loop", ServerLoop)  # an actor has its own
+        return loop(process, start, decoders).run(args)
     except Ignore:
         process.report(WorkerIgnored())
         return NORMAL

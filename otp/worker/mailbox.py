@@ -37,6 +37,8 @@ class Mailbox:
         self.suspended = False
         self.bytes = 0
         self.handled = 0
+        self.taken = 0
+        """Messages that an actor has taken, but not begun. They still count in `bytes`."""
 
     @property
     def full(self) -> bool:
@@ -65,6 +67,12 @@ class Mailbox:
         self.bytes -= len(envelope.body) + ENVELOPE_BYTES
         self.handled += 1
         return envelope
+
+    def put_back(self, envelope: Envelope) -> None:
+        """Undoes `get`."""
+        self.queue.appendleft(envelope)
+        self.bytes += len(envelope.body) + ENVELOPE_BYTES
+        self.handled -= 1
 
     def suspend(self) -> None:
         """Holds back all messages except system messages."""

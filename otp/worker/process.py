@@ -20,15 +20,18 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from otp.core import codec
 from otp.core.codec import decode_failure, decode_frame, encode, encode_answer, encode_frame
+from otp.core.errors import CallTimeout
 from otp.core.frames import (
     CALL,
+    CAPACITY,
     CAST,
     DOWN,
     ERROR,
@@ -77,6 +80,8 @@ if TYPE_CHECKING:
 
 WAKEUP_BYTES = 4096
 """Bytes read at once from the wake-up descriptor. Their number and content do not matter."""
+LOOK_READS_MAX = 64
+"""How often `look` reads while more keeps arriving."""
 _decode_control = msgspec.msgpack.Decoder(ToWorker).decode
 
 
@@ -107,10 +112,18 @@ class Process:
         mailroom: FrameSocket,
         *,
         confined: bool = False,
+        shutdown_seconds: float = inf,
     ) -> None:
         self.pid, self.path, self.node = pid, path, node
         self._trusted_at = "" if confined else node
         self.holds_messages = False
+        self.shutdown_seconds = shutdown_seconds
+        self.grace_seconds = 0.0
+        """How long a blocking call may go on after a shutdown has begun."""
+        self.stop_at = inf
+        """When that time is over."""
+        self.on_cancel: Callable[[tuple[str, int]], None] | None = None
+        """Gets (caller, reference) of each cancelled call, as soon as the cancellation is read."""
         self.started = False
         self.shutting_down = False
         self.trap_exit = False
@@ -136,6 +149,8 @@ class Process:
         self.in_main_thread = self._guard.in_main_thread
         self._batches: dict[int, int] = {}  # by thread: how many blocks it is in
         self._has_held = self._is_polling = False
+        self._capacity = b""
+        self._other_fd, self._other_is_ready = -1, False
 
     def set_wakeup_fd(self, fd: int) -> None:
         """Interrupts a wait when this descriptor is readable; see `signal.set_wakeup_fd`."""
@@ -193,8 +208,7 @@ class Process:
 
     def pass_on(self, envelope: Envelope, to: str) -> None:
         """Forwards a message that this process has received. `to` has to reply to a call."""
-        if self._limits is not None:
-            self._limits.end((envelope.frm, envelope.ref))
+        self.end_limit((envelope.frm, envelope.ref))
         passed = msgspec.structs.replace(envelope, to=to, hops=envelope.hops + 1)
         self.forward(encode_frame(passed), to)
 
@@ -213,6 +227,16 @@ class Process:
 
             self._limits = CallLimits()
         return self._limits
+
+    def end_limit(self, key: Hashable) -> None:
+        """Ends the limit with this key, if there is one."""
+        if self._limits is not None:
+            self._limits.end(key)
+
+    def set_capacity(self, calls: int, streams: int) -> None:
+        """Tells this mailroom, and each later one, how many calls an actor takes: see CAPACITY."""
+        self._capacity = encode(Envelope(CAPACITY, "", self.pid, calls, streams))
+        self.sending(self._mailroom.send, self._capacity, "")
 
     def came_over_lane(self, caller: str, ref: int) -> bool:
         """Returns whether the reply to this call has to leave over a lane."""
@@ -310,19 +334,29 @@ class Process:
         self, to: Address, request: Any, timeout: float, callback: Callback | None = None
     ) -> PendingCall:
         """Sends a request. The callback runs between two handlers, after the reply or timeout."""
-        ttl = codec.ttl_ms(timeout)
-        codec.check_reply_type(request, to)
-        encoding, body = codec.dump(request, self._trusted_at)
+        codec.ttl_ms(timeout)  # explains a timeout that is no number
         call = PendingCall(next(self.refs), to, request, timeout, callback)
+        self.send_call(call)
+        return call
+
+    def send_call(self, call: PendingCall) -> None:
+        """Sends the request of a new call."""
+        to, ttl = wire_address(call.to), codec.ttl_ms(call.seconds)
+        codec.check_reply_type(call.request, to)
+        encoding, body = codec.dump(call.request, self._trusted_at)
         self.calls.add(call)
         try:
-            self.post(
-                CALL, wire_address(to), call.ref, body, codec=encoding, ttl=ttl, until=call.deadline
-            )
+            self.post(CALL, to, call.ref, body, codec=encoding, ttl=ttl, until=call.deadline)
         except BaseException:
             self.calls.pop(call.ref)
             raise
-        return call
+
+    def end_call(self, call: PendingCall) -> None:
+        """Forgets a call. An actor that has not answered it learns that it is cancelled."""
+        self.calls.pop(call.ref)
+        is_open = not call.settled or isinstance(call.error, CallTimeout)
+        if is_open and isinstance(call.request, codec.Prepared):
+            self.post(CAST, wire_address(call.to), call.ref, b"", codec=SYSTEM)
 
     def wait_for(self, call: PendingCall) -> Any:
         """Returns the reply to a call, or raises its error."""
@@ -332,7 +366,7 @@ class Process:
                 if not call.settled and time.monotonic() >= call.deadline:
                     self.calls.time_out(call)
         finally:
-            self.calls.pop(call.ref)
+            self.end_call(call)
         if call.error is not None:
             raise call.error
         return call.reply
@@ -355,17 +389,23 @@ class Process:
                 messages.append(item)
         return messages
 
-    def wait(self, until: float | None = None) -> None:
-        """Waits between two handlers for a message, a timer, or this time (monotonic)."""
+    def next_work(self, until: float | None) -> float:
+        """Returns when the server loop has something to do, or `until` (monotonic) if earlier."""
         mailbox, finished = self.mailbox, self.calls.finished
         if mailbox.has_next or self.shutting_down or (finished and not mailbox.suspended):
-            self._exchange(0)
-            return
+            return 0.0
         at = None if mailbox.suspended else self.timers.next()
         if at is None or (until is not None and until < at):
             at = until
+        return inf if at is None else at
+
+    def wait(self, until: float | None = None) -> None:
+        """Waits between two handlers for a message, a timer, or this time (monotonic)."""
+        if not (at := self.next_work(until)):
+            self._exchange(0)
+            return
         began = time.monotonic()
-        self._exchange(POLL_MS_MAX / 1000 if at is None else at - began)
+        self._exchange(at - began)
         self.idle_seconds += time.monotonic() - began
 
     def wait_in_handler(self, deadline: float) -> None:
@@ -373,23 +413,52 @@ class Process:
 
         Raises ShutdownRequested or ExitSignalReceived: the process exits without the reply.
         """
+        if (now := time.monotonic()) >= self.stop_at:
+            raise ShutdownRequested
         self._interruptible = True
         try:
-            self._exchange(deadline - time.monotonic())
+            self._exchange(min(deadline, self.stop_at) - now)
         finally:
             self._interruptible = False
 
-    def _exchange(self, seconds: float) -> None:
-        """Writes queued messages, waits for new ones or for `seconds`, and reads them."""
+    def pause(self, seconds: float) -> None:
+        """Waits in a handler for this time. Raises as `wait_in_handler` does."""
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            self.wait_in_handler(deadline)
+
+    def look(self) -> None:
+        """Reads what has arrived, without waiting. Messages stay in the mailbox."""
+        for _ in range(LOOK_READS_MAX):
+            if not self._exchange(0):
+                return
+
+    def poll(self, seconds: float, other_fd: int) -> bool:
+        """Waits for an event loop, also for its descriptor. Returns whether that is readable."""
+        self._other_is_ready = False
+        self._exchange(seconds, other_fd)
+        return self._other_is_ready
+
+    def _exchange(self, seconds: float, other_fd: int = -1) -> bool:
+        """Writes queued messages, waits for new ones or for `seconds`, and reads them.
+
+        Returns False if nothing has happened.
+        """
         if process_end.is_forked_again:
             raise RuntimeError(FORKED)
+        if other_fd != self._other_fd:  # nobody reads it during a blocking call
+            if other_fd < 0:
+                self._poller.unregister(self._other_fd)
+            else:
+                self._poller.register(other_fd, select.POLLIN)
+            self._other_fd = other_fd
         lanes, mailroom = self._lanes, self._mailroom
         pause = int(min(POLL_MS_MAX, seconds * 1000 + 1)) if seconds > 0 else 0
         if self._has_held or mailroom.unwritten or (lanes is not None and lanes.unwritten):
             was_connected = mailroom.connected
             self._guard.run(self._write)
             if was_connected and not mailroom.connected:
-                return  # a blocking call has failed by now: do not wait
+                return True  # a blocking call has failed by now: do not wait
         try:
             self._is_polling = True
             ready = self._poller.poll(pause)
@@ -399,6 +468,7 @@ class Process:
             self._guard.run(self._read, ready)
         if self._interruptible and self._exit_reason is not None:
             raise ExitSignalReceived(self._exit_reason)
+        return bool(ready)
 
     def _write(self) -> None:
         self._has_held = False
@@ -416,6 +486,8 @@ class Process:
                     self._read_mailroom()
             elif fd == self._control_fd:
                 self._read_control()
+            elif fd == self._other_fd:
+                self._other_is_ready = True
             elif fd == self._wakeup_fd:
                 os.read(fd, WAKEUP_BYTES)
             else:
@@ -445,7 +517,8 @@ class Process:
         elif kind in (DOWN, EXIT):
             self._receive_signal(envelope)
         elif kind == CAST and envelope.codec == SYSTEM:
-            return  # a cancellation: a GenServer still handles the call
+            if self.on_cancel is not None:  # a GenServer still handles a cancelled call
+                self.on_cancel((envelope.frm, envelope.ref))
         elif self.mailbox.full and not self.mailbox.is_urgent(envelope):
             self._refuse(envelope)
         else:
@@ -482,7 +555,9 @@ class Process:
                     self.mailbox.put(Envelope(CALL, "", PROBE, ref, 0, 0, encoding, "", body))
                 case lane_message:
                     self.lanes.handle(lane_message, self._control.fds)
-        if shutdown and self._interruptible:  # only once: `terminate` may make calls
+        if shutdown and self.grace_seconds:
+            self.begin_grace()
+        elif shutdown and self._interruptible:  # only once: `terminate` may make calls
             raise ShutdownRequested
 
     def _connect_mailroom(self, fd: int) -> None:
@@ -491,6 +566,8 @@ class Process:
             if self._mailroom.connected and self._mailroom.drained:
                 self._mailroom_lost()
         self._mailroom.connect(FrameSocket(socket.socket(fileno=fd), large=True))
+        if self._capacity:
+            self._mailroom.send(self._capacity, "")
 
     # ------------------------------------------------------------ links and monitors
 
@@ -507,9 +584,15 @@ class Process:
         """Asks the node to kill this process when its owner exits."""
         self.signal(MONITOR, owner, body=KILL_WITH_TARGET)
 
+    def begin_grace(self) -> None:
+        """Lets `grace_seconds` begin, unless they have begun before."""
+        self.stop_at = min(self.stop_at, time.monotonic() + self.grace_seconds)
+
     def begin_exit(self) -> None:
         """Lets `terminate` do its work: exit signals and `call_timeout` no longer interrupt it."""
         self._exit_reason, self.trap_exit = None, True
+        if self.grace_seconds:
+            self.grace_seconds = self.stop_at = inf
         if self._limits is not None:
             self._limits.end_all()
 

@@ -80,7 +80,7 @@ class SystemRequestHandler:
             cpu_seconds=time.process_time(),
             messages_in=mailbox.handled,
             messages_out=process.sent,
-            waiting=len(mailbox.queue) + len(mailbox.system_queue),
+            waiting=len(mailbox.queue) + len(mailbox.system_queue) + mailbox.taken,
             waiting_bytes=mailbox.bytes,
             timers=len(process.timers),
             memory=linux.private_bytes(),
@@ -107,6 +107,7 @@ class SystemRequestHandler:
         envelope = decode_frame(frame)
         kind = _KINDS.get(envelope.kind, "?")
         opaque = envelope.codec == PICKLE or isinstance(envelope.body, LargeBody)
+        opaque = opaque or not envelope.body
         body = f"{len(envelope.body)} bytes" if opaque else _decode_any(envelope.body)
         self._show("out", kind, envelope.to, body)
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 import gc
 import importlib
 import itertools
+import math
 import os
 import resource
 import signal
@@ -208,6 +209,7 @@ def run_worker(
     wakeup_fd: int | None = None,
 ) -> int:
     """Runs a worker, then sends the reason of its exit to the node. Returns the exit code."""
+    shutdown = spawn.child.shutdown
     process = Process(
         Pid(spawn.process),
         spawn.path,
@@ -215,6 +217,7 @@ def run_worker(
         FrameSocket(control, fds=True, frame_bytes_max=CONTROL_FRAME_BYTES_MAX),
         FrameSocket(mailroom, large=True),
         confined=spawn.child.limits is not None and is_confined(spawn.child),
+        shutdown_seconds=math.inf if isinstance(shutdown, str) else shutdown,
     )
     if wakeup_fd is not None:
         process.set_wakeup_fd(wakeup_fd)
@@ -361,6 +364,9 @@ def _create_payload(
 ) -> Payload:
     script.enter()  # the types of messages are found by their names
     start = find(start) if isinstance(start, str) else start
+    if isinstance(start, type) and hasattr(start, "_otp_loop_module"):
+        server, decoders = importlib.import_module(start._otp_loop_module()).LOOP.host(start, types)
+        return Payload(server, args, decoders, number, script.all_known())
     is_server = isinstance(start, type) and issubclass(start, GenServer)
     decoders = codec.decoders(types or codec.handler_types(start)) if is_server else None
     return Payload(start, args, decoders, number, script.all_known())

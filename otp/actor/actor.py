@@ -1,0 +1,97 @@
+"""The base class of actors."""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, NoReturn, cast
+
+from otp.actor.host import ActorServer
+from otp.core.messages import Reason
+from otp.worker.methods import Hints, Method, functions_of, hints_of, is_async, methods_of
+
+
+class _NoServer:
+    """`self.otp` of an actor that a unit test has created."""
+
+    cancelled = False
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(f"self.otp.{name} needs a node; in a unit test, set `otp` to a mock")
+
+
+class Actor:
+    """A class whose public methods other processes call. It runs in a process of its own::
+
+        import otp
+
+        class Counter(otp.Actor):
+            def __init__(self, start: int = 0) -> None:     # runs in the new process
+                self.count = start
+
+            def add(self, n: int) -> int:
+                self.count += n
+                return self.count
+
+        tree = otp.Supervisor("root", children=[
+            otp.ChildSpec("counter", Counter, args={"start": 10}),
+        ])
+
+        if __name__ == "__main__":
+            with otp.start(tree) as node:
+                assert node.ref(Counter, "counter").add(5) == 15
+
+    A method may be an `async def`, and a generator streams its items. An exception in a call is
+    raised at the caller, and the actor goes on. In a cast, a timer or a background task, it is a
+    crash: the supervisor starts a new actor, which begins with `__init__`.
+
+    Without a node, an actor is an ordinary object: `Counter().add(5)`.
+    """
+
+    concurrency: int = 1
+    """How many methods run at once. They begin in the order of their calls. 1 also holds across
+    `await`, so the state needs no locks. More needs an `async def`. `__init__` may set it."""
+    refuses: ClassVar[tuple[type[Exception], ...]] = (Exception,)
+    """The exceptions that go to the caller. Any other one crashes the actor."""
+    call_timeout: float | None = None
+    """Seconds for a call, or for one item of a stream. An `async def` is then cancelled, and its
+    caller gets CallTimeout. The process is killed for a `def`, and for an `async def` that has not
+    ended a second later."""
+    stream_timeout: float = 60.0
+    """Seconds after which a stream that nobody reads is closed."""
+    idle_timeout: float | None = None
+    """Seconds without work after which `on_message` gets an `otp.Timeout`."""
+    trap_exit: ClassVar[bool] = False
+    """If True, the exit of a linked process arrives as `otp.Exit` in `on_message`. If False, this
+    actor exits, too, unless the reason is "normal"."""
+
+    otp: ActorServer = cast(ActorServer, _NoServer())
+    """The server that hosts this actor: timers, handles of other actors, monitors and more."""
+
+    def on_start(self) -> Any:
+        """Runs after `__init__`. The actor is ready when it has returned. It may be `async`."""
+
+    def on_stop(self, reason: Reason, /) -> Any:
+        """Runs before the actor exits, also after a crash, but not after a kill. May be `async`."""
+
+    def on_message(self, message: Any, /) -> Any:
+        """Gets what is no call of a method: `send`, `otp.Down`, `otp.Exit` and `otp.Timeout`.
+
+        Annotate `message` with the classes that it accepts. It may be `async`.
+        """
+
+    # Lower packages ask the class, so that they need not import this one.
+
+    @classmethod
+    def _otp_methods(cls) -> dict[str, Method]:
+        return methods_of(cls)
+
+    @classmethod
+    def _otp_hints(cls) -> dict[str, Hints]:
+        """Returns the annotations of the methods, for a process that does not have their script."""
+        hints = {name: method.hints for name, method in methods_of(cls).items()}
+        return {**hints, "on_message": hints_of(cls.on_message)}
+
+    @classmethod
+    def _otp_loop_module(cls) -> str:
+        """Returns the module that runs this actor. Only that for an `async def` imports asyncio."""
+        has_async = any(map(is_async, functions_of(cls).values()))
+        return "otp.actor.async_loop" if has_async else "otp.actor.blocking_loop"

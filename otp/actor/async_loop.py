@@ -1,0 +1,118 @@
+"""The server loop of an actor with an `async def`, inside asyncio and in the same thread.
+
+asyncio does its waiting through the process, which polls its own sockets together with those of
+asyncio. So whatever a task has sent or scheduled is seen before the next wait, and heartbeats are
+answered as in any server. A round of the server loop is a callback of asyncio.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import selectors
+import time
+from collections.abc import Callable
+from typing import Any
+
+from otp.actor.actor import Actor
+from otp.actor.async_scheduler import AsyncScheduler
+from otp.actor.blocking_loop import ActorLoop
+from otp.core.frames import Envelope
+from otp.worker.mailbox import POLL_MS_MAX
+from otp.worker.process import ShutdownRequested
+
+
+class _Selector(selectors.EpollSelector):
+    """Lets `wait(seconds, fd)` do the waiting. It returns whether `fd` has events."""
+
+    def __init__(self, wait: Callable[[float, int], bool]) -> None:
+        super().__init__()
+        self._wait, self._fd = wait, self.fileno()
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        seconds = POLL_MS_MAX / 1000 if timeout is None else timeout
+        return super().select(0) if self._wait(seconds, self._fd) else []
+
+
+class AsyncActorLoop(ActorLoop):
+    """Runs an actor with an `async def`."""
+
+    _scheduler: AsyncScheduler
+    _starting: asyncio.Task[None] | None = None
+    _failure: BaseException | None = None
+    _is_serving = False
+
+    def _new_scheduler(self, actor: Actor) -> AsyncScheduler:
+        return AsyncScheduler(self._process, actor, self._loop, self._crash)
+
+    def _start(self, args: dict[str, Any]) -> None:
+        async def start() -> None:  # also `__init__` may need the running loop
+            if inspect.isawaitable(result := self._create(args).on_start()):
+                await result
+
+        self._loop = asyncio.SelectorEventLoop(_Selector(self._wait))
+        asyncio.set_event_loop(self._loop)
+        self._starting = self._loop.create_task(start())
+        try:
+            self._loop.run_until_complete(self._starting)
+        except asyncio.CancelledError:
+            if self._failure is None:
+                raise
+        self._starting = None
+        if self._failure is not None:
+            raise self._failure
+        self._open()
+
+    def _handle_until_shutdown(self) -> None:
+        self._handle_continues()
+        try:
+            self._is_serving = True
+            self._loop.run_forever()
+        finally:
+            self._is_serving = False
+        if self._failure is not None:
+            raise self._failure
+
+    def _crash(self, error: BaseException) -> None:
+        """Ends the start or the serving with an exception."""
+        if self._failure is None:
+            self._failure = error
+            if self._starting is not None:
+                self._starting.cancel()
+            elif self._is_serving:
+                self._loop.stop()
+
+    def _wait(self, seconds: float, fd: int) -> bool:
+        process = self._process
+        if not self._is_serving:
+            is_ready = process.poll(seconds, fd)
+            if self._starting is not None and process.shutting_down:
+                self._crash(ShutdownRequested())
+            return is_ready
+        until, began = self._prepare_wait(), time.monotonic()
+        is_ready = process.poll(min(seconds, process.next_work(until) - began), fd)
+        now = time.monotonic()
+        if seconds and not self._scheduler.is_running:
+            process.idle_seconds += now - began
+        if process.next_work(until) <= now or self._scheduler.can_advance:
+            self._loop.call_soon(self._step)
+        return is_ready
+
+    def _step(self) -> None:
+        if self._failure is not None or not self._is_serving:
+            return
+        try:
+            self._round()
+            if not self._goes_on():
+                self._loop.stop()
+        except BaseException as error:  # asyncio would only log it
+            self._crash(error)
+
+    def _handle_system(self, envelope: Envelope) -> bool:
+        if self._scheduler.unbegun:  # `GetState` must see what earlier casts have done
+            self._mailbox.put_back(envelope)
+            return False
+        return super()._handle_system(envelope)
+
+
+LOOP = AsyncActorLoop

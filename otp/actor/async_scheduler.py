@@ -1,0 +1,269 @@
+"""Runs the jobs of an actor as asyncio tasks, and makes the calls of its awaited handles."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import traceback
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from contextvars import ContextVar
+from typing import Any
+
+from otp.actor.scheduler import Job, Scheduler, close_iterator
+from otp.core.errors import CallTimeout
+from otp.core.messages import Address, Reason
+from otp.worker import process_end
+from otp.worker.handles import Caller
+from otp.worker.mailbox import PendingCall
+from otp.worker.methods import END
+from otp.worker.process import Process
+
+KILL_SECONDS = 1.0
+"""So long after `call_timeout` has cancelled an `async def`, the process is killed."""
+CANCELLED_SHARE, CANCELLED_SECONDS_MAX = 0.25, 5.0
+"""Before `on_stop`, cancelled tasks get this share of `shutdown` to end, and at most so long."""
+
+_job: ContextVar[Job | None] = ContextVar("job", default=None)
+
+
+class _CallTimeoutOver(Exception):
+    """`call_timeout` has cancelled a method."""
+
+
+class AsyncScheduler(Scheduler):
+    """Each job is a task, also that of a `def`. So all jobs begin in their order.
+
+    `crash` is called with an exception that ends the actor. `unbegun` is the number of tasks that
+    have not had their first step.
+    """
+
+    def __init__(
+        self,
+        process: Process,
+        actor: Any,
+        loop: asyncio.AbstractEventLoop,
+        crash: Callable[[BaseException], None],
+    ) -> None:
+        super().__init__(process, actor)
+        self._loop, self._crash = loop, crash
+        self._background: set[asyncio.Task[Any]] = set()
+        self._has_crashed = False
+        self.unbegun = 0
+
+    def _start(self, job: Job) -> None:
+        if job.task is None:
+            self.unbegun += 1
+            job.task = self._loop.create_task(self._run(job))
+        elif job.wakeup is not None and not job.wakeup.done():
+            job.wakeup.set_result(None)
+
+    def _interrupt(self, job: Job) -> None:
+        if job.has_begun:  # else the task finds the mark at its first step
+            job.task.cancel()
+
+    def _current_job(self) -> Job | None:
+        return _job.get()
+
+    def _begin(self, job: Job, extra_seconds: float = 0.0) -> bool:
+        is_async = job.method is not None and job.method.is_async
+        return super()._begin(job, KILL_SECONDS if is_async else 0.0)
+
+    def _fail_actor(self, error: BaseException) -> None:
+        if self._is_closed or self._has_crashed:
+            traceback.print_exception(error)
+        else:
+            self._has_crashed, self._limit = True, 0
+            self._crash(error)
+
+    async def _run(self, job: Job) -> None:
+        self.unbegun -= 1
+        _job.set(job)
+        try:
+            if self._has_crashed or not self._begin(job):
+                return
+            try:
+                value = await self._stream(job) if job.stream else job.work()
+                if inspect.iscoroutine(value):
+                    value = await self._limited(job, value)
+                process_end.end_fork()
+            except asyncio.CancelledError as error:
+                self._was_cancelled(job, error)
+            except _CallTimeoutOver:
+                self._timed_out(job)
+            except Exception as error:
+                process_end.end_fork(error)
+                self._failed(job, error)
+            else:
+                self._returned(job, value)
+        except BaseException as error:
+            self._fail_actor(error)
+        finally:
+            job.task = None
+            self.advance()
+
+    def _was_cancelled(self, job: Job, error: asyncio.CancelledError) -> None:
+        if job.is_cancelled:
+            self._end(job)
+            return
+        problem = RuntimeError(
+            "the method raised CancelledError, although nobody cancelled its call"
+        )
+        problem.__cause__ = error
+        self._failed(job, problem)
+
+    def _timed_out(self, job: Job) -> None:
+        assert job.method is not None
+        what, seconds = f"call {job.method.title}", self._actor.call_timeout
+        error = CallTimeout(what=what, to=self._process.path, seconds=seconds)
+        error.args = (f"{what} to {error.to}: cancelled after {seconds:g} s (call_timeout)",)
+        self._refuse(job, error)
+        self._end(job)
+
+    def _limited(self, job: Job, step: Awaitable[Any]) -> Awaitable[Any]:
+        seconds = self._actor.call_timeout
+        return step if seconds is None or job.method is None else _within(seconds, step)
+
+    # ------------------------------------------------------------ streams
+
+    async def _stream(self, job: Job) -> Any:
+        """Sends the items, and returns END. All steps run in this task, as `async with` needs.
+
+        The generator is closed by CancelledError, since a TaskGroup fails at GeneratorExit.
+        """
+        source = job.work()
+        items = source if inspect.isasyncgen(source) else _generator(source)
+        step, is_closing = items.__anext__(), False
+        while True:
+            try:
+                item = await self._limited(job, step)
+            except StopAsyncIteration:
+                return END
+            if is_closing:  # it has caught the cancellation, and goes on
+                await self._limited(job, items.aclose())
+                return END
+            self._returned(job, item)
+            self.advance()
+            cancelled = await self._next_turn(job)
+            if is_closing := job.is_cancelled:
+                cancelled = cancelled or await _cancellation(job.task)
+            step = items.__anext__() if cancelled is None else items.athrow(cancelled)
+
+    async def _next_turn(self, job: Job) -> asyncio.CancelledError | None:
+        """Waits until the stream may run again. Returns a cancellation that came meanwhile.
+
+        That can also be one of the generator's own, by a TaskGroup or by `asyncio.timeout`.
+        """
+        cancelled = None
+        while job not in self._running and not self._is_closed:
+            job.wakeup = self._loop.create_future()
+            try:
+                await job.wakeup
+            except asyncio.CancelledError as error:
+                cancelled = error
+        self._begin(job)
+        return cancelled
+
+    # ------------------------------------------------------------ background tasks, the end
+
+    def spawn(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        self._check_thread("self.otp.spawn")
+        task = self._loop.create_task(coroutine)
+        self._background.add(task)
+        task.add_done_callback(self._background_done)
+        return task
+
+    def _background_done(self, task: asyncio.Task[Any]) -> None:
+        self._background.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._fail_actor(error)
+
+    def stop(self, on_stop: Callable[[], Any], reason: Reason) -> None:
+        async def end_tasks_then_stop() -> None:
+            if tasks:
+                share = self._process.shutdown_seconds * CANCELLED_SHARE
+                await asyncio.wait(tasks, timeout=min(share, CANCELLED_SECONDS_MAX))
+            if inspect.isawaitable(result := on_stop()):
+                await result
+
+        jobs = [job for job in self._close(reason) if job.task is not None]
+        tasks = {*self._background, *(job.task for job in jobs)}
+        for task in (*self._background, *(job.task for job in jobs if job.has_begun)):
+            task.cancel()
+        self._loop.run_until_complete(end_tasks_then_stop())
+
+    # ------------------------------------------------------------ awaited handles
+
+    def awaiting(self) -> Caller:
+        return Caller(self._call, self._cast, asyncio.sleep, self._process.cast, awaits=True)
+
+    def _check_thread(self, what: str) -> None:
+        if not self._process.in_main_thread():
+            raise RuntimeError(f"{what} works only in the event loop of its actor, not in a thread")
+
+    async def _call(self, to: Address, request: Any, *, timeout: float) -> Any:
+        self._check_thread("a handle of self.otp.aio_ref")
+        process = self._process
+        call = _AwaitedCall(next(process.refs), to, request, timeout)
+        call.answer = self._loop.create_future()
+        process.send_call(call)
+        timer = self._loop.call_later(timeout, process.calls.time_out, call)
+        try:
+            await call.answer
+        finally:
+            timer.cancel()
+            process.end_call(call)
+        if call.error is not None:
+            raise call.error
+        return call.reply
+
+    async def _cast(self, to: Address, message: Any) -> None:
+        self._process.cast(to, message)
+
+
+class _AwaitedCall(PendingCall):
+    __slots__ = ("answer",)
+    answer: asyncio.Future[None]
+
+    def settle(self) -> None:
+        self.settled = True
+        if not self.answer.done():
+            self.answer.set_result(None)
+
+
+async def _within(seconds: float, step: Awaitable[Any]) -> Any:
+    limit = asyncio.timeout(seconds)
+    try:
+        async with limit:
+            return await step
+    except TimeoutError:
+        if limit.expired():
+            raise _CallTimeoutOver from None
+        raise
+
+
+async def _cancellation(task: asyncio.Task[Any]) -> asyncio.CancelledError | None:
+    """Cancels the running task and returns the exception, so that asyncio counts it as its own."""
+    task.cancel()
+    try:
+        await asyncio.sleep(0)
+    except asyncio.CancelledError as error:
+        return error
+    return None
+
+
+async def _generator(source: Any) -> AsyncGenerator[Any, None]:
+    """Yields the items of any iterator, and closes it."""
+    if hasattr(source, "__aiter__"):
+        try:
+            async for item in source:
+                yield item
+        finally:
+            if hasattr(source, "aclose"):
+                await source.aclose()
+        return
+    items = iter(source)
+    try:
+        for item in items:
+            yield item
+    finally:
+        close_iterator(items)

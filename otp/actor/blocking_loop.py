@@ -1,0 +1,167 @@
+"""The server loop of an actor. It gives calls and casts to the scheduler instead of to handlers."""
+
+from __future__ import annotations
+
+import sys
+import time
+from functools import partial
+from math import inf
+from typing import Any
+
+import msgspec
+
+from otp.actor.actor import Actor
+from otp.actor.host import ActorServer
+from otp.actor.scheduler import Scheduler
+from otp.core import codec
+from otp.core.frames import CALL, CAST, INFO, Envelope, Failure
+from otp.core.messages import Down, Exit, GroupChanged, NodeLost, NodeUp, Timeout
+from otp.worker.loop import REFUSED, ServerLoop
+from otp.worker.methods import CLOSE, NEXT, Hints, Method, hints_of, load_call, methods_of
+
+GRACE_SHARE = 0.5
+"""At a shutdown, running calls and open streams get this share of `shutdown`."""
+_OF_OTP = (Down, Exit, NodeUp, NodeLost, GroupChanged, Timeout)
+
+
+class ActorLoop(ServerLoop):
+    """Runs an actor without an `async def`."""
+
+    _server: ActorServer
+    _scheduler: Scheduler
+    _was_busy = False
+
+    @classmethod
+    def host(
+        cls, actor: type[Actor], hints: dict[str, Hints] | None
+    ) -> tuple[type[ActorServer], dict[int, Any]]:
+        """Returns the server for an actor, and its decoders. Raises TypeError for a wrong class."""
+        if actor.otp is not Actor.otp:
+            raise TypeError(f"{actor.__name__}.otp is the server of an actor; use another name")
+        fields = {"_otp_class": actor, "_otp_loop": cls, "trap_exit": actor.trap_exit}
+        decode = partial(load_call, methods_of(actor, hints))
+        hook = hints["on_message"] if hints else hints_of(actor.on_message)
+        accepted = next(
+            (hint for name, hint in hook.items() if name not in ("self", "return")), Any
+        )
+        decoders = {CALL: decode, CAST: decode, INFO: _message_decoder(accepted)}
+        return type(actor.__name__, (ActorServer,), fields), decoders
+
+    # ------------------------------------------------------------ start
+
+    def _start(self, args: dict[str, Any]) -> None:
+        self._create(args).on_start()
+        self._open()
+
+    def _create(self, args: dict[str, Any]) -> Any:
+        server = self._server
+        server._otp_actor = actor = server._otp_class.__new__(server._otp_class)
+        server._otp_scheduler = self._scheduler = self._new_scheduler(actor)
+        vars(actor)["otp"] = server  # also in a frozen dataclass
+        actor.__init__(**args)
+        if actor.otp is not server:
+            raise TypeError(
+                f"{type(actor).__name__}.otp is the server of an actor; use another name"
+            )
+        self._check(actor)
+        return actor
+
+    def _new_scheduler(self, actor: Actor) -> Scheduler:
+        return Scheduler(self._process, actor)
+
+    def _check(self, actor: Actor) -> None:
+        name, concurrency = type(actor).__name__, actor.concurrency
+        if type(concurrency) is not int or concurrency < 1:
+            raise ValueError(f"{name}.concurrency is {concurrency!r}; it must be 1 or more")
+        if concurrency > 1 and type(self._scheduler) is Scheduler:
+            text = "only an `async def` can run beside others; for a `def`, use an otp.Pool"
+            raise ValueError(f"{name}.concurrency is {concurrency}, but {text}")
+        for field in ("call_timeout", "stream_timeout", "idle_timeout"):
+            seconds = getattr(actor, field)
+            is_off = seconds is None and field != "stream_timeout"
+            if not is_off and not (isinstance(seconds, int | float) and seconds > 0):
+                raise ValueError(f"{name}.{field} is {seconds!r}; it must be seconds, more than 0")
+
+    def _open(self) -> None:
+        self._check(self._server._otp_actor)
+        self._process.grace_seconds = self._process.shutdown_seconds * GRACE_SHARE
+        self._scheduler.open(self._server._otp_actor.concurrency)
+
+    # ------------------------------------------------------------ rounds
+
+    def _goes_on(self) -> bool:
+        process, scheduler = self._process, self._scheduler
+        if process.shutting_down:
+            process.shutting_down = False  # or the loop would neither wait nor handle messages
+            process.begin_grace()
+            scheduler.drain()
+        if not scheduler.is_draining:
+            return True
+        has_work = scheduler.is_busy and not self._mailbox.suspended
+        return has_work and time.monotonic() < process.stop_at
+
+    def _prepare_wait(self) -> float | None:
+        scheduler = self._scheduler
+        is_busy = scheduler.is_busy
+        if (is_busy or self._was_busy) and self._idle_since is not None:
+            self._idle_since = time.monotonic()
+        self._was_busy = is_busy
+        until = super()._prepare_wait()
+        if self._mailbox.suspended:
+            return None
+        if is_busy:
+            self._idle_at = until = None
+        if (scheduler.is_draining and not is_busy) or (is_busy and scheduler.can_advance):
+            return 0.0
+        at = min(scheduler.check_at, self._process.stop_at, inf if until is None else until)
+        return None if at == inf else at
+
+    def _round(self) -> None:
+        read_at, was_suspended = time.monotonic(), self._mailbox.suspended
+        super()._round()
+        if not (was_suspended or self._mailbox.suspended):
+            self._scheduler.check(read_at)
+            self._scheduler.advance()
+
+    # ------------------------------------------------------------ messages
+
+    def _handle_call(self, envelope: Envelope) -> None:
+        if (call := self._decode(envelope, CALL)) is REFUSED:
+            return
+        method, arguments = call
+        if isinstance(method, Method):
+            self._scheduler.call(envelope, method, arguments)
+        elif method == NEXT:
+            self._scheduler.next_item(envelope, arguments["stream"])
+        else:
+            self._process.fail(envelope.frm, envelope.ref, Failure("undecodable", "it is a cast"))
+
+    def _handle_cast(self, envelope: Envelope) -> None:
+        if (cast := self._decode(envelope, CAST)) is REFUSED:
+            return
+        method, arguments = cast
+        if isinstance(method, Method) and not method.streams:
+            self._scheduler.cast(envelope, method, arguments)
+        elif method == CLOSE:
+            self._scheduler.close_stream(arguments["stream"])
+        else:
+            print(f"{self._process.path}: message dropped: a cast to a stream", file=sys.stderr)
+
+
+def _message_decoder(accepted: Any) -> Any:
+    """Returns the decoder for `on_message`. Without an annotation, it accepts all plain values."""
+    typed = codec.Decoder(accepted, *_OF_OTP)
+    if accepted is not Any:
+        return typed
+    plain = codec.Decoder(Any)
+
+    def decode(encoding: int, body: bytes) -> Any:
+        try:
+            return typed(encoding, body)
+        except msgspec.ValidationError:
+            return plain(encoding, body)
+
+    return decode
+
+
+LOOP = ActorLoop

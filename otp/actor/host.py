@@ -1,0 +1,117 @@
+"""The server that hosts an actor: its `self.otp`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
+
+from otp.actor.scheduler import Job, Scheduler
+from otp.core.messages import Address, Reason
+from otp.worker.gen_server import GenServer
+from otp.worker.handles import Handle
+
+if TYPE_CHECKING:
+    import asyncio
+
+A = TypeVar("A")
+
+
+class _Timer:
+    """The message of `after` and `every`. `job` is its last run."""
+
+    def __init__(self, work: Callable[[], object]) -> None:
+        self.work = work
+        self.job: Job | None = None
+
+    def __repr__(self) -> str:
+        return f"timer of {self.work!r}"
+
+
+class ActorServer(GenServer):
+    """Hosts one actor, as its `self.otp`.
+
+    It is a `GenServer`, so it also has `ref`, `monitor`, `register`, `start_task` and the others.
+    """
+
+    holds_messages = False
+
+    _otp_class: ClassVar[Any]
+    _otp_actor: Any
+    _otp_scheduler: Scheduler
+
+    def after(self, seconds: float, method: Callable[..., object], /, *args: Any) -> int:
+        """Runs a method later, in turn with the calls. Returns a reference for `cancel_timer`."""
+        return self.send_after(seconds, _timer("after", method, args))
+
+    def every(self, seconds: float, method: Callable[..., object], /, *args: Any) -> int:
+        """Runs a method again and again, in turn with the calls. Returns a reference.
+
+        While one run waits or lasts, further ones are skipped.
+        """
+        return self.send_interval(seconds, _timer("every", method, args))
+
+    def aio_ref(self, cls: type[A], to: Address, *, timeout: float | None = None) -> type[A]:
+        """Returns a handle of an actor whose methods are awaited. See `Client.ref`."""
+        return cast("type[A]", Handle(self._otp_scheduler.awaiting(), cls, to, timeout))
+
+    def spawn(self, coroutine: Coroutine[Any, Any, A]) -> asyncio.Task[A]:
+        """Starts a background task. It runs beside the calls, whatever `concurrency` is.
+
+        An exception in it crashes the actor. It is cancelled before `on_stop`.
+        """
+        return cast("asyncio.Task[A]", self._otp_scheduler.spawn(coroutine))
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the caller of the running method has gone. A long `def` can return early then."""
+        return self._otp_scheduler.is_cancelled()
+
+    # ------------------------------------------------------------ as a GenServer
+
+    @property
+    def idle_timeout(self) -> float | None:
+        """That of the actor."""
+        return cast(float | None, self._otp_actor.idle_timeout)
+
+    @idle_timeout.setter
+    def idle_timeout(self, seconds: float | None) -> None:
+        self._otp_actor.idle_timeout = seconds
+
+    def handle_info(self, message: Any, /) -> None:
+        """Queues the method of a timer, or `on_message`."""
+        if not isinstance(message, _Timer):
+            self._otp_scheduler.add(Job(partial(self._otp_actor.on_message, message)))
+        elif message.job is None or not self._otp_scheduler.has(message.job):
+            message.job = Job(message.work)
+            self._otp_scheduler.add(message.job)
+
+    handle_continue = handle_info
+
+    def terminate(self, reason: Reason, /) -> None:
+        """Ends what still runs, then runs `on_stop`."""
+        self._otp_scheduler.stop(partial(self._otp_actor.on_stop, reason), reason)
+
+    def inspect_state(self) -> Any:
+        """Returns the attributes of the actor."""
+        actor = self._otp_actor
+        names = [name for cls in type(actor).__mro__ for name in vars(cls).get("__slots__", ())]
+        slots = {
+            name: getattr(actor, name)
+            for name in names
+            if name[:2] != "__" and hasattr(actor, name)
+        }
+        return slots | {name: value for name, value in vars(actor).items() if name != "otp"}
+
+    def replace_state(self, state: Any) -> None:
+        """Sets existing attributes of the actor."""
+        for name in state.keys() - self.inspect_state().keys():
+            raise AttributeError(f"the state has no attribute {name!r}")
+        for name, value in state.items():
+            setattr(self._otp_actor, name, value)
+
+
+def _timer(name: str, method: Callable[..., object], args: tuple[Any, ...]) -> _Timer:
+    if not callable(method):
+        raise TypeError(f"self.otp.{name}: {method!r} is no method; pass it without parentheses")
+    return _Timer(partial(method, *args) if args else method)

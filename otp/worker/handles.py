@@ -1,0 +1,294 @@
+"""Handles of actors: `node.ref(Counter, "counter").add(1)`.
+
+A handle makes ordinary calls and casts. So programs, asyncio tasks and servers have the same ones,
+and only their `Caller` differs.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncGenerator, Callable, Generator
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import msgspec
+
+from otp.core import codec
+from otp.core.errors import (
+    CallTimeout,
+    NoProcess,
+    NotRestarted,
+    OtpError,
+    ServerDown,
+    Undecodable,
+)
+from otp.core.frames import MSGPACK
+from otp.core.messages import NOPROC, Address, Reason, node_of, wire_address
+from otp.core.requests import WillRun, whereis
+from otp.worker.methods import CLOSE, END, NEXT, Method, Stream, methods_of, would_change
+from otp.worker.task import run
+
+CALL_SECONDS = 5.0
+"""The timeout of a call, unless the handle or the method has another one."""
+PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.001, 0.1
+"""The first and the longest pause before another look at a child that is being restarted."""
+_decode_stream = msgspec.msgpack.Decoder(Stream).decode
+
+
+class Caller(NamedTuple):
+    """What a handle needs of its owner. With `awaits`, the first three are coroutine functions.
+
+    `cast_now` never waits, and may drop the message.
+    """
+
+    call: Callable[..., Any]
+    cast: Callable[[Address, Any], Any]
+    pause: Callable[[float], Any]
+    cast_now: Callable[[Address, Any], None]
+    awaits: bool = False
+
+
+class Handle:
+    """Has the public methods of an actor, and no other public name."""
+
+    def __init__(self, caller: Caller, cls: type, to: Address, timeout: float | None) -> None:
+        if not is_actor(cls):
+            raise TypeError(f"ref: {cls!r} is no subclass of otp.Actor; write ref(Class, address)")
+        if not isinstance(wire_address(to), str):
+            raise TypeError(f"ref: {to!r} is no address; use a path, a name, a pid or an otp.Via")
+        self.__caller, self.__cls, self.__to, self.__timeout = caller, cls, to, timeout
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("__"):
+            raise AttributeError(name)
+        methods = methods_of(self.__cls)
+        if name not in methods:
+            known = ", ".join(methods) or "none"
+            text = f"{self.__cls.__name__} has no public method {name!r}; its methods are {known}"
+            raise AttributeError(text, name=name, obj=self)
+        kind = AwaitedMethod if self.__caller.awaits else BlockingMethod
+        method = vars(self)[name] = kind(self.__caller, methods[name], self.__to, self.__timeout)
+        return method
+
+    def __dir__(self) -> list[str]:
+        return list(methods_of(self.__cls))
+
+    def __reduce__(self) -> Any:
+        raise TypeError(f"{self!r} belongs to its process; send its address instead")
+
+    def __repr__(self) -> str:
+        return f"<handle of {self.__cls.__name__} at {wire_address(self.__to)}>"
+
+
+def is_actor(cls: object) -> bool:
+    """Whether this is a subclass of `otp.Actor`, which most processes never import."""
+    return isinstance(cls, type) and hasattr(cls, "_otp_methods")
+
+
+# ---------------------------------------------------------------- messages
+
+
+class Invocation(codec.Prepared):
+    """The call or cast of a method. It is encoded when the node of its sender is known."""
+
+    __slots__ = ("_arguments", "_method", "_to")
+
+    def __init__(self, method: Method, to: str, arguments: dict[str, Any]) -> None:
+        self._method, self._to, self._arguments = method, to, arguments
+
+    @property
+    def name(self) -> str:
+        return self._method.title
+
+    def dump(self, node: str) -> tuple[int, bytes]:
+        to = self._to
+        if node and to.startswith("via:"):
+            return self._method.dump_call(self._arguments, is_local=None)
+        is_local = bool(node) and ("@" not in to or node_of(to) == node)
+        if not is_local:
+            self.check_arguments()
+        return self._method.dump_call(self._arguments, is_local=is_local)
+
+    def check_arguments(self) -> None:
+        """Raises Undecodable if an argument cannot reach another node."""
+        if names := self._method.changed(self._arguments):
+            problem = would_change(f"the argument {names[0]}")
+            raise Undecodable(what=f"call {self.name}", to=self._to, problem=problem) from None
+
+    def load(self, codec: int, body: bytes) -> Any:
+        return (
+            _decode_stream(body) if self._method.streams else self._method.load_result(codec, body)
+        )
+
+
+class StreamStep(codec.Prepared):
+    """Asks for the next item of a stream (NEXT), or closes it (CLOSE). `load` decodes an item."""
+
+    def __init__(
+        self, kind: str, stream: Stream, name: str, load: Callable[[int, bytes], Any]
+    ) -> None:
+        self._body = codec.encode({"type": kind, "stream": stream.stream})
+        self._name, self._load = name, load
+
+    @property
+    def name(self) -> str:
+        return self._name
+
+    def dump(self, node: str) -> tuple[int, bytes]:
+        return MSGPACK, self._body
+
+    def load(self, codec: int, body: bytes) -> Any:
+        return self._load(codec, body)
+
+
+class StreamReader:
+    """Reads the items of an open stream, and closes it unless it has read them all."""
+
+    def __init__(
+        self, caller: Caller, stream: Stream, name: str, load: Callable[[int, bytes], Any]
+    ) -> None:
+        self._caller, self._pid = caller, stream.pid
+        self._next, self._close = (StreamStep(kind, stream, name, load) for kind in (NEXT, CLOSE))
+
+    def items(self, timeout: float) -> Generator[Any, None, None]:
+        """Yields the items for a caller that blocks."""
+        call, item = self._caller.call, None
+        try:
+            while (item := call(self._pid, self._next, timeout=timeout)) is not END:
+                yield item
+        except NoProcess:
+            raise self.cut() from None
+        finally:
+            self.leave(item)
+
+    def ask(self, timeout: float) -> Any:
+        """Returns what an asyncio task awaits for the next item, or for END."""
+        return self._caller.call(self._pid, self._next, timeout=timeout)
+
+    def cut(self) -> ServerDown:
+        """Returns the error for a stream whose process has exited between two items."""
+        reason = Reason(NOPROC.kind, "it exited in the middle of the stream")
+        return ServerDown(what=f"call {self._next.name}", to=self._pid, reason=reason)
+
+    def leave(self, last: Any) -> None:
+        """Closes the stream, unless the last item was END."""
+        if last is not END:
+            with suppress(OtpError):  # the actor closes it after `stream_timeout` then
+                self._caller.cast_now(self._pid, self._close)
+
+
+# ---------------------------------------------------------------- the methods of a handle
+
+
+class _RemoteMethod:
+    def __init__(self, caller: Caller, method: Method, to: Address, timeout: float | None) -> None:
+        self._caller, self._method, self._to = caller, method, wire_address(to)
+        own = CALL_SECONDS if method.timeout is None else method.timeout
+        self._timeout = own if timeout is None else timeout
+
+    def __repr__(self) -> str:
+        return f"<method {self._method.title} at {self._to}>"
+
+    def _cast_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Invocation:
+        if self._method.streams:
+            title = self._method.title
+            raise TypeError(f"{title} is a generator, and nobody reads after a cast; loop over it")
+        return Invocation(self._method, self._to, self._method.bind(args, kwargs))
+
+    def _reader(self, stream: Stream) -> StreamReader:
+        return StreamReader(self._caller, stream, self._method.title, self._method.load_result)
+
+    async def _done(self, result: Any) -> Any:
+        return await result if self._caller.awaits else result
+
+    async def _after_failure(self, request: Invocation, error: OtpError, began: float) -> Any:
+        """Sends a call that has not run again, if its child is being restarted. Else it raises."""
+        deadline, pause = began + self._timeout, PAUSE_SECONDS
+        while True:
+            if isinstance(error, Undecodable) and error.problem == codec.NO_PICKLE:
+                request.check_arguments()  # the key is on another node
+            has_not_run = isinstance(error, NoProcess) or getattr(error, "_unread", False)
+            if not has_not_run or not await self._will_run(deadline):
+                raise error
+            if time.monotonic() + pause >= deadline:
+                await self._done(self._caller.pause(max(0.0, deadline - time.monotonic())))
+                what = f"call {request.name}"
+                raise NotRestarted(what=what, to=self._to, seconds=self._timeout)
+            await self._done(self._caller.pause(pause))
+            pause = min(2 * pause, PAUSE_SECONDS_MAX)
+            try:
+                seconds = deadline - time.monotonic()
+                return await self._done(self._caller.call(self._to, request, timeout=seconds))
+            except (NoProcess, ServerDown, Undecodable) as again:
+                error = again
+            except CallTimeout as late:
+                if late.seconds != seconds:
+                    raise  # the actor has sent it: `call_timeout`
+                raise codec.timed_out(request, self._to, self._timeout) from None
+
+    async def _will_run(self, deadline: float) -> bool:
+        """Whether a supervisor has, or is about to start, a process for this address."""
+        if self._to.startswith(("<", "via:")):
+            return False
+        node, seconds = whereis(self._to)[0], max(deadline - time.monotonic(), PAUSE_SECONDS_MAX)
+        try:
+            return bool(
+                await self._done(self._caller.call(node, WillRun(self._to), timeout=seconds))
+            )
+        except OtpError:  # an earlier version, or a node that is stopping
+            return False
+
+
+class BlockingMethod(_RemoteMethod):
+    """A method of a handle that blocks."""
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        request = Invocation(self._method, self._to, self._method.bind(args, kwargs))
+        return self._stream(request) if self._method.streams else self._call(request)
+
+    wait = __call__
+
+    def cast(self, /, *args: Any, **kwargs: Any) -> None:
+        """Sends the call, and does not wait for it."""
+        self._caller.cast(self._to, self._cast_of(args, kwargs))
+
+    def _call(self, request: Invocation) -> Any:
+        began = time.monotonic()
+        try:
+            return self._caller.call(self._to, request, timeout=self._timeout)
+        except (NoProcess, ServerDown, Undecodable) as error:
+            failure = error
+        return run(self._after_failure(request, failure, began))
+
+    def _stream(self, request: Invocation) -> Generator[Any, None, None]:
+        yield from self._reader(self._call(request)).items(self._timeout)
+
+
+class AwaitedMethod(_RemoteMethod):
+    """A method of a handle for asyncio."""
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        request = Invocation(self._method, self._to, self._method.bind(args, kwargs))
+        return self._stream(request) if self._method.streams else self._call(request)
+
+    def cast(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Sends the call when it is awaited, and does not wait for its result."""
+        return self._caller.cast(self._to, self._cast_of(args, kwargs))
+
+    async def _call(self, request: Invocation) -> Any:
+        began = time.monotonic()
+        try:
+            return await self._caller.call(self._to, request, timeout=self._timeout)
+        except (NoProcess, ServerDown, Undecodable) as error:
+            failure = error
+        return await self._after_failure(request, failure, began)
+
+    async def _stream(self, request: Invocation) -> AsyncGenerator[Any, None]:
+        reader, item = self._reader(await self._call(request)), None
+        try:
+            while (item := await reader.ask(self._timeout)) is not END:
+                yield item
+        except NoProcess:
+            raise reader.cut() from None
+        finally:
+            reader.leave(item)  # without `await`, since this task may be cancelled again

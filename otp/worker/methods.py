@@ -1,0 +1,334 @@
+"""The public methods of an actor, and how their arguments and results travel.
+
+A call is a map of its arguments, with the name of the method as "type". So it looks like any
+request. Its encoding says how the receiver reads it:
+
+- TRUSTED: scalars from the own node. They are taken as they are.
+- PICKLE: other values from the own node.
+- MSGPACK: values from anywhere. They are converted to the types of their annotations.
+
+Results have the same three forms.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import sys
+import typing
+from collections.abc import Callable, Iterable
+from functools import cached_property
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import msgspec
+
+from otp.core import codec, pickled, pickling, values
+from otp.core.errors import Undecodable
+from otp.core.frames import MSGPACK, PICKLE, TRUSTED
+from otp.core.messages import Message, Request
+from otp.core.values import SCALARS
+
+HOOKS = frozenset({"on_start", "on_stop", "on_message"})
+"""Methods that only the own process calls."""
+TIMEOUT = "_otp_timeout"
+"""The attribute of a function in which `otp.method` notes its timeout."""
+END: Any = type("End", (), {})()
+"""Follows the last item of a stream. It travels as a reply without a body."""
+NEXT, CLOSE = "otp.Next", "otp.Close"
+"""The types of the call for the next item of a stream, and of the cast that closes it."""
+_TYPE = "otp.type"
+"""Stands for an argument with the name "type"."""
+_ITERATOR = re.compile(r"""['"]?[\w.]*?\b(Async)?(Iterator|Generator)\b""")
+_decode = msgspec.msgpack.Decoder().decode
+_UNEVALUATED: dict[str, Any] = {}
+"""Lets `inspect.signature` accept annotations with names that only type checkers import."""
+if sys.version_info >= (3, 14):
+    import annotationlib
+
+    _UNEVALUATED["annotation_format"] = annotationlib.Format.FORWARDREF
+
+Hints = dict[str, Any]
+
+
+class Stream(Message, frozen=True, tag="otp.Stream"):
+    """The reply to the call of a generator: the process `pid` has its items under this number."""
+
+    pid: str
+    stream: int
+
+
+class Method:
+    """One public method. `title` is its name with that of its class."""
+
+    def __init__(self, cls: type, name: str, hints: Hints | None) -> None:
+        member = inspect.getattr_static(cls, name)
+        self._function: Any = getattr(member, "__func__", member)
+        self.name, self.title = name, f"{cls.__name__}.{name}"
+        self.timeout: float | None = getattr(
+            member, TIMEOUT, getattr(self._function, TIMEOUT, None)
+        )
+        if hints is not None:
+            vars(self)["hints"] = hints
+        layers = self._function, inspect.unwrap(self._function)
+        self.is_async = is_async(self._function)
+        whole = inspect.signature(self._function, **_UNEVALUATED)
+        self.streams = any(
+            inspect.isgeneratorfunction(one) or inspect.isasyncgenfunction(one) for one in layers
+        ) or (not self.is_async and _is_iterator(whole.return_annotation))
+        parameters = list(whole.parameters.values())
+        if parameters and not isinstance(member, staticmethod) and not _is_open(parameters[0]):
+            del parameters[0]
+        self._signature = inspect.Signature(parameters)
+        self._names = tuple(one.name for one in parameters)
+        self._is_simple = all(one.kind == one.POSITIONAL_OR_KEYWORD for one in parameters)
+        self._known = frozenset(self._names)
+        self.required = frozenset(
+            one.name for one in parameters if one.default is one.empty and not _is_open(one)
+        )
+        self._keys = {
+            one.name: one.default for one in parameters if type(one.default) in (int, str)
+        }
+        """Defaults that travel, too, since a pool may choose its worker by one of them."""
+
+    @cached_property
+    def hints(self) -> Hints:
+        """The annotations. Only values for other nodes need them."""
+        return hints_of(self._function)
+
+    @cached_property
+    def _types(self) -> Hints:
+        """The type of each argument, and as "return" that of the result or of an item."""
+        found = {name: self.hints.get(name, Any) for name in (*self._names, "return")}
+        for one in self._signature.parameters.values():
+            item: Any = found[one.name]
+            if _is_open(one):
+                found[one.name] = (
+                    tuple[item, ...] if one.kind == one.VAR_POSITIONAL else dict[str, item]
+                )
+        if self.streams:
+            found["return"] = next(iter(typing.get_args(found["return"])), Any)
+        return found
+
+    # ------------------------------------------------------------ in the caller
+
+    def bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+        """Returns the arguments by name. Raises TypeError if the method does not take them."""
+        if self._is_simple and len(args) <= len(self._names):
+            given = dict(zip(self._names, args, strict=False), **kwargs)
+            is_once = len(given) == len(args) + len(kwargs)
+            if is_once and self.required <= given.keys() <= self._known:
+                return given
+        try:
+            return self._signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            raise TypeError(f"{self.title}(): {error}") from None
+
+    def dump_call(self, arguments: dict[str, Any], *, is_local: bool | None) -> tuple[int, bytes]:
+        """Encodes a call: (codec, body). `is_local` is None if only the mailroom knows the node.
+
+        Raises TypeError for a value that cannot be pickled.
+        """
+        if is_local:
+            fields = self._fields(self._keys | arguments if self._keys else arguments)
+            are_scalars = SCALARS.issuperset(map(type, arguments.values()))
+            if are_scalars and (body := values.encoded(fields)) is not None:
+                return TRUSTED, codec.sized(body)
+            return self._pickled(fields, values.short_fields(fields.items()), pickled.KEYS)
+        changed = self.changed(self._keys)
+        fields = self._fields({n: v for n, v in self._keys.items() if n not in changed} | arguments)
+        if is_local is False or not self.changed(arguments, exactly=True):
+            return MSGPACK, codec.sized(codec.encode(fields))
+        if self.changed(arguments):
+            return self._pickled(fields, values.short_fields(fields.items()), pickled.KEYS)
+        return self._pickled(fields, codec.encode(fields), pickled.WHOLE)
+
+    def changed(self, arguments: dict[str, Any], *, exactly: bool = False) -> list[str]:
+        """Returns the names of the arguments that would not reach another node as they are."""
+        survives, types = values.survives, self._types
+        return [n for n, v in arguments.items() if not survives(v, types[n], exactly=exactly)]
+
+    def _fields(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        fields = {**arguments, "type": self.name}
+        if "type" in arguments:
+            fields[_TYPE] = arguments["type"]
+        return fields
+
+    def _pickled(self, fields: dict[str, Any], plain: bytes, kind: bytes) -> tuple[int, bytes]:
+        try:
+            return codec.dump_pickled(fields, plain, kind)
+        except OSError:  # no memory for a large message
+            raise
+        except Exception as error:  # pickling runs code of the user
+            names = ", ".join(_unpicklable(fields.items())).replace(_TYPE, "type") or "an argument"
+            raise TypeError(f"{self.title}(): {names} cannot be pickled: {error}") from error
+
+    def load_result(self, encoding: int, body: bytes) -> Any:
+        """Decodes a result, or an item of a stream."""
+        if encoding == PICKLE:
+            return pickling.loads(body)
+        if not len(body):
+            return END
+        plain = _decode(codec.contents(body))
+        return plain if encoding == TRUSTED else values.converted(plain, self._types["return"])
+
+    # ------------------------------------------------------------ in the actor
+
+    def load_arguments(self, fields: dict[str, Any], encoding: int) -> dict[str, Any]:
+        """Returns the arguments in a decoded call. Raises ValidationError."""
+        if _TYPE in fields:
+            fields["type"] = fields.pop(_TYPE)
+        if not self.required <= fields.keys() <= self._known:
+            takes = ", ".join(self._names) or "no arguments"
+            got = ", ".join(map(str, fields)) or "none"
+            raise msgspec.ValidationError(f"{self.name} takes {takes}; it got {got}")
+        if encoding == MSGPACK:
+            for name, plain in fields.items():
+                try:
+                    fields[name] = values.converted(plain, self._types[name])
+                except msgspec.ValidationError as error:
+                    raise msgspec.ValidationError(f"{name} of {self.name}: {error}") from None
+        return fields
+
+    def run(self, actor: object, arguments: dict[str, Any]) -> Any:
+        """Calls the method of an actor."""
+        method = getattr(actor, self.name)
+        if self._is_simple:
+            return method(**arguments)
+        bound = self._signature.bind_partial()
+        bound.arguments.update(arguments)
+        bound.apply_defaults()
+        return method(*bound.args, **bound.kwargs)
+
+    def dump_result(self, value: Any, *, asked_as: int, is_local: bool) -> tuple[int, bytes]:
+        """Encodes a result or an item: (codec, body). Raises TypeError, Undecodable.
+
+        `asked_as` is the encoding of the call. `is_local`: the caller accepts pickles.
+        """
+        if is_local and asked_as != MSGPACK:
+            if type(value) in SCALARS and (body := values.encoded(value)) is not None:
+                return TRUSTED, codec.sized(body)
+            plain = None
+        elif values.survives(value, self._types["return"], exactly=is_local):
+            return MSGPACK, codec.sized(codec.encode(value))
+        elif is_local:
+            plain = values.encoded(value)  # for `otp call`, which does not have the class
+        else:
+            problem = would_change("the result")
+            raise Undecodable(
+                what=f"the reply of {self.title}", to="its caller", problem=problem, processed=True
+            )
+        try:
+            return codec.dump_pickled(value, plain or b"", pickled.WHOLE)
+        except Exception as error:  # pickling runs code of the user
+            raise TypeError(f"{self.title}(): its result cannot be pickled: {error}") from error
+
+
+def would_change(name: str) -> str:
+    """Returns the problem with a value that cannot go to another node, or to another user."""
+    return (
+        f"{name} would not reach another node unchanged; annotate it with its exact type, "
+        "which msgspec must support"
+    )
+
+
+def load_call(
+    methods: dict[str, Method], encoding: int, body: bytes
+) -> tuple[Method | str, dict[str, Any]]:
+    """Decodes a call or cast: (method, arguments). NEXT and CLOSE stand for a method.
+
+    Raises ValidationError, and the errors of unpickling.
+    """
+    fields = pickling.loads(body) if encoding == PICKLE else _decode(codec.contents(body))
+    if isinstance(fields, Request | Message):
+        fields = {**msgspec.structs.asdict(fields), "type": fields.__struct_config__.tag}
+    name = fields.pop("type", None) if type(fields) is dict else None
+    if type(name) is str and (method := methods.get(name)) is not None:
+        return method, method.load_arguments(fields, encoding)
+    if name in (NEXT, CLOSE):
+        return str(name), {"stream": msgspec.convert(fields.get("stream"), int)}
+    problem = "the message names no method" if name is None else f"it has no method {name!r}"
+    raise msgspec.ValidationError(f"{problem}; its methods are {', '.join(methods) or 'none'}")
+
+
+def _unpicklable(fields: Iterable[tuple[str, Any]]) -> Iterable[str]:
+    for name, value in fields:
+        try:
+            pickling.pack(value)
+        except Exception:
+            yield name
+
+
+def _is_open(parameter: inspect.Parameter) -> bool:
+    return parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+
+
+def _is_iterator(annotation: Any) -> bool:
+    origin = typing.get_origin(annotation) or annotation
+    if isinstance(origin, type):
+        return origin.__module__ == "collections.abc" and bool(_ITERATOR.match(origin.__name__))
+    # Without brackets, a text may name another class, such as `numpy.random.Generator`.
+    return isinstance(origin, str) and "[" in origin and bool(_ITERATOR.match(origin))
+
+
+# ---------------------------------------------------------------- finding the methods of a class
+
+_methods: WeakKeyDictionary[type, dict[str, Method]] = WeakKeyDictionary()
+
+
+def methods_of(cls: type, hints: dict[str, Hints] | None = None) -> dict[str, Method]:
+    """Returns the public methods of an actor's class by name.
+
+    `hints` are their annotations, for a class whose script this process does not have.
+    """
+    if hints is not None or cls not in _methods:
+        names = [name for name in functions_of(cls) if name[0] != "_" and name not in HOOKS]
+        _methods[cls] = {name: Method(cls, name, (hints or {}).get(name)) for name in names}
+    return _methods[cls]
+
+
+def functions_of(cls: type) -> dict[str, Callable[..., Any]]:
+    """Returns all functions of a class and its bases by name, also decorated ones."""
+    members = {name: inspect.getattr_static(cls, name, None) for name in dir(cls)}
+    functions: dict[str, Any] = {
+        name: member.__func__ if isinstance(member, staticmethod | classmethod) else member
+        for name, member in members.items()
+    }
+    return {
+        name: function
+        for name, function in functions.items()
+        if callable(function) and inspect.isfunction(_unwrapped(function))
+    }
+
+
+def _unwrapped(function: Any) -> Any:
+    is_wrapper = inspect.getattr_static(function, "__wrapped__", None) is not None
+    return inspect.unwrap(function) if is_wrapper and not isinstance(function, type) else function
+
+
+def is_async(function: Callable[..., Any]) -> bool:
+    """Whether a function is an `async def`, or a decorator around one."""
+    layers = function, inspect.unwrap(function)
+    return any(inspect.iscoroutinefunction(f) or inspect.isasyncgenfunction(f) for f in layers)
+
+
+def hints_of(function: Callable[..., Any]) -> Hints:
+    """Returns the annotations of a function. One that cannot be resolved counts as Any."""
+    function = inspect.unwrap(function)
+    module = sys.modules.get(function.__module__)
+    names = {**getattr(module, "__dict__", {}), **function.__globals__}
+    signature = inspect.signature(function, **_UNEVALUATED)
+    annotations = {name: one.annotation for name, one in signature.parameters.items()}
+    annotations["return"] = signature.return_annotation
+    return {
+        n: _resolved(one, names) for n, one in annotations.items() if one is not signature.empty
+    }
+
+
+def _resolved(annotation: Any, names: dict[str, Any]) -> Any:
+    holder = type("Holder", (), {"__annotations__": {"value": annotation}})
+    try:
+        hint = typing.get_type_hints(holder, names, names, include_extras=True)["value"]
+    except Exception:  # such as a name that only type checkers import
+        return Any
+    return Any if hint is object else hint

@@ -1,0 +1,192 @@
+"""Generators of actors, read by handles."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import random
+import signal
+
+import pytest
+
+import otp
+from otp.testing import eventually
+from tests.otp.actor.actors import NoEntry, Shop
+from tests.otp.actor.async_actors import Model
+
+kinds = pytest.mark.parametrize(
+    ("cls", "name"), [(Shop, "count"), (Model, "count"), (Model, "numbers")]
+)
+
+
+@kinds
+def test_a_generator_runs_as_far_as_it_is_read_and_other_calls_run_between(one, cls, name):
+    _, shop = one(cls)
+    stream = getattr(shop, name)(100)
+    assert (next(stream), next(stream), shop.notes()) == (0, 1, [0, 1])
+    stream.close()
+    assert shop.notes() == [0, 1, "closed"]
+    assert list(getattr(shop, name)(3)) == [0, 1, 2]
+
+
+@kinds
+def test_break_closes_a_stream_in_asyncio(one, in_asyncio, cls, name):
+    node, shop = one(cls)
+
+    async def main(client):
+        async for _ in getattr(client.ref(cls, "shop", timeout=60), name)(100):
+            break
+        await asyncio.to_thread(eventually, lambda: shop.notes() == [0, "closed"])
+        return [item async for item in getattr(client.ref(cls, "shop", timeout=60), name)(2)]
+
+    assert in_asyncio(node, main) == [0, 1]
+
+
+@kinds
+def test_an_exception_is_raised_in_the_loop(one, cls, name):
+    _, shop = one(cls)
+    stream = getattr(shop, name)(1, fails=True)
+    assert next(stream) == 0
+    with pytest.raises(NoEntry):
+        next(stream)
+
+
+@kinds
+def test_a_cut_stream_never_looks_complete(one, cls, name):
+    node, shop = one(cls)
+    stream = getattr(shop, name)(100)
+    next(stream)
+    with node.expect(otp.ChildStarted, "root/shop"):
+        node.kill("shop")
+    with pytest.raises(otp.ServerDown):
+        next(stream)
+
+
+@kinds
+def test_a_stream_that_nobody_reads_is_closed(one, cls, name):
+    node, shop = one(cls, stream_timeout=60)
+    stream = getattr(shop, name)(100)
+    next(stream)
+    node.call("shop", otp.sys.ReplaceState({"stream_timeout": 0.05}))
+    next(stream)
+    eventually(lambda: shop.notes() == [0, 1, "closed"])
+    with pytest.raises(otp.StreamClosed, match="stream_timeout"):
+        next(stream)
+
+
+@pytest.mark.parametrize("cls", [Shop, Model])
+def test_other_iterators_and_items_that_cannot_be_sent(one, cls):
+    _, shop = one(cls)
+    assert list(shop.letters("ab")) == ["a", "b"]
+    with pytest.raises(TypeError, match="cannot be pickled"):
+        next(shop.locks())
+    assert shop.notes() == ["closed"]
+
+
+def test_each_item_has_its_own_timeout_which_cancels_the_generator(one):
+    node, model = one(Model)
+    stream = node.ref(Model, "shop", timeout=1).stalls()
+    with pytest.raises(otp.CallTimeout):
+        list(stream)
+    assert model.notes()[-1] == "item cancelled"
+
+
+def test_a_timeout_of_the_generator_itself_arrives_at_the_next_read(one):
+    _, model = one(Model)
+    stream = model.expires()
+    assert (next(stream), model.echo(1)) == (0, 1)
+    with pytest.raises(TimeoutError):
+        next(stream)
+
+
+def test_an_actor_reads_the_stream_of_another(start):
+    node = start(otp.ChildSpec("shop", Shop), otp.ChildSpec("model", Model))
+    stream = node.ref(Model, "model", timeout=60).relay("shop", 100)
+    assert (next(stream), next(stream)) == (0, 1)
+    stream.close()
+    eventually(lambda: node.ref(Shop, "shop").notes() == [0, 1, "closed"])
+
+
+def test_in_a_pool_an_open_stream_counts_as_a_call(start):
+    node = start(otp.Pool("pool", Shop, size=2))
+    pool = node.ref(Shop, "pool", timeout=60)
+    first, second = pool.pids(), pool.pids()
+    busy = next(first)
+    assert busy not in {pool.pid() for _ in range(4)} | {next(second)}
+    with pytest.raises(otp.CallTimeout):
+        node.ref(Shop, "pool", timeout=0.05).pid()
+    first.close()
+    assert pool.pid() == busy
+
+
+@pytest.mark.parametrize("cls", [Shop, Model])
+def test_at_a_shutdown_an_open_stream_is_read_to_its_end(start, threads, cls):
+    node = start(otp.ChildSpec("shop", cls, shutdown=120))
+    stream = node.ref(cls, "shop", timeout=60).count(50)
+    next(stream)
+    stopped = threads.submit(node.terminate_child, "/", "shop")
+
+    def refuses_calls():
+        with contextlib.suppress(otp.CallTimeout):
+            return node.ref(cls, "shop", timeout=0.2).echo(False)
+        return True
+
+    eventually(refuses_calls)
+    assert list(stream) == list(range(1, 50))
+    stopped.result()
+
+
+def test_500_streams_with_kills_and_cancellations(start, in_asyncio):
+    """None hangs or has a gap, and afterwards all workers are free."""
+    size, concurrency, items = 3, 4, 8
+    node = start(otp.Pool("pool", Model, size=size, args={"concurrency": concurrency}))
+    seed = random.randrange(2**32)
+    print(f"seed {seed}")
+    chance = random.Random(seed)
+
+    async def read(pool, got):
+        stream = (pool.numbers if chance.random() < 0.5 else pool.count)(items)
+        async with contextlib.aclosing(stream):
+            async for number in stream:
+                got.append(number)
+                if chance.random() < 0.02:
+                    return "left"
+                if chance.random() < 0.01:
+                    with contextlib.suppress(ProcessLookupError, otp.NoProcess):
+                        os.kill(
+                            node.kill(f"pool/{chance.randrange(size)}", signal=0), signal.SIGKILL
+                        )
+        return "complete"
+
+    async def one_stream(pool, readers):
+        async with readers:
+            got = []
+            task = asyncio.ensure_future(read(pool, got))
+            if chance.random() < 0.3:
+                await asyncio.wait([task], timeout=chance.random() * 0.01)
+                task.cancel()
+            await asyncio.wait([task])
+        assert got == list(range(len(got)))
+        if task.cancelled():
+            return "cancelled"
+        if isinstance(task.exception(), otp.ServerDown):
+            return "cut"
+        assert task.result() == "left" or len(got) == items
+        return task.result()
+
+    async def main(client):
+        pool, readers = client.ref(Model, "pool", timeout=50), asyncio.Semaphore(16)
+        ends = await asyncio.gather(*(one_stream(pool, readers) for _ in range(500)))
+        for number in range(size):  # the last killed worker is back
+            with contextlib.suppress(otp.ServerDown):
+                await client.ref(Model, f"pool/{number}", timeout=50).pid()
+        streams = [pool.pids() for _ in range(size * concurrency)]
+        pids = [await anext(stream) for stream in streams]
+        for stream in streams:
+            await stream.aclose()
+        return set(ends), pids
+
+    ends, pids = in_asyncio(node, main)
+    assert ends == {"complete", "left", "cancelled", "cut"}
+    assert [pids.count(pid) for pid in set(pids)] == [concurrency] * size
