@@ -14,7 +14,7 @@ import msgspec
 from benchmarks.report import Machine, Row, parser, table
 
 BENCHMARKS: Final = (
-    *("restart", "spawn_many", "call", "large", "tasks", "orphans", "dashboard"),
+    *("restart", "spawn_many", "call", "actors", "large", "tasks", "orphans", "dashboard"),
     *("commands", "logs", "elections", "cluster", "count", "web", "votes", "hall", "office"),
     *("readers", "envelopes", "site_jobs"),
 )

@@ -27,7 +27,7 @@ TARGET_CASTS_S: Final = 100_000
 ROUNDS, ROUNDS_QUICK = 20, 5
 CALLS: Final = 1_000  # of each kind, per round
 CASTS: Final = 50_000  # per round; fewer than the mailroom's queue for one receiver allows
-CASTS_AT_ONCE: Final = 500  # per handler; the sender writes to its socket between handlers
+CASTS_AT_ONCE: Final = 500  # per batch
 CALL_S_MAX: Final = 30.0
 READ_BYTES: Final = 65_536
 
