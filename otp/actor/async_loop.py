@@ -2,7 +2,7 @@
 
 asyncio does its waiting through the process, which polls its own sockets together with those of
 asyncio. So whatever a task has sent or scheduled is seen before the next wait, and heartbeats are
-answered as in any server. A round of the server loop is a callback of asyncio.
+answered as in any server. A round of the server loop follows each wait that has brought work.
 """
 
 from __future__ import annotations
@@ -89,23 +89,27 @@ class AsyncActorLoop(ActorLoop):
             if self._starting is not None and process.shutting_down:
                 self._crash(ShutdownRequested())
             return is_ready
-        until, began = self._prepare_wait(), time.monotonic()
-        is_ready = process.poll(min(seconds, process.next_work(until) - began), fd)
+        due, began = process.next_work(self._prepare_wait()), time.monotonic()
+        is_ready = process.poll(min(seconds, due - began), fd)
         now = time.monotonic()
         if seconds and not self._scheduler.is_running:
             process.idle_seconds += now - began
-        if process.next_work(until) <= now or self._scheduler.can_advance:
-            self._loop.call_soon(self._step)
+        if (
+            self._mailbox.has_next
+            or min(due, self._scheduler.check_at) <= now
+            or process.shutting_down
+        ):
+            self._step()
         return is_ready
 
     def _step(self) -> None:
-        if self._failure is not None or not self._is_serving:
-            return
+        """Runs a round. Tasks that it starts have their first step before the next wait."""
         try:
-            self._round()
-            if not self._goes_on():
-                self._loop.stop()
-        except BaseException as error:  # asyncio would only log it
+            if self._failure is None:
+                self._round()
+                if not self._goes_on():
+                    self._loop.stop()
+        except BaseException as error:  # the actor still has to stop in order
             self._crash(error)
 
     def _handle_system(self, envelope: Envelope) -> bool:

@@ -7,6 +7,7 @@ import inspect
 import traceback
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextvars import ContextVar
+from types import CoroutineType
 from typing import Any
 
 from otp.actor.scheduler import Job, Scheduler, close_iterator
@@ -18,8 +19,6 @@ from otp.worker.mailbox import PendingCall
 from otp.worker.methods import END
 from otp.worker.process import Process
 
-KILL_SECONDS = 1.0
-"""So long after `call_timeout` has cancelled an `async def`, the process is killed."""
 CANCELLED_SHARE, CANCELLED_SECONDS_MAX = 0.25, 5.0
 """Before `on_stop`, cancelled tasks get this share of `shutdown` to end, and at most so long."""
 
@@ -61,12 +60,8 @@ class AsyncScheduler(Scheduler):
         if job.has_begun:  # else the task finds the mark at its first step
             job.task.cancel()
 
-    def _current_job(self) -> Job | None:
-        return _job.get()
-
-    def _begin(self, job: Job, extra_seconds: float = 0.0) -> bool:
-        is_async = job.method is not None and job.method.is_async
-        return super()._begin(job, KILL_SECONDS if is_async else 0.0)
+    def is_cancelled(self) -> bool:
+        return self._has_gone(_job.get())
 
     def _fail_actor(self, error: BaseException) -> None:
         if self._is_closed or self._has_crashed:
@@ -83,7 +78,7 @@ class AsyncScheduler(Scheduler):
                 return
             try:
                 value = await self._stream(job) if job.stream else job.work()
-                if inspect.iscoroutine(value):
+                if type(value) is CoroutineType:
                     value = await self._limited(job, value)
                 process_end.end_fork()
             except asyncio.CancelledError as error:
@@ -99,7 +94,8 @@ class AsyncScheduler(Scheduler):
             self._fail_actor(error)
         finally:
             job.task = None
-            self.advance()
+            if self._waiting:
+                self.advance()
 
     def _was_cancelled(self, job: Job, error: asyncio.CancelledError) -> None:
         if job.is_cancelled:

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from otp.actor.actor import Actor
+from otp.actor.blocking_scheduler import BlockingScheduler
 from otp.actor.host import ActorServer
 from otp.actor.scheduler import Scheduler
 from otp.core import codec
@@ -29,7 +30,6 @@ class ActorLoop(ServerLoop):
 
     _server: ActorServer
     _scheduler: Scheduler
-    _was_busy = False
 
     @classmethod
     def host(
@@ -67,13 +67,13 @@ class ActorLoop(ServerLoop):
         return actor
 
     def _new_scheduler(self, actor: Actor) -> Scheduler:
-        return Scheduler(self._process, actor)
+        return BlockingScheduler(self._process, actor)
 
     def _check(self, actor: Actor) -> None:
         name, concurrency = type(actor).__name__, actor.concurrency
         if type(concurrency) is not int or concurrency < 1:
             raise ValueError(f"{name}.concurrency is {concurrency!r}; it must be 1 or more")
-        if concurrency > 1 and type(self._scheduler) is Scheduler:
+        if concurrency > 1 and isinstance(self._scheduler, BlockingScheduler):
             text = "only an `async def` can run beside others; for a `def`, use an otp.Pool"
             raise ValueError(f"{name}.concurrency is {concurrency}, but {text}")
         for field in ("call_timeout", "stream_timeout", "idle_timeout"):
@@ -101,27 +101,35 @@ class ActorLoop(ServerLoop):
         return has_work and time.monotonic() < process.stop_at
 
     def _prepare_wait(self) -> float | None:
+        scheduler, server = self._scheduler, self._server
+        until = scheduler.check_at
+        if server._otp_actor.idle_timeout is None and not server._otp_hibernates:
+            self._idle_at = None
+        else:
+            until = min(until, self._prepare_idle())
+        if scheduler.is_draining:
+            until = min(until, self._process.stop_at) if scheduler.is_busy else 0.0
+        return None if self._mailbox.suspended else until
+
+    def _prepare_idle(self) -> float:
+        """Returns when the idle timeout is due. It counts from the end of the last job."""
         scheduler = self._scheduler
-        is_busy = scheduler.is_busy
-        if (is_busy or self._was_busy) and self._idle_since is not None:
+        if scheduler.has_worked and self._idle_since is not None:
             self._idle_since = time.monotonic()
-        self._was_busy = is_busy
-        until = super()._prepare_wait()
-        if self._mailbox.suspended:
-            return None
-        if is_busy:
-            self._idle_at = until = None
-        if (scheduler.is_draining and not is_busy) or (is_busy and scheduler.can_advance):
-            return 0.0
-        at = min(scheduler.check_at, self._process.stop_at, inf if until is None else until)
-        return None if at == inf else at
+        scheduler.has_worked = False
+        if super()._prepare_wait() is None or scheduler.is_busy:
+            self._idle_at = None
+        return self._idle_at or inf
 
     def _round(self) -> None:
-        read_at, was_suspended = time.monotonic(), self._mailbox.suspended
+        scheduler, read_at = self._scheduler, time.monotonic()
+        if self._mailbox.suspended:
+            super()._round()
+            scheduler.check_at = 0.0  # for the jobs that have waited meanwhile
+            return
         super()._round()
-        if not (was_suspended or self._mailbox.suspended):
-            self._scheduler.check(read_at)
-            self._scheduler.advance()
+        if read_at >= scheduler.check_at and not self._mailbox.suspended:
+            scheduler.check(read_at)
 
     # ------------------------------------------------------------ messages
 

@@ -72,7 +72,8 @@ class ActorServer(GenServer):
     @property
     def idle_timeout(self) -> float | None:
         """That of the actor."""
-        return cast(float | None, self._otp_actor.idle_timeout)
+        seconds: float | None = self._otp_actor.idle_timeout
+        return seconds
 
     @idle_timeout.setter
     def idle_timeout(self, seconds: float | None) -> None:

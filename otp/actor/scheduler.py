@@ -4,7 +4,7 @@ Each piece of work is a `Job`. It waits until fewer than `concurrency` jobs run.
 that takes a turn for each item, and one more if it is closed early, since its `finally` is code of
 the actor, too. Between two turns, it neither waits nor runs.
 
-This scheduler runs each job to its end before the next one. `async_scheduler` runs them as tasks.
+`blocking_scheduler` runs each turn to its end before the next one, `async_scheduler` runs tasks.
 """
 
 from __future__ import annotations
@@ -16,13 +16,12 @@ from collections import OrderedDict
 from collections.abc import Callable, Coroutine
 from functools import partial
 from math import inf
-from typing import Any, NoReturn
+from typing import Any
 
 from otp.core import codec
 from otp.core.errors import OtpError, RemoteError, StreamClosed
 from otp.core.frames import MSGPACK, REPLY, Envelope, Failure
 from otp.core.messages import Reason
-from otp.worker import process_end
 from otp.worker.handles import Caller
 from otp.worker.loop import is_refusal
 from otp.worker.mailbox import ENVELOPE_BYTES
@@ -33,8 +32,10 @@ LOOK_SECONDS = 0.001
 """Before a job begins, the actor reads new cancellations, at most so often."""
 CHECK_SECONDS_MIN = 0.05
 """The shortest time between two searches for calls and streams whose callers have gone silently."""
+KILL_SECONDS = 1.0
+"""So long after `call_timeout` has cancelled an `async def`, the process is killed."""
 EARLY_MAX = 100_000
-"""So many cancellations are kept for calls that may still be in the mailbox."""
+"""So many cancellations are kept for calls that are no job, or not yet."""
 _CANCELLED = Failure("disconnected", "the call was cancelled")
 """Nobody reads this answer, but a pool learns from it that its worker is free."""
 
@@ -77,10 +78,11 @@ class Scheduler:
         self._by_call: dict[CallKey, Job] = {}
         self._early: OrderedDict[CallKey, None] = OrderedDict()
         self._pool_streams = 0
-        self._current: Job | None = None
-        self._looked_at = 0.0
+        self._looked_at, self._sweep_at = 0.0, inf
         self._is_closed = False
         self.is_draining = False
+        self.has_worked = False
+        """Is set at the end of each turn."""
         self.check_at = inf
         """When `check` has something to do."""
         process.on_cancel = self._cancel
@@ -100,13 +102,6 @@ class Scheduler:
         """Whether there is any job."""
         return bool(self._running or self._waiting or self._streams)
 
-    @property
-    def can_advance(self) -> bool:
-        """Whether a job can begin now."""
-        return (
-            bool(self._waiting) and len(self._running) < self._limit and not self._mailbox.suspended
-        )
-
     def has(self, job: Job) -> bool:
         """Whether a job waits or runs."""
         return job in self._waiting or job in self._running
@@ -115,13 +110,12 @@ class Scheduler:
 
     def call(self, envelope: Envelope, method: Method, arguments: dict[str, Any]) -> None:
         """Takes the call of a method."""
+        process = self._process
         job = Job(partial(method.run, self._actor, arguments))
         job.method, job.asked_as = method, envelope.codec
-        if self.is_draining and not self._process.came_through_pool(envelope):
+        job.is_from_pool = envelope.to != process.path and process.came_through_pool(envelope)
+        if self.is_draining and not job.is_from_pool:
             return  # it is answered at the exit, as one that has not begun
-        job.is_from_pool = envelope.to != self._process.path and self._process.came_through_pool(
-            envelope
-        )
         if method.streams:
             self._open_stream(job, envelope)
         else:
@@ -157,9 +151,13 @@ class Scheduler:
 
     def _queue_call(self, job: Job, envelope: Envelope) -> None:
         job.call = key = envelope.frm, envelope.ref
-        job.size = len(envelope.body) + ENVELOPE_BYTES
         self._by_call[key] = job
         self._set_deadline(job, envelope.ttl / 1000 + CHECK_SECONDS_MIN if envelope.ttl else inf)
+        if not self._waiting and len(self._running) < self._limit and not self._early:
+            self._running[job] = None
+            self._start(job)
+            return
+        job.size = len(envelope.body) + ENVELOPE_BYTES
         self._queue(job)
         if key in self._early:
             self._abort(job)
@@ -183,8 +181,8 @@ class Scheduler:
 
     def _set_deadline(self, job: Job, seconds: float) -> None:
         job.deadline = deadline = time.monotonic() + seconds
-        if deadline < self.check_at:
-            self.check_at = deadline
+        if deadline < self._sweep_at:
+            self._sweep_at, self.check_at = deadline, min(deadline, self.check_at)
 
     def _queue(self, job: Job) -> None:
         self._waiting[job] = None
@@ -208,56 +206,26 @@ class Scheduler:
             self._start(job)
 
     def _start(self, job: Job) -> None:
-        if not self._begin(job):
-            return
-        self._current = job
-        try:
-            value = self._step(job) if job.stream else job.work()
-            process_end.end_fork()
-        except Exception as error:
-            process_end.end_fork(error)
-            self._failed(job, error)
-        else:
-            self._returned(job, value)
-        finally:
-            self._current = None
+        """Runs a turn of a job, now or soon."""
+        raise NotImplementedError
 
-    @staticmethod
-    def _step(job: Job) -> Any:
-        if job.items is None:
-            job.items = iter(job.work())
-        elif job.is_cancelled:
-            close_iterator(job.items)
-            return END
-        return next(job.items, END)
-
-    def _begin(self, job: Job, extra_seconds: float = 0.0) -> bool:
-        """Begins a turn. Returns False, and ends the job, if it was cancelled before its first one.
-
-        The process is killed `extra_seconds` after `call_timeout`.
-        """
+    def _begin(self, job: Job) -> bool:
+        """Begins a turn. Returns False, and ends the job, if it was cancelled before its first."""
         self._look()
         if job.is_cancelled and not job.has_begun:
             self._end(job)
             return False
         job.has_begun = True
         if job.method is not None and (seconds := self._actor.call_timeout) is not None:
-            self._process.limits.begin(seconds + extra_seconds, job)
+            self._process.limits.begin(seconds + KILL_SECONDS * job.method.is_async, job)
         return True
 
     def _returned(self, job: Job, value: Any) -> None:
         """Sends the result of a job, or the next item of a stream."""
-        if value is END and not job.is_cancelled:
-            self._answer(job, MSGPACK, b"")
-        elif job.call is not None and job.method is not None and not job.is_cancelled:
-            is_local = self._process.is_trusted_by(job.call[0])
-            try:
-                result = job.method.dump_result(value, asked_as=job.asked_as, is_local=is_local)
-            except (TypeError, OtpError) as error:
-                self._refuse(job, error)
-                job.is_cancelled = True
-            else:
-                self._answer(job, *result)
+        if (key := job.call) is not None and job.method is not None and not job.is_cancelled:
+            job.call = None
+            self._by_call.pop(key, None)
+            job.is_cancelled = not self._reply(key, job.method, job.asked_as, value)
         if not job.stream or value is END:
             self._end(job)
             return
@@ -266,6 +234,19 @@ class Scheduler:
         if job.is_cancelled:
             self._queue(job)
             self._waiting.move_to_end(job, last=False)
+
+    def _reply(self, key: CallKey, method: Method, asked_as: int, value: Any) -> bool:
+        """Returns False if the value cannot travel. The caller then gets the reason."""
+        process = self._process
+        # Only the own node can send other encodings.
+        is_local = process.is_trusted_by(key[0]) if asked_as == MSGPACK else not process.is_confined
+        try:
+            encoding, body = method.dump_result(value, asked_as, is_local)
+        except (TypeError, OtpError) as error:
+            process.refuse(*key, error)
+            return False
+        process.post(REPLY, key[0], key[1], body, codec=encoding)
+        return True
 
     def _failed(self, job: Job, error: Exception) -> None:
         """Sends the exception of a job to its caller. Raises it if it is a crash."""
@@ -289,10 +270,6 @@ class Scheduler:
             self._by_call.pop(key, None)
         return key
 
-    def _answer(self, job: Job, encoding: int, body: bytes) -> None:
-        if (key := self._take_call(job)) is not None:
-            self._process.post(REPLY, key[0], key[1], body, codec=encoding)
-
     def _refuse(self, job: Job, error: Exception) -> None:
         if (key := self._take_call(job)) is not None:
             self._process.refuse(*key, error)
@@ -300,6 +277,7 @@ class Scheduler:
     def _release(self, job: Job) -> None:
         self._running.pop(job, None)
         self._process.end_limit(job)
+        self.has_worked = True
 
     def _end(self, job: Job) -> None:
         if job.call is not None and (key := self._take_call(job)) is not None:
@@ -312,18 +290,18 @@ class Scheduler:
     # ------------------------------------------------------------ cancellation
 
     def is_cancelled(self) -> bool:
-        """Whether the caller of the running job has gone."""
-        if (job := self._current_job()) is None:
+        """Whether the caller of the running method has gone."""
+        raise NotImplementedError
+
+    def _has_gone(self, job: Job | None) -> bool:
+        if job is None:
             return False
-        if self._process.in_main_thread():
-            self._look()
+        self._look()
         return job.is_cancelled or time.monotonic() > job.deadline
 
-    def _current_job(self) -> Job | None:
-        return self._current
-
     def _look(self) -> None:
-        if (now := time.monotonic()) - self._looked_at > LOOK_SECONDS:
+        now = time.monotonic()
+        if now - self._looked_at > LOOK_SECONDS and self._process.in_main_thread():
             self._looked_at = now
             self._process.look()
 
@@ -331,10 +309,11 @@ class Scheduler:
         """Is called as soon as a cancellation is read, also inside a method. It runs no job."""
         if (job := self._by_call.get(key)) is not None:
             self._abort(job)
-        elif self._mailbox.queue:
-            self._early[key] = None
-            if len(self._early) > EARLY_MAX:
-                self._early.popitem(last=False)
+            return
+        self._early[key] = None
+        self.check_at = 0.0
+        if len(self._early) > EARLY_MAX:
+            self._early.popitem(last=False)
 
     def _abort(self, job: Job) -> None:
         if job.is_cancelled:
@@ -348,22 +327,27 @@ class Scheduler:
             self._end(job)
         elif job not in self._waiting:
             self._queue(job)
+            self.check_at = 0.0
 
     def _interrupt(self, job: Job) -> None:
         """Tells a running job that it is cancelled. A `def` has to ask."""
 
     def check(self, read_at: float) -> None:
-        """Cancels jobs whose callers have gone silently. All was handled that came by `read_at`."""
-        if self._early and not self._mailbox.queue:
+        """Cancels jobs whose callers have gone silently, and starts those that can begin now.
+
+        All messages are handled that had arrived by `read_at`.
+        """
+        if not self._mailbox.queue:
             self._early.clear()
-        if read_at < self.check_at:
-            return
-        jobs = [job for job in self._by_call.values() if not job.is_cancelled]
-        for job in jobs:
-            if job.deadline <= read_at:
-                self._abort(job)
-        first = min((job.deadline for job in jobs if not job.is_cancelled), default=inf)
-        self.check_at = max(first, read_at + CHECK_SECONDS_MIN)
+        if read_at >= self._sweep_at:
+            jobs = [job for job in self._by_call.values() if not job.is_cancelled]
+            for job in jobs:
+                if job.deadline <= read_at:
+                    self._abort(job)
+            first = min((job.deadline for job in jobs if not job.is_cancelled), default=inf)
+            self._sweep_at = max(first, read_at + CHECK_SECONDS_MIN)
+        self.check_at = 0.0 if self._early else self._sweep_at
+        self.advance()
 
     # ------------------------------------------------------------ shutdown
 
@@ -376,13 +360,7 @@ class Scheduler:
 
     def stop(self, on_stop: Callable[[], Any], reason: Reason) -> None:
         """Ends all jobs, then calls the hook."""
-        for job in self._close(reason):
-            if job.items is not None:
-                try:
-                    close_iterator(job.items)
-                except Exception as error:  # the hook still has to run
-                    traceback.print_exception(error)
-        on_stop()
+        raise NotImplementedError
 
     def _close(self, reason: Reason) -> list[Job]:
         """Lets no job begin or answer any more. Returns those that have begun.
@@ -404,16 +382,11 @@ class Scheduler:
 
     def awaiting(self) -> Caller:
         """Returns the caller for handles that are awaited."""
-        self._no_loop("aio_ref")
+        raise NotImplementedError
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """Starts a background task."""
-        coroutine.close()
-        self._no_loop("spawn")
-
-    def _no_loop(self, name: str) -> NoReturn:
-        actor = type(self._actor).__name__
-        raise RuntimeError(f"self.otp.{name} needs an event loop: give {actor} an `async def`")
+        raise NotImplementedError
 
 
 def close_iterator(items: Any) -> None:

@@ -65,6 +65,11 @@ TRUSTED_MESSAGES: set[type[msgspec.Struct]] = set()
 accept them, and their senders accept the replies, only from processes of the node's own user."""
 
 
+DEFAULTS = "otp.defaults"
+"""The field in the call of an actor's method that has the defaults of its arguments. Only a pool
+with `hash_by` reads it."""
+
+
 class Request(msgspec.Struct, Generic[R], frozen=True, tag=True):
     """The base class of requests. It names the type of the reply: `class Add(otp.Request[int])`."""
 

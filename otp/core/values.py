@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import datetime
 import typing
-from collections.abc import Callable, Iterable, Sized
+from collections.abc import Callable, Iterable, Iterator, Sized
 from typing import Any
 
 import msgspec
@@ -22,6 +22,7 @@ Check = Callable[[Any], bool]
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _SEQUENCES = (list, tuple, set, frozenset)
+_TIMES = (types.DateTimeType, types.TimeType)
 _RECORDS = (types.DataclassType, types.NamedTupleType, types.StructType)
 
 
@@ -125,7 +126,32 @@ def loss_check(annotation: Any, *, is_exact: bool = False) -> Check | None:
         info = types.type_info(annotation)
     except (TypeError, NameError):  # its values are pickled, or cannot be decoded at all
         return None
-    return _fields_check(info, {}) if is_exact else _check(info, {})
+    check = _fields_check(info, {}) if is_exact else _check(info, {})
+    parts = list(_all_in(info))
+    if check is None or any(isinstance(part, _TIMES) for part in parts):
+        return check
+    # Few classes have any subclass. Asking them is faster than looking at each part of a value.
+    classes = [_class_of(part) for part in parts if isinstance(part, _RECORDS)]
+    return lambda value: any(map(type.__subclasses__, classes)) and check(value)
+
+
+def _all_in(info: types.Type) -> Iterator[types.Type]:
+    """Yields a type, and once each type that it contains."""
+    todo: list[Any] = [info]
+    seen: set[int] = set()
+    while todo:
+        if isinstance(one := todo.pop(), tuple):
+            todo += one
+        elif isinstance(one, types.Type | types.Field) and id(one) not in seen:
+            seen.add(id(one))
+            todo += msgspec.structs.astuple(one)
+            if isinstance(one, types.Type):
+                yield one
+
+
+def _class_of(record: Any) -> type:
+    cls: type = typing.get_origin(record.cls) or record.cls
+    return cls
 
 
 def _check(info: types.Type, outer: dict[int, list[Check | None]]) -> Check | None:
@@ -151,7 +177,7 @@ def _check(info: types.Type, outer: dict[int, list[Check | None]]) -> Check | No
     checks = [_fields_check(info, {**outer, id(info): place})]
     # A subclass of a struct with a tag has another tag, which the receiver refuses.
     if isinstance(info, _RECORDS) and getattr(info, "tag", None) is None:
-        cls = typing.get_origin(info.cls) or info.cls
+        cls = _class_of(info)
         checks.append(lambda value: type(value) is not cls and isinstance(value, cls))
     place[0] = _any_of(checks)
     return place[0]
@@ -162,7 +188,7 @@ def _fields_check(info: types.Type, outer: dict[int, list[Check | None]]) -> Che
     if isinstance(info, types.TypedDictType):
         cls, read = dict, _entry
     elif isinstance(info, _RECORDS):
-        cls, read = typing.get_origin(info.cls) or info.cls, _attribute
+        cls, read = _class_of(info), _attribute
     else:
         return None
     return _any_of([_each(_check(one.type, outer), cls, read(one.name)) for one in info.fields])
@@ -208,17 +234,8 @@ def never_arrives(annotation: Any) -> str:
 
 def _may_be_pickled(annotation: Any) -> bool:
     try:
-        todo: list[Any] = [types.type_info(annotation)]
+        info = types.type_info(annotation)
     except (TypeError, NameError):
         parts = typing.get_args(annotation)
         return not parts or any(map(_may_be_pickled, parts))
-    seen: set[int] = set()
-    while todo:
-        if isinstance(info := todo.pop(), types.AnyType | types.CustomType):
-            return True
-        if isinstance(info, tuple):
-            todo += info
-        elif isinstance(info, types.Type | types.Field) and id(info) not in seen:
-            seen.add(id(info))
-            todo += msgspec.structs.astuple(info)
-    return False
+    return any(isinstance(part, types.AnyType | types.CustomType) for part in _all_in(info))

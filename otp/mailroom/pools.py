@@ -17,7 +17,7 @@ import msgspec
 from otp.core import codec, pickled
 from otp.core.frames import PICKLE, Envelope, Failure, OpenPool
 from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeFrame, MemoryFile
-from otp.core.messages import replica_number
+from otp.core.messages import DEFAULTS, replica_number
 from otp.mailroom.endpoint import QUEUE_BYTES_MAX, CallKey, Endpoint
 
 ANY = -1
@@ -132,7 +132,11 @@ class WorkerPool:
             fields = msgspec.msgpack.decode(plain or b"")
         except (ValueError, RecursionError):
             return None
-        value = fields.get(self.options.hash_by) if isinstance(fields, dict) else None
+        if not isinstance(fields, dict):
+            return None
+        if isinstance(defaults := fields.get(DEFAULTS), dict):
+            fields = defaults | fields
+        value = fields.get(self.options.hash_by)
         return None if value is None else str(value)
 
     def _remove(self, queue: dict[CallKey, WaitingCall], key: CallKey) -> WaitingCall | None:

@@ -102,9 +102,11 @@ class Invocation(codec.Prepared):
 
     def dump(self, node: str) -> tuple[int, bytes]:
         to = self._to
+        if node and ":" not in to and "@" not in to:
+            return self._method.dump_call(self._arguments, is_local=True)
         if node and to.startswith("via:"):
             return self._method.dump_call(self._arguments, is_local=None)
-        is_local = bool(node) and ("@" not in to or node_of(to) == node)
+        is_local = bool(node) and node_of(to) in ("", node)
         if not is_local:
             self.check_arguments()
         return self._method.dump_call(self._arguments, is_local=is_local)

@@ -153,6 +153,17 @@ class MailroomConnection:
         self._unsent.append(frame)
         self._unsent_bytes += size_of(frame)
 
+    def send_now(self, frame: bytes, to: str, until: float | None) -> None:
+        """Writes a frame, after those in the queue. Raises as `send` does."""
+        sock = self._sock
+        if sock is None or sock.waiting:
+            self.send(frame, to, until)
+        else:
+            sock.send_now(frame)
+            if not sock.waiting:
+                return
+        self.write_now(until)
+
     def receive(self) -> list[bytes]:
         """Returns the frames that have arrived."""
         return [] if self._sock is None else self._sock.receive()

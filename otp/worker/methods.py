@@ -26,7 +26,7 @@ import msgspec
 from otp.core import codec, pickled, pickling, values
 from otp.core.errors import Undecodable
 from otp.core.frames import MSGPACK, PICKLE, TRUSTED
-from otp.core.messages import Message, Request
+from otp.core.messages import DEFAULTS, Message, Request
 from otp.core.values import SCALARS
 
 HOOKS = frozenset({"on_start", "on_stop", "on_message"})
@@ -82,14 +82,15 @@ class Method:
         self._signature = inspect.Signature(parameters)
         self._names = tuple(one.name for one in parameters)
         self._is_simple = all(one.kind == one.POSITIONAL_OR_KEYWORD for one in parameters)
+        self._positional = len(parameters) if self._is_simple else -1
         self._known = frozenset(self._names)
         self.required = frozenset(
             one.name for one in parameters if one.default is one.empty and not _is_open(one)
         )
-        self._keys = {
-            one.name: one.default for one in parameters if type(one.default) in (int, str)
-        }
-        """Defaults that travel, too, since a pool may choose its worker by one of them."""
+        defaults = {one.name: one.default for one in parameters if type(one.default) in (int, str)}
+        self._head: dict[str, Any] = {"type": name}
+        if defaults and (encoded := values.encoded(defaults)) is not None:
+            self._head[DEFAULTS] = msgspec.Raw(encoded)
 
     @cached_property
     def hints(self) -> Hints:
@@ -114,6 +115,8 @@ class Method:
 
     def bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         """Returns the arguments by name. Raises TypeError if the method does not take them."""
+        if len(args) == self._positional and not kwargs:
+            return dict(zip(self._names, args, strict=False))
         if self._is_simple and len(args) <= len(self._names):
             given = dict(zip(self._names, args, strict=False), **kwargs)
             is_once = len(given) == len(args) + len(kwargs)
@@ -129,14 +132,14 @@ class Method:
 
         Raises TypeError for a value that cannot be pickled.
         """
+        fields = {**arguments, **self._head}
+        if "type" in arguments:
+            fields[_TYPE] = arguments["type"]
         if is_local:
-            fields = self._fields(self._keys | arguments if self._keys else arguments)
             are_scalars = SCALARS.issuperset(map(type, arguments.values()))
             if are_scalars and (body := values.encoded(fields)) is not None:
                 return TRUSTED, codec.sized(body)
             return self._pickled(fields, values.short_fields(fields.items()), pickled.KEYS)
-        changed = self.changed(self._keys)
-        fields = self._fields({n: v for n, v in self._keys.items() if n not in changed} | arguments)
         if is_local is False or not self.changed(arguments, exactly=True):
             return MSGPACK, codec.sized(codec.encode(fields))
         if self.changed(arguments):
@@ -148,13 +151,8 @@ class Method:
         survives, types = values.survives, self._types
         return [n for n, v in arguments.items() if not survives(v, types[n], exactly=exactly)]
 
-    def _fields(self, arguments: dict[str, Any]) -> dict[str, Any]:
-        fields = {**arguments, "type": self.name}
-        if "type" in arguments:
-            fields[_TYPE] = arguments["type"]
-        return fields
-
     def _pickled(self, fields: dict[str, Any], plain: bytes, kind: bytes) -> tuple[int, bytes]:
+        fields.pop(DEFAULTS, None)
         try:
             return codec.dump_pickled(fields, plain, kind)
         except OSError:  # no memory for a large message
@@ -167,18 +165,20 @@ class Method:
         """Decodes a result, or an item of a stream."""
         if encoding == PICKLE:
             return pickling.loads(body)
+        if encoding == TRUSTED:
+            return _decode(codec.contents(body))
         if not len(body):
             return END
-        plain = _decode(codec.contents(body))
-        return plain if encoding == TRUSTED else values.converted(plain, self._types["return"])
+        return values.converted(_decode(codec.contents(body)), self._types["return"])
 
     # ------------------------------------------------------------ in the actor
 
     def load_arguments(self, fields: dict[str, Any], encoding: int) -> dict[str, Any]:
         """Returns the arguments in a decoded call. Raises ValidationError."""
+        fields.pop(DEFAULTS, None)
         if _TYPE in fields:
             fields["type"] = fields.pop(_TYPE)
-        if not self.required <= fields.keys() <= self._known:
+        if (given := fields.keys()) != self._known and not self.required <= given <= self._known:
             takes = ", ".join(self._names) or "no arguments"
             got = ", ".join(map(str, fields)) or "none"
             raise msgspec.ValidationError(f"{self.name} takes {takes}; it got {got}")
@@ -200,11 +200,13 @@ class Method:
         bound.apply_defaults()
         return method(*bound.args, **bound.kwargs)
 
-    def dump_result(self, value: Any, *, asked_as: int, is_local: bool) -> tuple[int, bytes]:
+    def dump_result(self, value: Any, asked_as: int, is_local: bool) -> tuple[int, bytes]:
         """Encodes a result or an item: (codec, body). Raises TypeError, Undecodable.
 
         `asked_as` is the encoding of the call. `is_local`: the caller accepts pickles.
         """
+        if value is END:
+            return MSGPACK, b""
         if is_local and asked_as != MSGPACK:
             if type(value) in SCALARS and (body := values.encoded(value)) is not None:
                 return TRUSTED, codec.sized(body)
@@ -240,9 +242,11 @@ def load_call(
     Raises ValidationError, and the errors of unpickling.
     """
     fields = pickling.loads(body) if encoding == PICKLE else _decode(codec.contents(body))
-    if isinstance(fields, Request | Message):
-        fields = {**msgspec.structs.asdict(fields), "type": fields.__struct_config__.tag}
-    name = fields.pop("type", None) if type(fields) is dict else None
+    if type(fields) is not dict:
+        is_struct = isinstance(fields, Request | Message)
+        tag = {"type": fields.__struct_config__.tag} if is_struct else {}
+        fields = msgspec.structs.asdict(fields) | tag if is_struct else {}
+    name = fields.pop("type", None)
     if type(name) is str and (method := methods.get(name)) is not None:
         return method, method.load_arguments(fields, encoding)
     if name in (NEXT, CLOSE):

@@ -115,6 +115,7 @@ class Process:
         shutdown_seconds: float = inf,
     ) -> None:
         self.pid, self.path, self.node = pid, path, node
+        self.is_confined = confined
         self._trusted_at = "" if confined else node
         self.holds_messages = False
         self.shutdown_seconds = shutdown_seconds
@@ -252,15 +253,22 @@ class Process:
         self.sent += 1
         if self.trace is not None:
             self.trace(frame)
-        self._guard.run(self._send, self._mailroom.send, (frame, to, until), until)
+        self._guard.run(self._forward, frame, to, until)
+
+    def _forward(self, frame: bytes, to: str, until: float | None) -> None:
+        try:
+            if (self.holds_messages or self._batches) and self._holds():
+                self._mailroom.send(frame, to, until)
+            else:
+                self._mailroom.send_now(frame, to, until)
+        except EOFError:
+            self._write_failed()
 
     def sending(self, queue: Callable[..., object], *arguments: Any) -> None:
         """Calls a function that queues frames, and writes them unless they are held."""
-        self._guard.run(self._send, queue, arguments, None)
+        self._guard.run(self._send, queue, arguments)
 
-    def _send(
-        self, queue: Callable[..., object], arguments: tuple[Any, ...], until: float | None
-    ) -> None:
+    def _send(self, queue: Callable[..., object], arguments: tuple[Any, ...]) -> None:
         try:
             queue(*arguments)
             if (self.holds_messages or self._batches) and self._holds():
@@ -269,10 +277,13 @@ class Process:
             if lanes is not None and lanes.unwritten and lanes.write() and self._is_polling:
                 # The wait has to begin again, to learn when the lane takes the rest.
                 self._mailroom.send(codec.cancellation(self.pid, self.pid, 0), self.pid)
-            self._mailroom.write_now(until)
+            self._mailroom.write_now(None)
         except EOFError:
-            if self.in_main_thread():  # else the main thread notices it when it reads
-                self._mailroom_lost()
+            self._write_failed()
+
+    def _write_failed(self) -> None:
+        if self.in_main_thread():  # else the main thread notices it when it reads
+            self._mailroom_lost()
 
     def _holds(self) -> bool:
         """Whether the frames that this thread has just queued must wait."""

@@ -76,6 +76,9 @@ class Shop(otp.Actor):
     def pid(self, customer: str = "nobody", payload: Any = None) -> int:
         return os.getpid()
 
+    def greet(self, name: str = "shop") -> str:
+        return name
+
     def note_for(self, customer: str) -> None:
         self.log.append(customer)
 

@@ -34,6 +34,9 @@ class Model(Shop):
             self.running -= 1
         return name
 
+    def greet(self, name: str = "model") -> str:
+        return name
+
     def release(self) -> None:
         self.released.set()
 

@@ -194,6 +194,11 @@ def test_the_timeout_is_that_of_the_handle_else_that_of_the_method(one, gate):
     gate.open()
 
 
+def test_a_default_is_that_of_the_actor_and_not_that_of_the_handle(one):
+    node, _ = one(Model)
+    assert node.ref(Shop, "shop").greet() == "model"
+
+
 def test_hash_by_names_an_argument(start):
     node = start(otp.Pool("shops", Shop, size=3, hash_by="customer"))
     shops = node.ref(Shop, "shops", timeout=60)

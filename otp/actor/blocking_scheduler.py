@@ -1,0 +1,99 @@
+"""Runs the jobs of an actor without an `async def`, one after the other."""
+
+from __future__ import annotations
+
+import time
+import traceback
+from collections.abc import Callable, Coroutine
+from typing import Any, NoReturn
+
+from otp.actor.scheduler import LOOK_SECONDS, Job, Scheduler, close_iterator
+from otp.core.frames import Envelope
+from otp.core.messages import Reason
+from otp.worker import process_end
+from otp.worker.handles import Caller
+from otp.worker.methods import END, Method
+
+
+class BlockingScheduler(Scheduler):
+    """An ordinary call needs no job here: it has waited in the mailbox, and runs at once."""
+
+    _job: Job | None = None
+    _at_once: Envelope | None = None
+    _began_at = 0.0
+
+    def call(self, envelope: Envelope, method: Method, arguments: dict[str, Any]) -> None:
+        self._began_at = time.monotonic()
+        if self._began_at - self._looked_at > LOOK_SECONDS:
+            self._look()
+        has_limit = self._actor.call_timeout is not None
+        if has_limit or method.streams or self._waiting or self._early or self.is_draining:
+            super().call(envelope, method, arguments)
+            return
+        self._at_once = envelope
+        try:
+            value = method.run(self._actor, arguments)
+            process_end.end_fork()
+        except Exception as error:
+            process_end.end_fork(error)
+            self._failed(self._job_for(envelope, method), error)
+        else:
+            self._reply((envelope.frm, envelope.ref), method, envelope.codec, value)
+        finally:
+            self._at_once = None
+
+    def _job_for(self, envelope: Envelope, method: Method | None = None) -> Job:
+        """Returns a job that stands for the call that runs without one."""
+        self._look()
+        job = Job(lambda: None)
+        job.method, job.call = method, (envelope.frm, envelope.ref)
+        job.is_cancelled = job.call in self._early
+        if envelope.ttl:
+            job.deadline = self._began_at + envelope.ttl / 1000
+        return job
+
+    def is_cancelled(self) -> bool:
+        return self._has_gone(self._job if self._at_once is None else self._job_for(self._at_once))
+
+    def _start(self, job: Job) -> None:
+        if not self._begin(job):
+            return
+        self._job = job
+        try:
+            value = _next_item(job) if job.stream else job.work()
+            process_end.end_fork()
+        except Exception as error:
+            process_end.end_fork(error)
+            self._failed(job, error)
+        else:
+            self._returned(job, value)
+        finally:
+            self._job = None
+
+    def stop(self, on_stop: Callable[[], Any], reason: Reason) -> None:
+        for job in self._close(reason):
+            try:
+                close_iterator(job.items)
+            except Exception as error:  # the hook still has to run
+                traceback.print_exception(error)
+        on_stop()
+
+    def awaiting(self) -> Caller:
+        self._no_loop("aio_ref")
+
+    def spawn(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        coroutine.close()
+        self._no_loop("spawn")
+
+    def _no_loop(self, name: str) -> NoReturn:
+        actor = type(self._actor).__name__
+        raise RuntimeError(f"self.otp.{name} needs an event loop: give {actor} an `async def`")
+
+
+def _next_item(job: Job) -> Any:
+    if job.items is None:
+        job.items = iter(job.work())
+    elif job.is_cancelled:
+        close_iterator(job.items)
+        return END
+    return next(job.items, END)
