@@ -137,12 +137,16 @@ def workers(url: str) -> dict[str, int]:
     return found
 
 
-def test_the_web_app_answers_all_requests_while_its_workers_are_killed(
+def test_the_web_app_streams_and_outlives_its_clients_and_workers(
     web_app: tuple[subprocess.Popen[str], str],
 ) -> None:
     server, url = web_app
     before = workers(url)
     assert len(before) == 3
+    for _ in range(len(before) + 1):  # the last one needs the worker of a closed stream
+        with urllib.request.urlopen(f"{url}/primes/from/90", timeout=SECONDS_MAX) as lines:
+            assert [int(lines.readline()) for _ in range(3)] == [97, 101, 103]
+    assert workers(url) == before
     for pid in before.values():
         os.kill(pid, signal.SIGKILL)
         assert json.loads(fetch(f"{url}/primes/100")) == {"below": 100, "primes": 25}
