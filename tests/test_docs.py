@@ -33,12 +33,14 @@ from ballot.office.draft.election_file import ElectionFile, read_election_file
 from ballot.replication.writer import NO_QUORUM
 from otp.cli.main import COMMANDS, parser
 from otp.cli.schema import schema
+from otp.core.errors import NotRestarted
 from otp.core.messages import Reason
 from otp.core.reports import report_text
 from otp.spec.tree import ChildSpec, Ready, Supervisor
 from otp.supervisor.spawner import open_files_text, unkillable_text
 from otp.testing import eventually
 from otp.web import hosting
+from otp.worker.methods import would_change
 from tests.otp.programs import ONLY_OUR_PLUGIN
 from tests.ports import ports_in_a_row
 
@@ -277,7 +279,7 @@ def test_every_command_has_its_place() -> None:
 
 def test_the_reference_has_every_public_name() -> None:
     api = "\n".join(text for page, text in TEXTS.items() if page.startswith("docs/api/"))
-    named = set(re.findall(r"^\.\. auto\w+:: otp\.([\w.]+)$", api, re.M))
+    named = set(re.findall(r"^\.\. (?:auto\w+|py:data):: otp\.([\w.]+)$", api, re.M))
     public = set(otp.__all__) - {"aio", "sys"}
     public |= {f"aio.{name}" for name in otp.aio.__all__} | {f"sys.{n}" for n in otp.sys.__all__}
     public |= {f"web.hosting.{name}" for name in hosting.__all__ if name.islower()}
@@ -434,6 +436,12 @@ def real_messages(shell: Shell) -> Iterator[str]:
     yield str(otp.Disconnected(**add))
     problem = "Counter does not accept it (Invalid value 'Get' - at `$.type`)"
     yield str(otp.Undecodable(what="call Get", to="counter", problem=problem))
+    yield str(NotRestarted(what="call Counter.add", to="counter", seconds=5))
+    nested = otp.NoProcess(what="call Stock.take", to="stock")
+    yield str(otp.RemoteError(what="Shop.order", error=nested))
+    problem = would_change("the argument order")
+    yield str(otp.Undecodable(what="call Shop.price", to="shop@b", problem=problem))
+    yield str(otp.StreamClosed(to="model", seconds=60))
     last = f"{NO_QUORUM}; retry with the same id"
     yield str(CommandTimeout(key="lake/1", seconds=60, last=last))
     yield lost_record_text("lake/site", ["CA-A-1", "MI-A-1", "NY-A-1", "TX-A-1", "TX-B-1"])

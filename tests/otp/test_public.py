@@ -33,8 +33,11 @@ def test_a_public_name_has_a_docstring_of_its_own(name: str) -> None:
 @pytest.mark.parametrize(
     ("node", "names"),
     [
-        (otp.Node, "call cast send lane whereis nodes lookup dispatch start_task processes"),
-        (AsyncNode, "call cast send whereis nodes lookup dispatch start_task async_stream kill"),
+        (otp.Node, "ref call cast send lane whereis nodes lookup dispatch start_task processes"),
+        (
+            AsyncNode,
+            "ref call cast send whereis nodes lookup dispatch start_task async_stream kill",
+        ),
     ],
 )
 def test_help_lists_all_methods_of_a_node(node: type, names: str) -> None:
@@ -50,10 +53,11 @@ def test_a_public_module_can_be_imported_by_its_name(module: str) -> None:
     subprocess.run([sys.executable, "-W", "error", "-c", code], check=True, timeout=60)
 
 
-@pytest.mark.parametrize("base", [otp.GenServer, otp.EventHandler])
+@pytest.mark.parametrize("base", [otp.Actor, otp.GenServer, otp.EventHandler])
 def test_type_checkers_let_handlers_name_their_parameters(base: type) -> None:
     """Pyright reports an override with other names, unless the parameters are positional-only."""
-    for name in ("handle_call", "handle_cast", "handle_info", "handle_event", "terminate"):
+    handlers = ("handle_call", "handle_cast", "handle_info", "handle_event")
+    for name in (*handlers, "terminate", "on_message", "on_stop"):
         if (method := vars(base).get(name)) is not None:
             _, *parameters = inspect.signature(method).parameters.values()
             assert {each.kind for each in parameters} == {inspect.Parameter.POSITIONAL_ONLY}, name
