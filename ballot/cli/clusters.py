@@ -1,4 +1,4 @@
-"""The commands that run nodes: `ballot demo`, `ballot cluster` and `ballot node`."""
+"""The commands that run a whole cluster: `ballot demo` and `ballot cluster`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import argparse
 import os
 import signal
 import sys
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from shlex import quote
@@ -15,20 +14,12 @@ from typing import Any
 
 import msgspec
 
-from ballot.cli import console
 from ballot.cli.command_line import positive_number
 from ballot.cluster import embedded, sites
-from ballot.cluster.coordination import open_records
 from ballot.cluster.embedded import Cluster, running_clusters
 from ballot.cluster.node import (
     CONFIG,
     ClusterError,
-    certificate_expires_at,
-    check_files,
-    expiry_warning,
-    load_node,
-    run_node,
-    save_node,
 )
 from ballot.cluster.topology import EMBEDDED_MAX, EMBEDDED_MIN
 from ballot.demo.demo import KILLS, DemoOptions, run_demo
@@ -57,32 +48,9 @@ Other terminals can then use: ballot status, create, add-voters, open, cast, clo
 move."""
 
 
-NODE_EXAMPLES = """examples:
-  ballot node --config node.yaml --check
-  ballot node --config node.yaml --save      after a stop, before the machine restarts
-  ballot node --config node.yaml
-
-a node file (YAML):
-  name: MI-A-1                          # DATACENTRE-ZONE-NUMBER
-  listen: 0.0.0.0:7400
-  address: mi-a-1.example.org:7400      # where the other nodes reach it
-  tls: {ca: ca.pem, cert: node.pem, key: node.key}
-  token_file: officer.token             # the same on all nodes
-  etcd: {endpoints: ["https://etcd-mi.example.org:2379"], ca: ca.pem, cert: node.pem, key: node.key}
-  disk_dir: /var/lib/ballot             # the identity of the node, and its journal
-  memory_dir: /dev/shm/ballot           # the copies of elections
-  socket_dir: /run/ballot               # for the other commands
-  log: text                             # text, json or none
-
-For nodes on one machine: `records_file: FILE` instead of `etcd`, `authkey_file: FILE` instead of
-`tls`. `insecure: true` allows the authkey for other machines, too, in a network that you trust.
-
-SIGTERM and Ctrl-C stop the node in order."""
-
-
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     """Adds the arguments of the commands of this module."""
-    demo, cluster, node = parsers["demo"], parsers["cluster"], parsers["node"]
+    demo, cluster = parsers["demo"], parsers["cluster"]
     demo.description, demo.epilog = DEMO, DEMO_EXAMPLES
     _add_demo_options(demo)
     _add_cluster_options(demo)
@@ -97,13 +65,6 @@ def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     cluster.add_argument("--no-web", action="store_true", help="start no web sites")
     cluster.add_argument("-v", "--verbose", action="store_true", help="print what processes do")
     cluster.set_defaults(run=_cluster)
-    node.description = "run one node of a cluster on this machine"
-    node.epilog = NODE_EXAMPLES
-    console.add_config_option(node, "the file of the node", required=True)
-    node.add_argument("--check", action="store_true", help="only check the file and certificates")
-    text = "save the elections of the stopped node on its disk; it loads them when it starts again"
-    node.add_argument("--save", action="store_true", help=text)
-    node.set_defaults(run=_node)
 
 
 def _add_demo_options(demo: argparse.ArgumentParser) -> None:
@@ -220,23 +181,6 @@ def _print_sites(cluster: Cluster) -> None:
         print(f"  {name} {cluster.sites.problems.get(name, url + public)}")
     print("to hold a vote in a browser: ballot officer NAME")
     sys.stdout.flush()
-
-
-def _node(arguments: argparse.Namespace) -> int:
-    file = load_node(arguments.config)
-    if arguments.save:
-        if os.environ.get("SERVICE_RESULT", "success") == "success":  # else systemd restarts it now
-            save_node(file)
-        return 0
-    if not arguments.check:
-        run_node(file)
-    check_files(file)
-    if file.etcd is not None:
-        open_records(file.etcd)  # reports a missing package; does not connect
-    if warning := expiry_warning(file.name, certificate_expires_at(file), time.time()):
-        print(f"ballot: {warning}", file=sys.stderr)
-    print(f"{arguments.config}: ok")
-    return 0
 
 
 def _handle_signals() -> None:

@@ -18,7 +18,7 @@ COMMANDS = {
     "count": ("count", "count an election from files"),
     "demo": ("clusters", "run an election while some of its processes are killed"),
     "cluster": ("clusters", "run a cluster on this machine until Ctrl-C"),
-    "node": ("clusters", "run one node of a cluster on this machine"),
+    "node": ("node", "run one node of a cluster on this machine"),
     "status": ("status", "show nodes and elections, or the copies of one election"),
     "nodes": ("nodes", "list the nodes, drain one before maintenance, or remove one"),
     "create": ("members", "create an election from a file"),

@@ -18,10 +18,11 @@ from rich.table import Table
 
 import otp
 from ballot.authorization import read_token
+from ballot.cli.node import add_config_option
 from ballot.client import RETRYABLE, CommandTimeout, Elections, new_id
 from ballot.cluster.coordination import WITHOUT_STORE
 from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
-from ballot.cluster.node import CONFIG, load_node
+from ballot.cluster.node import load_node
 from ballot.cluster.records import CoordinationError
 from ballot.election.candidates import present
 from ballot.election.counting.result import result_fields
@@ -72,19 +73,6 @@ class ConsoleError(Exception):
 
 
 # ------------------------------------------------------------ arguments
-
-
-def add_config_option(parser: Any, about: str, *, required: bool = False) -> None:
-    """Adds `--config`, the file of a node."""
-    default = os.environ.get(CONFIG)
-    parser.add_argument(
-        "--config",
-        type=Path,
-        default=default,
-        required=required and default is None,
-        metavar="FILE",
-        help=f"{about} (default: ${CONFIG})",
-    )
 
 
 def add_run_dir_option(parser: argparse.ArgumentParser) -> None:

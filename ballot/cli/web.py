@@ -13,7 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ballot.cli.console import ConsoleError, add_config_option, add_run_dir_option
+from ballot.cli.console import ConsoleError, add_run_dir_option
+from ballot.cli.node import add_config_option
 from ballot.cluster.embedded import find_cluster
 from ballot.cluster.node import NodeFile, load_node
 from ballot.cluster.sites import installed

@@ -244,7 +244,7 @@ def test_every_command_has_help(command: list[str], capsys: pytest.CaptureFixtur
 
 def test_output_that_nobody_takes_is_one_line_and_a_failure() -> None:
     argv = ["node", "--config", "x"]
-    patch = "from ballot.cli import clusters, main; clusters._node = lambda _: print('x') or 0"
+    patch = "from ballot.cli import main, node; node._node = lambda _: print('x') or 0"
     code = f"{patch}; exit(main({argv}))"
     with open("/dev/full", "w") as full:
         done = subprocess.run(
