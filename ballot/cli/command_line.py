@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import argparse
 import codecs
+import gc
 import importlib
 import json
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
 from io import TextIOWrapper
 from typing import NoReturn
 
@@ -56,13 +58,33 @@ EXAMPLES = """examples:
 exit codes: 0 success, 1 failure, 2 wrong usage or input"""
 
 
+class ConsoleError(Exception):
+    """A command failed; the message says what to do."""
+
+
+@contextmanager
+def lasting_objects() -> Iterator[None]:
+    """For a block that loads what stays until the process ends.
+
+    The garbage collector does not search it: not now, not later, and not at the exit.
+    """
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs the command and returns its exit code."""
     if isinstance(sys.stdout, TextIOWrapper):
         codecs.register_error("ballot", _escaped)
         sys.stdout.reconfigure(errors="ballot")
     words = sys.argv[1:] if argv is None else argv
-    arguments = _parser(words[0] if words else "").parse_args(words)
+    with lasting_objects() if argv is None else nullcontext():  # else another program calls this
+        parser = _parser(words[0] if words else "")
+    arguments = parser.parse_args(words)
     try:
         code = int(arguments.run(arguments))
         sys.stdout.flush()
@@ -97,7 +119,6 @@ def _exit_code(error: Exception) -> int | None:
     if isinstance(error, OSError | PackageMissing):
         return EXIT_FAILURE
     import otp
-    from ballot.cli.console import ConsoleError
     from ballot.cluster.node import ClusterError
     from ballot.cluster.records import CoordinationError
     from ballot.cluster.topology import TopologyError

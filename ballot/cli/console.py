@@ -8,7 +8,6 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -18,7 +17,8 @@ from rich.table import Table
 
 import otp
 from ballot.authorization import read_token
-from ballot.cli.node import add_config_option
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.node import add_config_option, add_run_dir_option
 from ballot.client import RETRYABLE, CommandTimeout, Elections, new_id
 from ballot.cluster.coordination import WITHOUT_STORE
 from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
@@ -68,17 +68,7 @@ ANSWER_SECONDS = 1.0
 POLL_SECONDS = 0.01
 
 
-class ConsoleError(Exception):
-    """A command failed; the message says what to do."""
-
-
 # ------------------------------------------------------------ arguments
-
-
-def add_run_dir_option(parser: argparse.ArgumentParser) -> None:
-    """Adds `--run-dir`, the folder of an embedded cluster."""
-    about = "that of `ballot cluster`, if it has one"
-    parser.add_argument("--run-dir", type=Path, metavar="DIR", help=about)
 
 
 def connects(

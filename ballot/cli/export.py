@@ -12,7 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from ballot.actors.counting import CountedLog
-from ballot.cli.console import ConsoleError, ConsoleSession, checked, connects
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.console import ConsoleSession, checked, connects
 from ballot.client import RETRYABLE
 from ballot.election.opening import OPENS_ENVELOPES
 from ballot.files.export.folder import save

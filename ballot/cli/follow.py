@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
-from ballot.cli.console import ConsoleError
+from ballot.cli.command_line import ConsoleError
 from ballot.follow.folder import write_folder
 from ballot.follow.following import StateError, follow, opened, say
 from ballot.follow.site_client import BadAddress, SiteClient

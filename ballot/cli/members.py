@@ -21,7 +21,8 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from ballot.cli.console import COMMAND_SECONDS, ConsoleError, ConsoleSession, checked, connects
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.console import COMMAND_SECONDS, ConsoleSession, checked, connects
 from ballot.cli.web import node_file
 from ballot.cluster.node import site_addresses
 from ballot.cluster.records import LOOPBACK

@@ -57,6 +57,12 @@ def add_config_option(parser: Any, about: str, *, required: bool = False) -> Non
     )
 
 
+def add_run_dir_option(parser: argparse.ArgumentParser) -> None:
+    """Adds `--run-dir`, the folder of an embedded cluster."""
+    about = "that of `ballot cluster`, if it has one"
+    parser.add_argument("--run-dir", type=Path, metavar="DIR", help=about)
+
+
 def add_commands(parsers: Mapping[str, argparse.ArgumentParser]) -> None:
     """Adds the arguments of `ballot node`."""
     node = parsers["node"]

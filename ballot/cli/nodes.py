@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from rich.table import Table
 
 import otp
-from ballot.cli.console import ANSWER_SECONDS, ConsoleError, ConsoleSession, connects
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.console import ANSWER_SECONDS, ConsoleSession, connects
 from ballot.cluster.node import load_node
 from ballot.cluster.records import CoordinationError, holders
 from ballot.cluster.versions import node_version

@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ballot.authorization import TOKEN_BYTES
-from ballot.cli.console import COMMAND_SECONDS, ConsoleError, ConsoleSession, connects
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.console import COMMAND_SECONDS, ConsoleSession, connects
 from ballot.cli.web import node_file
 from ballot.cluster.node import site_addresses
 from ballot.cluster.topology import parse_node

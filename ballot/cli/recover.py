@@ -12,7 +12,8 @@ from typing import Any
 from rich.table import Table
 
 from ballot.actors.journal_file import JournalError
-from ballot.cli.console import ConsoleError, ConsoleSession, connects
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.console import ConsoleSession, connects
 from ballot.cli.status import lost_elections
 from ballot.cluster.records import BadRecord, CoordinationError
 from ballot.cluster.recovery import COPIES_NEEDED, best_log, continued, restored, voters

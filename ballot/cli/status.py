@@ -15,13 +15,8 @@ from rich.markup import escape
 from rich.table import Table
 
 import otp
-from ballot.cli.console import (
-    ANSWER_SECONDS,
-    COMMAND_SECONDS,
-    ConsoleError,
-    ConsoleSession,
-    connects,
-)
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.console import ANSWER_SECONDS, COMMAND_SECONDS, ConsoleSession, connects
 from ballot.cli.nodes import ELECTIONS_AT_ONCE, NodeAnswer, ask_copies, node_states, wrong_clocks
 from ballot.cli.web import node_file
 from ballot.client import CommandTimeout

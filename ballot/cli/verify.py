@@ -13,7 +13,7 @@ from zipfile import BadZipFile, ZipFile
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from ballot.cli.console import ConsoleError
+from ballot.cli.command_line import ConsoleError
 from ballot.cli.verify_secrets import secret_faults, secret_lines
 from ballot.cluster.topology import DATA_CENTRES
 from ballot.election.counting.result import Result

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 from msgspec import UNSET
 
-from ballot.cli.console import ConsoleError
+from ballot.cli.command_line import ConsoleError
 from ballot.election.codes import code_hash
 from ballot.election.counting.result import Result
 from ballot.election.envelopes import short_number

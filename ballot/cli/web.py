@@ -13,8 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ballot.cli.console import ConsoleError, add_run_dir_option
-from ballot.cli.node import add_config_option
+from ballot.cli.command_line import ConsoleError, lasting_objects
+from ballot.cli.node import add_config_option, add_run_dir_option
 from ballot.cluster.embedded import find_cluster
 from ballot.cluster.node import NodeFile, load_node
 from ballot.cluster.sites import installed
@@ -64,9 +64,10 @@ def _run(arguments: argparse.Namespace) -> int:
     port = arguments.port or file.web.port
     if not installed():
         raise ConsoleError("web sites need the extra `web`: pip install '.[web]'")
-    from ballot.web.app import application
-    from ballot.web.base.cluster_reader import ClusterReader
-    from ballot.web.base.server import serve
+    with lasting_objects():
+        from ballot.web.app import application
+        from ballot.web.base.cluster_reader import ClusterReader
+        from ballot.web.base.server import serve
 
     listener = _listen(port)
     reader = ClusterReader(community, Path(file.socket_dir), live=file.web.live)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import sys
 from collections.abc import Sequence
@@ -55,9 +56,11 @@ Modules are loaded on demand: shell completion and short commands must start fas
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs a command and returns its exit code."""
-    argv = sys.argv[1:] if argv is None else argv
-    only = next((word for word in argv if word in COMMANDS), "")
-    arguments = parser(only, alone=only in argv[:1]).parse_args(argv)
+    words = sys.argv[1:] if argv is None else argv
+    only = next((word for word in words if word in COMMANDS), "")
+    arguments = parser(only, alone=only in words[:1]).parse_args(words)
+    if argv is None:  # else another program calls this
+        gc.freeze()  # or the garbage collector would search all modules at the exit
     name = f"otp {arguments.command}"
     try:
         return int(arguments.run(arguments) or OK)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ballot.cli.console import ConsoleError
+from ballot.cli.command_line import ConsoleError
 from ballot.cli.members import _links_text, _unknown_languages, find_links
 from ballot.cli.nodes import NodeAnswer, wrong_clocks
 from ballot.cluster.embedded import ClusterError, public_urls

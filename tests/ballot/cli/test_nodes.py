@@ -8,7 +8,8 @@ from typing import cast
 import msgspec
 import pytest
 
-from ballot.cli.console import ConsoleError, ConsoleSession
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.console import ConsoleSession
 from ballot.cli.nodes import LAG_MAX, change_nodes, why_unsafe
 from ballot.cluster.topology import embedded_members, place
 from ballot.replication.messages import Record

@@ -9,7 +9,8 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from ballot.cli.console import ConsoleError, ConsoleSession
+from ballot.cli.command_line import ConsoleError
+from ballot.cli.console import ConsoleSession
 from ballot.cli.recover import TRIES_MAX, _recover
 from ballot.cluster.records import BadRecord
 from ballot.cluster.topology import embedded_members, place
