@@ -68,11 +68,11 @@ class Executor(futures.Executor):
     on. Exceptions of the function are raised as they are.
 
     `Executor(4)` or `Executor(max_workers=4)` starts a node of its own at the first call, and stops
-    it after `shutdown`. `initializer(*initargs)` runs first in each process. If it fails, the calls
-    that wait raise `BrokenProcessPool`, and the next call tries again. `max_tasks_per_child`
-    replaces a process after so many calls. A call that takes longer than `call_timeout` seconds
-    fails with `TaskFailed`, and its process is killed. `finalizer()` runs when a process exits,
-    except after a kill. `mp_context` has no effect.
+    it after `shutdown`. `initializer(*initargs)` runs first in each process. If it raises, or ends
+    its process twice in a row, the calls that wait raise `BrokenProcessPool`, and the next call
+    tries again. `max_tasks_per_child` replaces a process after so many calls. A call that takes
+    longer than `call_timeout` seconds fails with `TaskFailed`, and its process is killed.
+    `finalizer()` runs when a process exits, except after a kill. `mp_context` has no effect.
 
     `Executor(node, "pool")` uses a pool of a running node, which is declared with `otp.task_pool`.
 

@@ -3,17 +3,21 @@
 A call over them takes half the time of one over the mailroom, which only a pool with several
 programs needs. Each process has one call that runs, and one that waits. A free process takes over
 those that wait elsewhere. The node reports the exits.
+
+A process that exits before it reads its connection has no call that could fail. If the one that
+replaces it does the same, the calls that wait fail. One such exit may be a kill from outside.
 """
 
 from __future__ import annotations
 
 import itertools
+import os
 import select
 import signal
 import socket
 import time
 from concurrent import futures
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from otp.client.client import ClientLane, envelope
@@ -21,15 +25,15 @@ from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
 from otp.client.start import StartedNode
 from otp.core.codec import decode_frame, ttl_ms
-from otp.core.errors import NoProcess, OtpError, TaskFailed
+from otp.core.errors import OtpError, TaskFailed
 from otp.core.frames import CALL
 from otp.core.marker import new_results
 from otp.core.messages import KILLED, Reason
-from otp.core.reports import ChildExited, ChildStarted
+from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
 from otp.core.requests import KillProcess, Subscribe
-from otp.core.system.safe_paths import bind, remove_file
+from otp.core.system.safe_paths import bind
 from otp.core.transport import ProtocolError
-from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread
+from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread, printing_errors
 from otp.tasks.runner import Claims, UseClaims
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import disconnected
@@ -49,13 +53,21 @@ class _Link:
 
     __slots__ = ("calls", "claims", "closed_at", "frames", "lane", "load", "path", "unsent")
 
-    def __init__(self, path: str, lane: ClientLane, claims: Claims, logs: str) -> None:
+    def __init__(self, path: str, run_dir: str, logs: str) -> None:
+        """Connects to the process. Raises OtpError and OSError."""
+        with ExitStack() as undo:
+            lane = ClientLane(socket_in(run_dir, "mailroom.sock"), path, OPEN_SECONDS_MAX)
+            undo.callback(lane.close)
+            claims = Claims.create(run_dir)
+            undo.callback(claims.close)
+            undo.callback(claims.remove)
+            lane.cast(UseClaims(lane.own_pid, claims.path, logs))
+            undo.pop_all()
         self.path, self.lane, self.frames, self.claims = path, lane, lane.frames, claims
         self.calls: dict[int, PoolCall] = {}
         self.load = 0  # the place in `OwnPoolThread._by_load`
         self.unsent: list[int] = []
         self.closed_at = 0.0
-        lane.cast(UseClaims(lane.own_pid, claims.path, logs))
 
     def add(self, number: int, call: PoolCall) -> None:
         """Queues a call. Raises ValueError if it is too large."""
@@ -101,6 +113,8 @@ class OwnPoolThread(PoolThread):
         self.poll.register(self._records, select.POLLIN)
         self._lost_links: dict[str, _Link] = {}
         """Closed ones whose call waits for the reason of the exit, by the path of the process."""
+        self._early_exits: dict[str, float] = {}
+        """When the last process at a path exited (monotonic), if that was during its start."""
 
     def after_fork(self) -> None:
         for call in self._disconnect():
@@ -126,7 +140,7 @@ class OwnPoolThread(PoolThread):
             return
         for link in list(self._links.values()):
             if any(map(is_wanted, link.calls.values())):
-                with suppress(NoProcess):  # it has just exited
+                with suppress(OtpError):  # it has just exited, or the node has
                     self._control.ask(KillProcess(link.lane.pid, signal.SIGKILL))
         self._read_reports(self._control)  # those that came before the reply
 
@@ -147,10 +161,13 @@ class OwnPoolThread(PoolThread):
             if path in known:
                 continue
             try:
-                lane = ClientLane(socket_in(self.run_dir, "mailroom.sock"), path, OPEN_SECONDS_MAX)
+                link = _Link(path, self.run_dir, self._records_path)
             except OtpError:  # it restarts, or the mailroom does
                 continue
-            link = _Link(path, lane, Claims.create(self.run_dir), self._records_path)
+            except OSError as error:  # the program has too many open files, or the disk is full
+                if not self._links:
+                    self.fail_all(error)
+                continue
             self._links[link.frames.fileno()] = link
             self._by_load[0][link] = None
             self.poll.register(link.frames.fileno(), select.POLLIN)
@@ -166,8 +183,6 @@ class OwnPoolThread(PoolThread):
         del self._by_load[link.load][link]
         link.lane.close()
         link.claims.close()
-        with suppress(FileNotFoundError):
-            remove_file(link.claims.path)
         link.closed_at = time.monotonic()
         self._lost_links[link.path] = link
 
@@ -203,7 +218,7 @@ class OwnPoolThread(PoolThread):
         self._repair_at = now + REPAIR_SECONDS
         for link in list(self._lost_links.values()):
             if now > link.closed_at + EXIT_SECONDS_MAX:
-                self._exited(link.path, Reason("killed", "the node has not said why"))
+                self._exited(link.path, Reason("killed", "the node has not said why"), time.time())
         self._open_missing()
 
     def send(self) -> None:
@@ -211,7 +226,7 @@ class OwnPoolThread(PoolThread):
         if self._control is None and self._waiting:
             try:
                 self._connect_pool()
-            except OtpError as error:
+            except (OtpError, OSError) as error:
                 self.fail_all(error)
         elif self.pause_ms() and (now := time.monotonic()) >= self._repair_at:
             self._repair(now)
@@ -291,8 +306,8 @@ class OwnPoolThread(PoolThread):
         try:
             while control.readable:
                 match control.report():
-                    case ChildExited(path, _, _, reason):
-                        self._exited(path.partition("/")[2], reason)
+                    case ChildExited(path, at, _, reason) | ChildStartFailed(path, at, reason):
+                        self._exited(path.partition("/")[2], reason, at)
                     case ChildStarted():
                         self._open_missing()
         except EOFError:
@@ -303,13 +318,27 @@ class OwnPoolThread(PoolThread):
             for call in self._disconnect():
                 call.failed(disconnected(call.request, call.to))
 
-    def _exited(self, path: str, reason: Reason) -> None:
-        for link in [link for link in self._links.values() if link.path == path]:
+    def _exited(self, path: str, reason: Reason, at: float) -> None:
+        """Fails the calls that an exit concerns. `at` is its time, as of `time.time()`."""
+        if not path.startswith(f"{self.pool}/"):
+            return
+        links = [link for link in self._links.values() if link.path == path]
+        for link in links:
             while link.frames.fileno() in self._links and link.lane.readable:
                 self._read(link)  # its last result, then the end
-        link_ = self._lost_links.pop(path, None)
-        for call in () if link_ is None else link_.calls.values():
-            call.failed(TaskFailed(task=call.name(), reason=reason))
+        lost = self._lost_links.pop(path, None)
+        links += [] if lost is None else [lost]
+        is_early = all(os.path.exists(link.claims.path) for link in links)  # see `UseClaims`
+        if lost is not None:
+            lost.claims.remove()
+            for call in lost.calls.values():
+                call.failed(TaskFailed(task=call.name(), reason=reason))
+        began = self._early_exits.pop(path, None)
+        if is_early:
+            self._early_exits[path] = time.monotonic() - max(0.0, time.time() - at)
+            if began is not None:
+                self.take_back()
+                self.start_failed(began, f"a process of the pool exited at its start: {reason}")
 
     def ended(self) -> None:
         self._disconnect()
@@ -322,4 +351,5 @@ class OwnPoolThread(PoolThread):
         if select.select([self._records], [], [], 0)[0]:
             from otp.tasks import program_logging  # only now, since it imports logging
 
-            program_logging.handle(self._records)
+            with printing_errors():  # it runs the handlers of the program
+                program_logging.handle(self._records)

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pickle
 import threading
 import time
+import traceback
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
-from contextlib import suppress
+from contextlib import contextmanager
 from typing import Any, ClassVar
 
 from otp.client.run_dir import socket_in
@@ -25,6 +26,7 @@ from otp.worker.call import (
     PackedFunction,
     call_name,
     task_error,
+    task_name,
     unpack_result,
 )
 from otp.worker.mailbox import PendingCall
@@ -34,6 +36,15 @@ SENT_MAX = 2
 ITEMS_SENT_MAX = 8
 """The same for small items of a `map`, if the program can take them back. Then the threads and
 processes wait for each other less often."""
+
+
+@contextmanager
+def printing_errors() -> Iterator[None]:
+    """For code of the program. Not even `sys.exit` may end the thread that all calls need."""
+    try:
+        yield
+    except BaseException as error:
+        traceback.print_exception(error)
 
 
 class PoolCall(PendingCall):
@@ -71,7 +82,7 @@ class PoolCall(PendingCall):
 
     def name(self) -> str:
         """Returns the name of the function with its arguments, for errors."""
-        return call_name(self._function, *self._arguments)
+        return _name(self._function, self._arguments)
 
     def begin(self) -> bool:
         """Returns False if the call was cancelled."""
@@ -135,17 +146,26 @@ class FutureCall(PoolCall):
         self.future = future
 
     def begin(self) -> bool:
-        return self.future.running() or self.future.set_running_or_notify_cancel()
+        try:
+            return self.future.running() or self.future.set_running_or_notify_cancel()
+        except RuntimeError:  # the program has settled it itself
+            return False
 
     def finish(self, value: Any, error: BaseException | None) -> None:
-        with suppress(futures.InvalidStateError):  # the program has settled it itself
+        try:
             if error is None:
                 self.future.set_result(value)
             else:
                 self.future.set_exception(error)
+        except futures.InvalidStateError:  # the program has settled it itself
+            pass
+        except BaseException as problem:  # of a callback; `printing_errors` would slow each call
+            traceback.print_exception(problem)
 
     def cancel(self) -> bool:
-        if not self.future.cancel():
+        with printing_errors():  # it runs the callbacks
+            self.future.cancel()
+        if not self.future.cancelled():
             return False
         self.future.set_running_or_notify_cancel()  # or `as_completed` would wait for ever
         return True
@@ -223,7 +243,7 @@ class Chunk(Item):
         self._file: ResultsFile | None = None
 
     def name(self) -> str:
-        return call_name(self._function, *self._arguments[len(self._done)])
+        return _name(self._function, self._arguments[len(self._done)])
 
     def prepare(self) -> None:
         if self._file is None:  # else the call was taken back from a process before it began
@@ -259,6 +279,13 @@ class Chunk(Item):
         self._done += [one if type(one) in PLAIN else _unpacked(one) for one in results]
         self.thread.return_file(self._file)
         self._file = None
+
+
+def _name(function: Callable[..., Any], arguments: Iterable[Any]) -> str:
+    try:
+        return call_name(function, *arguments)
+    except BaseException:  # of a `__repr__`
+        return f"{task_name(function)}(...)"
 
 
 def _unpacked(result: bytes | list[bytes]) -> Any:
@@ -349,16 +376,23 @@ class PoolThread(CallThread):
 
     def initializer_failed(self, call: PoolCall, failure: InitializerFailed) -> None:
         """Fails a call, and those that wait since before the initializer began."""
+        _, cause, reason = unpack_result(failure.result)
+        self.again(call)
+        self.start_failed(
+            failure.began, f"the initializer of the pool failed: {reason.text}", cause
+        )
+
+    def start_failed(self, began: float, text: str, cause: Exception | None = None) -> None:
+        """Fails the calls that wait since before a process began (monotonic) that cannot serve."""
         from concurrent.futures.process import BrokenProcessPool  # it imports multiprocessing
 
-        _, cause, reason = unpack_result(failure.result)
         waiting = self._take_all()
-        self.again(*(one for one in waiting if one.since > failure.began))
-        for one in [call, *(one for one in waiting if one.since <= failure.began)]:
-            if one is call or one.begin():
-                error = BrokenProcessPool(f"the initializer of the pool failed: {reason.text}")
+        self.again(*(call for call in waiting if call.since > began))
+        for call in waiting:
+            if call.since <= began and call.begin():
+                error = BrokenProcessPool(text)
                 error.__cause__ = cause
-                one.finish(None, error)
+                call.finish(None, error)
 
     # ------------------------------------------------------------ for CallThread
 
@@ -374,6 +408,9 @@ class PoolThread(CallThread):
                 call.prepare()
             except Exception as error:  # it cannot be pickled, or the disk is full
                 call.finish(None, error)
+                continue
+            except BaseException as error:  # it must not end the thread, nor the program
+                call.finish(None, RuntimeError(f"pickling the arguments raised {error!r}"))
                 continue
             self.sent += 1
             return call

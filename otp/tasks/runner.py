@@ -11,6 +11,7 @@ import time
 import traceback
 import warnings
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from types import BuiltinFunctionType, CoroutineType, FunctionType
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
@@ -23,7 +24,7 @@ from otp.core.messages import TRUSTED_MESSAGES, Message
 from otp.core.pickled import Pickled, dump_beside
 from otp.core.system.call_timer import CallTimer
 from otp.core.system.linux import resident_bytes
-from otp.core.system.safe_paths import folder, open_file
+from otp.core.system.safe_paths import folder, open_file, remove_file
 from otp.worker import process_end
 from otp.worker.call import UNKNOWN_FUNCTION, ReleaseTask, RunCall, RunTask
 from otp.worker.gen_server import From, GenServer, NoReply
@@ -252,7 +253,8 @@ class PoolRunner(Runner):
 
     def handle_cast(self, message: ReleaseTask | UseClaims) -> None:
         if isinstance(message, UseClaims):
-            self._claims[message.caller] = Claims(message.path)
+            claims = self._claims[message.caller] = Claims(message.path)
+            claims.remove()
             warnings.showwarning = partial(_send_warning, message.logs)
             if self._logging is not None:
                 self._logging.connect(message.logs)
@@ -283,7 +285,8 @@ _TOKEN = struct.Struct("=Q")
 class UseClaims(Message, frozen=True, tag="otp.worker.UseClaims"):
     """From now on, the calls of `caller` have tokens in the named pipe at `path`.
 
-    `logs` is the socket for log records and warnings.
+    The process removes the path when it has opened it, which is after its initializer. `logs` is
+    the socket for log records and warnings.
     """
 
     caller: str
@@ -326,6 +329,11 @@ class Claims:
         token = self._next or self.take()
         self._next = token if token != call else 0  # the tokens come in the order of the calls
         return token == call
+
+    def remove(self) -> None:
+        """Removes the path. Those who have opened the pipe can still use it."""
+        with suppress(FileNotFoundError):
+            remove_file(self.path)
 
     def close(self) -> None:
         os.close(self._fd)

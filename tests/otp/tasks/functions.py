@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import sys
 import warnings
 from collections.abc import Iterator
 from typing import Any
 
-from tests.system.messages.task_workers import dies
+from tests.gate import Gate
+from tests.system.messages.task_workers import dies, keep
 
 
 def chain(file: str) -> None:
@@ -104,3 +106,39 @@ class Old(UserWarning):
 
 def warn(text: str) -> None:
     warnings.warn(text, Old, stacklevel=1)
+
+
+@dataclasses.dataclass(frozen=True)
+class Declined(Exception):
+    cents: int
+
+
+class NoEntry(LookupError):
+    def __init__(self, key: str) -> None:
+        super().__init__(f"no entry {key}")
+        self.key = key
+
+
+def throw(cls: type[BaseException], *arguments: Any) -> None:
+    raise cls(*arguments)
+
+
+class ExitsWhenPickled:
+    def __reduce__(self) -> Any:
+        sys.exit(1)
+
+
+def end_while(file: str, how: str) -> None:
+    """An initializer that ends its process while the file exists."""
+    if os.path.exists(file):
+        {
+            "os._exit": lambda: os._exit(0),
+            "signal": dies,
+            "sys.exit": lambda: sys.exit(3),
+            "BaseException": lambda: throw(KeyboardInterrupt),
+        }[how]()
+
+
+def keep_and_wait(size: int, gate: Gate) -> int:
+    keep(size)
+    return gate.wait()

@@ -26,8 +26,11 @@ from otp.testing import Start, eventually
 from tests.gate import Gate
 from tests.otp.programs import SECONDS_MAX
 from tests.otp.tasks.functions import (
+    Declined,
     Exits,
+    ExitsWhenPickled,
     Needs,
+    NoEntry,
     Old,
     Plain,
     Sum,
@@ -39,6 +42,7 @@ from tests.otp.tasks.functions import (
     note,
     rows,
     set_colour,
+    throw,
     warn,
 )
 from tests.system.messages.task_workers import dies, fails, note_and, odd, square
@@ -71,6 +75,26 @@ def test_causes_and_groups_of_exceptions_arrive(executor: otp.Executor) -> None:
     first, second = error.__cause__.exceptions
     assert (type(first), str(first), first.line) == (Needs, "a:7", 7)
     assert isinstance(second.exceptions[0], KeyError)
+
+
+def test_exceptions_keep_their_text_and_fields(executor: otp.Executor) -> None:
+    assert executor.submit(throw, Declined, 700).exception(SECONDS_MAX) == Declined(700)
+    error = executor.submit(throw, NoEntry, "a").exception(SECONDS_MAX)
+    assert isinstance(error, NoEntry)
+    assert (str(error), error.key) == ("no entry a", "a")
+
+
+def test_no_code_of_the_program_ends_the_thread_of_the_executor(
+    executor: otp.Executor, gate: Gate
+) -> None:
+    running = [executor.submit(gate.wait) for _ in range(4)]
+    running[0].add_done_callback(lambda _: sys.exit(1))
+    executor.submit(square, 2).set_result(0)  # while it waits
+    gate.open()
+    with pytest.raises(RuntimeError, match="pickling the arguments raised SystemExit"):
+        next(executor.map(square, [ExitsWhenPickled()], timeout=SECONDS_MAX))
+    assert all(call.result(SECONDS_MAX) for call in running)
+    assert executor.submit(square, 3).result(SECONDS_MAX) == 9
 
 
 def test_a_future_that_the_program_settles_itself_stops_no_other_call(

@@ -11,6 +11,7 @@ from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
 from pathlib import Path
 
+import msgspec
 import psutil
 import pytest
 
@@ -18,6 +19,7 @@ import otp
 from otp.testing import eventually
 from tests.gate import Gate
 from tests.otp.programs import SECONDS_MAX, run_python
+from tests.otp.tasks.functions import end_while, keep_and_wait
 from tests.shared_node import Grow
 from tests.system.messages.task_workers import dies, keep, log, refuse, square
 from tests.system.workers import wait_for_ever
@@ -105,6 +107,38 @@ def test_an_initializer_that_kills_its_process_fails_the_call(on_shared_node: Gr
         assert isinstance(executor.submit(square, 2).exception(SECONDS_MAX), otp.TaskFailed)
 
 
+@pytest.mark.parametrize(
+    ("how", "reason"),
+    [
+        ("os._exit", "normal"),
+        pytest.param("signal", "killed", marks=pytest.mark.long),
+        pytest.param("sys.exit", "SystemExit: 3", marks=pytest.mark.long),
+        pytest.param("BaseException", "KeyboardInterrupt", marks=pytest.mark.long),
+    ],
+)
+def test_calls_fail_while_processes_exit_at_their_start(
+    how: str, reason: str, tmp_path: Path
+) -> None:
+    (file := tmp_path / "down").touch()
+    with otp.Executor(2, initializer=end_while, initargs=(str(file), how)) as executor:
+        try:
+            for call in [executor.submit(square, n) for n in range(6)]:
+                with pytest.raises(BrokenProcessPool, match=f"exited at its start: .*{reason}"):
+                    call.result(SECONDS_MAX)
+        finally:
+            file.unlink()
+        assert executor.submit(square, 3).result(SECONDS_MAX) == 9
+
+
+def test_one_kill_during_the_initializer_fails_no_call(gate: Gate) -> None:
+    with otp.Executor(1, initializer=gate.wait) as executor:
+        call = executor.submit(square, 3)
+        psutil.Process(gate.arrived()[0]).kill()
+        gate.arrived(2)
+        gate.open()
+        assert call.result(SECONDS_MAX) == 9
+
+
 def test_cancelled_calls_are_done_and_never_run(on_shared_node: Grow, gate: Gate) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.task_pool(size=1)]))
     executor = otp.Executor(node)
@@ -141,6 +175,23 @@ def test_a_process_with_too_much_memory_is_replaced_after_its_call(on_shared_nod
         assert executor.submit(os.getpid).result(SECONDS_MAX) == first
         assert executor.submit(keep, 120_000_000).result(SECONDS_MAX) == first
         assert executor.submit(os.getpid).result(SECONDS_MAX) != first
+
+
+def test_a_worker_above_its_memory_max_leaves_its_pool_before_it_exits(
+    on_shared_node: Grow, gate: Gate
+) -> None:
+    pool = msgspec.structs.replace(otp.task_pool(size=1), memory_max="100M", shutdown=SECONDS_MAX)
+    node = on_shared_node(otp.Supervisor("root", [pool]))
+
+    def is_stopping() -> bool:
+        return ("root/pool/0", "stopping") in [(row.path, row.status) for row in node.processes()]
+
+    with otp.Executor(node) as executor:
+        large, next_ = executor.submit(keep_and_wait, 110_000_000, gate), executor.submit(os.getpid)
+        gate.arrived()
+        eventually(is_stopping, within=SECONDS_MAX)
+        gate.open()
+        assert large.result(SECONDS_MAX) != next_.result(SECONDS_MAX)
 
 
 def test_wrong_arguments() -> None:
@@ -220,6 +271,10 @@ if __name__ == "__main__":
         print(numbers.get())
         for wrong in (fork.Lock(), fork.Queue(), context.Queue(), context.Pipe()[0]):
             print(repr(pool.submit(square, wrong).exception(10)))
+    try:
+        otp.Executor(1, initializer=share, initargs=(context.Queue(),)).submit(square, 1)
+    except otp.StartError as error:
+        print(error)
 """
 
 
@@ -227,8 +282,9 @@ def test_locks_and_queues_of_multiprocessing() -> None:
     done = subprocess.run(
         [sys.executable, "-c", LOCKS], capture_output=True, text=True, timeout=60, check=False
     )
-    first, *errors = done.stdout.splitlines()
+    first, *errors, in_initargs = done.stdout.splitlines()
     assert (first, len(errors), done.stderr) == ("20", 4, "")
+    assert "a queue of multiprocessing.Manager()" in in_initargs
     for error in errors:
         assert error.startswith("TypeError")
         assert "use a lock of multiprocessing.get_context('spawn')" in error

@@ -255,7 +255,7 @@ def state():
     return BIG[-1], CONFIG is same, same is holder[0], holder[0]["rate"]
 
 def crash():
-    os.abort()
+    os.kill(os.getpid(), 9)
 
 class Refused(Exception):
     def __init__(self, *, code):
