@@ -249,7 +249,8 @@ class Spawner:
 
     `zygote_ready` is called when processes can be spawned, `zygote_exited` with the processes that
     were lost with it, `fault` with errors that the node survives. `output_pipes` returns the pipes
-    for a new process's output. `watch` gives a new process its health checks.
+    for a new process's output. `watch` gives a new process its health checks. `stopping` is called
+    before a process that has started is shut down, for whatever reason.
     """
 
     def __init__(
@@ -281,6 +282,7 @@ class Spawner:
         self._unflushed: dict[FrameSocket, None] = {}
         self.output_pipes: Callable[[ChildProcess], tuple[int, ...]] = lambda process: ()
         self.watch: Callable[[ChildProcess], None] = lambda process: None
+        self.stopping: Callable[[ChildProcess], None] = lambda process: None
         self.processes: dict[int, ChildProcess] = {}
         self._unforked: set[int] = set()  # the zygote has not taken their descriptors yet
         self.forked: Callable[[], None] = lambda: None  # called when it has
@@ -532,6 +534,7 @@ class Spawner:
         if process.starting:
             process.state = ProcessState.CANCELLED
         elif process.state is ProcessState.STARTED:
+            self.stopping(process)
             process.state = ProcessState.STOPPING
         if process.health is not None:
             process.health.stop()

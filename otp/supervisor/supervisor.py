@@ -194,6 +194,7 @@ class SupervisorRunner:
         self._late_starts: deque[tuple[RunningSupervisor, e.StartProcess]] = deque()
         self._memory = MemoryGuard(reactor, spawner)
         spawner.forked, spawner.watch = self._start_late, self._watch
+        spawner.stopping = lambda process: observer.process_serves(process, False)
         self._timers: set[Timer] = set()
         self._requests: dict[Hashable, tuple[Any, Respond]] = {}
         self._request_count = 0
@@ -403,10 +404,7 @@ class SupervisorRunner:
         if key in supervisor.supervisors:
             self._stop_supervisor(supervisor.supervisors[key], shutdown)
         elif key in supervisor.processes:
-            process = supervisor.processes[key]
-            if process.has_started:
-                self._observer.process_serves(process, False)
-            self._spawner.stop(process, shutdown)
+            self._spawner.stop(supervisor.processes[key], shutdown)
         else:
             for late in self._late_starts:
                 if late[0] is supervisor and late[1].key == key:
