@@ -46,12 +46,12 @@ from otp.core.system.linux import (
 )
 from otp.core.system.notify import VARIABLE
 from otp.core.transport import CONTROL_FRAME_BYTES_MAX, FrameSocket, with_length
-from otp.core.tree import ProcessLimits, UserIds
+from otp.core.tree import ProcessLimits, UserIds, WireChild
 from otp.worker import process_end
 from otp.worker.gen_server import GenServer
 from otp.worker.loop import crash_reason, run_child
 from otp.worker.process import ExitSignalReceived, Process, ShutdownRequested
-from otp.zygote import daemon, faults, libraries
+from otp.zygote import daemon, faults, libraries, variables
 
 SERVICES: dict[str, str] = {
     "mailroom": "otp.mailroom.mailroom:serve",
@@ -60,6 +60,8 @@ SERVICES: dict[str, str] = {
     "dashboard": "otp.web.server:start",
 }
 """The node's own processes, by the role in `Spawn`. Only they import these modules."""
+STDERR = 2
+"""The descriptor to which a process writes its Python stack at a segfault."""
 EXIT_CRASH = 1
 """The exit code of a worker that crashed. It has sent the reason to the node."""
 EXIT_NOT_EXECUTED = 127
@@ -145,6 +147,9 @@ def _run_role(spawn: Spawn, fds: list[int], parent: int) -> int:
     control = socket.socket(fileno=fds[0])
     if spawn.role in ("program", "probe"):
         return execute(spawn, control, parent)
+    if spawn.role == "worker" and _needs_new_interpreter(spawn.child):
+        control.detach()
+        execute_python(spawn, fds, parent)
     set_process_name(spawn.path)
     gc.enable()
     wakeup_fd = faults.install() if faults.ENABLED else None
@@ -152,9 +157,6 @@ def _run_role(spawn: Spawn, fds: list[int], parent: int) -> int:
         return _serve_http(find(SERVICES[spawn.role]), control, spawn.child.payload)
     if spawn.role in SERVICES:
         return int(find(SERVICES[spawn.role])(control))
-    if spawn.child.limits is not None and is_confined(spawn.child):
-        control.detach()
-        execute_python(spawn, fds, parent)
     mailroom = socket.socket(fileno=fds[1])
     run_and_exit(spawn, control, mailroom, parent=parent, wakeup_fd=wakeup_fd)
 
@@ -267,34 +269,52 @@ def _apply_spec(spawn: Spawn, parent: int) -> None:
         os.chdir(spawn.child.cwd)
 
 
-# ---------------------------------------------------------------- workers of another user
+# ---------------------------------------------------------------- workers in a new interpreter
 
 # A fork of the zygote has the classes and arguments of all workers in its memory, where the code of
 # another user could read them. So the forked process executes Python again, which runs `confined`.
+# So does a worker whose environment the modules of the zygote have missed: see `variables`.
+
+own_environ: dict[str, str] = {}
+"""The variables by which a new interpreter finds this package. The zygote sets them."""
 
 
 class ConfinedJob(msgspec.Struct):
-    """The job of the new interpreter. It imports `modules` before it changes the user."""
+    """The job of the new interpreter. It sets `env`, imports `modules`, and changes the user."""
 
     spawn: Spawn
     parent: int
     path: list[str]
     modules: list[str]
     merge_memory: bool
+    env: dict[str, str] = {}
+
+
+def _needs_new_interpreter(child: WireChild) -> bool:
+    if child.limits is not None and is_confined(child):
+        return True
+    return bool(child.env) and variables.come_too_late(child)
 
 
 def execute_python(spawn: Spawn, fds: list[int], parent: int) -> NoReturn:
     """Replaces this process by a new interpreter that runs the worker. Raises OSError."""
-    modules = [name for name in spawn.child.modules if name in sys.modules]
+    child = spawn.child
+    modules, env = [name for name in child.modules if name in sys.modules], child.env
+    if is_confined(child):
+        # Modules are imported as root, so they must not get values that the other user controls:
+        # the home folder, and an env file. Those that need that file are imported later.
+        env = {} if child.env_file else variables.without_login(child)
+        if child.env_file and variables.come_too_late(child):
+            modules = [name for name in modules if name.startswith("otp.")]
     job = create_memory_file("otp-worker")
     with os.fdopen(job, "wb", closefd=False) as file:
-        confined = ConfinedJob(spawn, parent, sys.path, modules, merges_memory())
+        confined = ConfinedJob(spawn, parent, sys.path, modules, merges_memory(), env)
         file.write(msgspec.msgpack.encode(confined))
     os.lseek(job, 0, os.SEEK_SET)
     for fd in (job, *fds):
         os.set_inheritable(fd, True)
     command = python_command("otp.zygote.confined", *map(str, (job, *fds)))
-    os.execv(command[0], command)
+    os.execve(command[0], command, {**os.environ, **own_environ})
 
 
 # ---------------------------------------------------------------- classes and arguments of workers
@@ -333,7 +353,8 @@ def preload(pickled: bytes) -> int:
     main, before = sys.modules["__main__"], script.swap({})
     script.may_import = False
     try:
-        start, args, types = script.Unpickler(pickled).load()
+        with variables.note_reads():
+            start, args, types = script.Unpickler(pickled).load()
         if isinstance(start, str) and importer.parse(start)[0] not in sys.modules:
             return 0
         payload = _create_payload(start, args, types, number=next(_numbers))

@@ -1,21 +1,25 @@
-"""`python -m otp.zygote.confined`: runs a worker of another user in a new interpreter.
+"""`python -m otp.zygote.confined`: runs a worker in a new interpreter.
 
-See `child.execute_python`. The modules of the worker are imported before the user changes: that
-user may not be able to read them.
+That is a worker of another user, or one whose modules need its `env` at their import. See
+`child.execute_python`. The modules of the worker are imported before the user changes: that user
+may not be able to read them.
 """
 
 from __future__ import annotations
 
+import faulthandler
 import importlib
 import os
 import socket
 import sys
+from contextlib import suppress
 
 import msgspec
 
-from otp.core.system.linux import merge_memory
+from otp.core import importer
+from otp.core.system.linux import merge_memory, set_process_name
 from otp.worker import process_end
-from otp.zygote import child
+from otp.zygote import child, faults
 from otp.zygote.warm_up import warm_up
 
 
@@ -26,19 +30,28 @@ def main() -> None:
     number, *fds = map(int, sys.argv[1:])
     with os.fdopen(number, "rb") as file:
         job = msgspec.msgpack.decode(file.read(), type=child.ConfinedJob)
+    faulthandler.enable(child.STDERR)
+    set_process_name(job.spawn.path)
+    if job.spawn.captured:
+        sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
     if job.merge_memory:
         merge_memory()
     for fd in fds:
         os.set_inheritable(fd, False)
     control, mailroom = (socket.socket(fileno=fd) for fd in fds)
+    importer.restore_python_path()
     sys.path[:] = job.path
     warm_up()  # imports what a worker needs, since its user may not be able to read it
+    wakeup_fd = faults.install() if faults.ENABLED else None
+    os.environ.update(job.env)
+    importer.imports_children = True
     for name in ("fcntl", "mmap", *job.modules):  # the first two are for large messages
-        importlib.import_module(name)
+        with suppress(Exception, SystemExit):  # the worker raises it again, and tells the node
+            importlib.import_module(name)
     if job.modules:
         child.preload(job.spawn.child.payload)
     process_end.prepare()
-    child.run_and_exit(job.spawn, control, mailroom, parent=job.parent)
+    child.run_and_exit(job.spawn, control, mailroom, parent=job.parent, wakeup_fd=wakeup_fd)
 
 
 if __name__ == "__main__":

@@ -19,6 +19,7 @@ reports unread data as ECONNRESET.
 from __future__ import annotations
 
 import contextlib
+import faulthandler
 import gc
 import importlib
 import itertools
@@ -63,8 +64,8 @@ from otp.core.system.linux import (
     zygote_command,
 )
 from otp.core.transport import CONTROL_FRAME_BYTES_MAX, FrameSocket, ProtocolError, receive_fds
-from otp.zygote import isolation, libraries
-from otp.zygote.child import preload, run_forked
+from otp.zygote import isolation, libraries, variables
+from otp.zygote.child import STDERR, own_environ, preload, run_forked
 from otp.zygote.isolation import OuterPids
 from otp.zygote.warm_up import ZYGOTE_RUNS, warm_up
 
@@ -141,7 +142,7 @@ class Zygote:
         self._killed: set[int] = set()  # by the last call of `_kill_orphans`
         self._open_files = self._oom_score = 0
         self._excluded = set(filter(None, os.environ.pop(EXCLUDED_VARIABLE, "").split(",")))
-        self._own_environ = importer.restore_python_path()
+        own_environ.update(importer.restore_python_path())
         importer.imports_children = True
         self._wakeup_fd, self._signal_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         fds = [self._wakeup_fd, self._signal_fd, node.fileno(), self._reactor.fileno()]
@@ -150,6 +151,7 @@ class Zygote:
 
     def run(self) -> None:
         """Serves until the node exits."""
+        faulthandler.enable(STDERR)  # each fork inherits it, at no cost
         become_subreaper()
         if self._outer_pids is None:
             # A zygote that is stopped (SIGSTOP) must continue to clean up when its node exits. In
@@ -208,7 +210,7 @@ class Zygote:
 
     def _preload(self, modules: tuple[str, ...], path: tuple[str, ...]) -> None:
         sys.path[:] = path or sys.path
-        with libraries.prepare_imports():
+        with libraries.prepare_imports(), variables.note_reads():
             threaded = self._import(itertools.chain(modules, libraries.lazy_modules()))
         if threaded:
             self._restart_without(threaded)
@@ -239,7 +241,7 @@ class Zygote:
         self._send(PreloadFailed(module, "it starts threads when it is imported"))
         self._send(ZygoteRestarted())
         self._flush()
-        os.environ.update(self._own_environ)
+        os.environ.update(own_environ)
         os.environ[EXCLUDED_VARIABLE] = ",".join(sorted(self._excluded | {module}))
         self._node.sock.set_inheritable(True)
         if self._outer_pids is not None:

@@ -10,11 +10,11 @@ from tests.otp.zygote.idle_worker import IdleWorker, Libraries
 
 LIBRARIES = """
     abc array ast atexit builtins codecs collections contextlib copyreg ctypes datetime decimal dis
-    encodings enum errno functools gc genericpath heapq importlib inspect io itertools keyword
-    linecache marshal math msgspec numbers opcode operator os otp pickle platform posix posixpath
-    re reprlib resource runpy select selectors signal site sitecustomize socket stat struct sys
-    tests textwrap time token tokenize traceback types typing typing_extensions uuid warnings
-    weakref zipimport
+    encodings enum errno faulthandler functools gc genericpath heapq importlib inspect io itertools
+    keyword linecache marshal math msgspec numbers opcode operator os otp pickle platform
+    posix posixpath re reprlib resource runpy select selectors signal site sitecustomize socket stat
+    struct sys tests textwrap time token tokenize traceback types typing typing_extensions uuid
+    warnings weakref zipimport
 """
 """All public modules that an idle worker may have loaded, with any supported Python.
 
