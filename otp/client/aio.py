@@ -10,21 +10,22 @@ import asyncio
 import functools
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from otp.client.aio_tasks import AsyncTasks
 from otp.client.async_client import AsyncClient
 from otp.client.client import forked
-from otp.client.expect import EXPECT_SECONDS, Expected, Wanted
+from otp.client.expect import EXPECT_SECONDS, Expected, ExpectedNone, Wanted
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
 from otp.client.start import StartedNode, launch
-from otp.core.messages import NODE, Pid
+from otp.core.messages import NODE, Address, Pid
 from otp.core.reports import Report
 from otp.core.requests import ChildInfo, KeysOf, Lookup, Members, Nodes, WhichGroups, whereis
 from otp.spec.tree import Supervisor
 from otp.worker.registry import decode_entries
+from otp.worker.sys import GetState
 
 Ask = Callable[[str, Any], Awaitable[Any]]
 
@@ -150,9 +151,14 @@ class AsyncNode(AsyncNames):
     restart_child = _controls(Node.restart_child)
     delete_child = _controls(Node.delete_child)
     which_children = _controls(Node.which_children)
+    count_children = _controls(Node.count_children)
+    get_childspec = _controls(Node.get_childspec)
 
-    @asynccontextmanager
-    async def expect(
+    async def get_state(self, address: Address, *, timeout: float = 5.0) -> Any:
+        """Returns the state of a server, as its `inspect_state` shows it. See also `otp.sys`."""
+        return await self.call(address, GetState(), timeout=timeout)
+
+    def expect(
         self,
         kind: type[Reported],
         path: str | None = None,
@@ -160,18 +166,33 @@ class AsyncNode(AsyncNames):
         count: int = 1,
         never: Sequence[Wanted] = (),
         timeout: float = EXPECT_SECONDS,
-    ) -> AsyncIterator[Expected[Reported]]:
+    ) -> AbstractAsyncContextManager[Expected[Reported]]:
         """Waits for a report: `async with node.expect(...) as started:`. See `Node.expect`."""
-        expected = self._node.expect(kind, path, count=count, never=never, timeout=timeout)
-        await _in_thread(expected.begin)
+        return _expecting(
+            lambda: self._node.expect(kind, path, count=count, never=never, timeout=timeout),
+            timeout,
+        )
+
+    def expect_each(
+        self, *wanted: Wanted, never: Sequence[Wanted] = (), timeout: float = EXPECT_SECONDS
+    ) -> AbstractAsyncContextManager[Expected[Report]]:
+        """Waits for several reports: `async with node.expect_each(...):`. See `Node`."""
+        return _expecting(
+            lambda: self._node.expect_each(*wanted, never=never, timeout=timeout), timeout
+        )
+
+    @asynccontextmanager
+    async def expect_none(self, *never: Wanted, within: float = 0.0) -> AsyncIterator[ExpectedNone]:
+        """Raises Unexpected if such a report arrives. See `Node.expect_none`."""
+        expected = self._node.expect_none(*never)
         try:
+            await _in_thread(expected.begin)
             yield expected
-            deadline = time.monotonic() + timeout
-            while not await _in_thread(
-                lambda: expected.wait_until(min(deadline, time.monotonic() + CANCEL_SECONDS_MAX))
-            ):
-                if time.monotonic() >= deadline:
-                    raise expected.timed_out()
+            deadline = time.monotonic() + within
+            await _in_thread(expected.wait)
+            while (left := deadline - time.monotonic()) > 0:
+                await asyncio.sleep(min(left, CANCEL_SECONDS_MAX))
+                await _in_thread(expected.wait)
         finally:
             expected.close()
 
@@ -186,6 +207,10 @@ class AsyncNode(AsyncNames):
         await _in_thread(self._node.close)
         await self.client.wait_closed()
 
+    async def close(self) -> None:
+        """The same as `stop`, as for the node that `otp.start` returns."""
+        await self.stop()
+
     async def control(self, request: Callable[[], T]) -> T:
         """Runs a blocking request to the node in a thread, one request at a time."""
         self.client.check_loop()
@@ -199,6 +224,7 @@ for _name, _method in {
     "ref": AsyncClient.ref,
     "cast": AsyncClient.cast,
     "send": AsyncClient.send,
+    "lane": AsyncClient.lane,
     "start_task": AsyncTasks.start,
     "async_stream": AsyncTasks.stream,
 }.items():
@@ -224,6 +250,25 @@ async def start(tree: Supervisor, *, log: str = "none", **options: Any) -> Async
     finally:
         for node in nodes:
             await node.stop()
+
+
+@asynccontextmanager
+async def _expecting(
+    connect: Callable[[], Expected[Reported]], timeout: float
+) -> AsyncIterator[Expected[Reported]]:
+    """Receives reports from the start of the block, and waits for the missing ones at its end."""
+    expected = connect()
+    try:
+        await _in_thread(expected.begin)
+        yield expected
+        deadline = time.monotonic() + timeout
+        while not await _in_thread(
+            lambda: expected.wait_until(min(deadline, time.monotonic() + CANCEL_SECONDS_MAX))
+        ):
+            if time.monotonic() >= deadline:
+                raise expected.timed_out()
+    finally:
+        expected.close()
 
 
 async def _in_thread(work: Callable[[], T]) -> T:

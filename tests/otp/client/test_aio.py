@@ -64,6 +64,26 @@ def test_a_node_in_an_asyncio_program(home: Path) -> None:
     run(work)
 
 
+def test_it_has_all_methods_of_a_node(on_shared_node: Grow) -> None:
+    async def work() -> None:
+        async with on_running_node(on_shared_node) as node:
+            assert [one for one in dir(otp.Node) if one[0] != "_" and not hasattr(node, one)] == []
+            assert await node.get_state("counter") == node._node.get_state("counter")
+            assert (await node.count_children()).active == 1
+            assert (await node.get_childspec("/", "counter")).id == "counter"
+            async with node.expect_none(otp.ChildExited, within=0.01):
+                await node.call("counter", Add(1))
+            with pytest.raises(otp.Unexpected):
+                async with (
+                    node.expect_none(otp.ChildExited),
+                    node.expect_each(otp.ChildStarted, otp.ChildExited) as both,
+                ):
+                    await node.kill("counter")
+            assert [type(one) for one in both.reports] == [otp.ChildStarted, otp.ChildExited]
+
+    run(work)
+
+
 def test_concurrent_calls_get_their_own_replies(on_shared_node: Grow) -> None:
     async def work() -> None:
         async with on_running_node(on_shared_node) as node:
