@@ -149,7 +149,7 @@ INVALID_HEALTH = [
         with_health(ready="exit", liveness={"exec": ["true"]}),
         "root/a.liveness: with `ready: exit` the child must exit: use `timeout` of `ready`",
     ),
-    (server(ready="exit"), "root/a.ready: a GenServer runs until it is stopped"),
+    (server(ready="exit"), "root/a.ready: a server runs until it is stopped"),
     (Supervisor("root", [], autostart=False), "root.autostart: the root always starts"),
     (
         Supervisor("root", [ChildSpec("a", work, autostart=False)], strategy="simple_one_for_one"),
@@ -189,7 +189,10 @@ INVALID_HEALTH = [
     (server(pool={"sise": 2}), "root/a.pool.sise: 'sise' is not a key of `pool`; did you mean"),
     (server(pool={"size": 2, "queue_max": 0}), "root/a.pool.queue_max: 0 is not a whole number"),
     (server(pool={"size": 2}, replicas=2), "root/a.replicas: a pool has `size` instead"),
-    (with_health(pool={"size": 2}), "root/a.pool: only a GenServer can be the worker of a pool"),
+    (
+        with_health(pool={"size": 2}),
+        "root/a.pool: only an Actor or a GenServer can be the worker of a pool",
+    ),
     (with_health(replicas=0), "root/a.replicas: 0 is not a valid number of replicas: use 1 to"),
     (
         with_health(replicas=2, name="n"),
@@ -202,11 +205,11 @@ INVALID_HEALTH = [
     (server(ready={"call": Server}), "is not an otp.Request"),
     (
         Supervisor("root", [ChildSpec("a", work, heartbeat=1)]),
-        "only a GenServer answers heartbeats",
+        "only an Actor or a GenServer answers heartbeats",
     ),
     (
         Supervisor("root", [ChildSpec("a", work, ready={"call": Healthy})]),
-        "only a GenServer answers calls",
+        "only an Actor or a GenServer answers calls",
     ),
 ]
 

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import sys
 import types
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from otp.core import pickling
-from otp.core.errors import SpecError
+from otp.core.errors import SpecError, StartError
 from otp.core.requests import StartChild
 from otp.core.tree import Backoff, HealthConfig, WireChild, WireProbe, WireSupervisor
 from otp.spec import encode
+from otp.spec.loader import load
 from otp.spec.tree import ChildSpec, Supervisor, TopologySpec
 from otp.worker.gen_server import GenServer
 
@@ -162,3 +164,23 @@ def test_health_checks_backoff_and_give_up_are_encoded() -> None:
     )
     assert tree.backoff == Backoff(initial=0.5, factor=2.0, max=30.0, jitter=0.0, stable_after=60.0)
     assert (tree.give_up, tree.essential) == (60.0, True)
+
+
+def test_args_that_are_too_large_are_refused_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(encode, "CONTROL_FRAME_BYTES_MAX", 1000)
+    with pytest.raises(StartError, match=r"big did not start: its `args` .* pass its path"):
+        encode.child(ChildSpec("big", Server, args={"start": bytes(1000)}))
+
+
+def test_a_file_may_name_an_actor_and_its_methods(tmp_path: Path) -> None:
+    (file := tmp_path / "tree.yaml").write_text("""
+id: root
+children:
+  - id: shop
+    start: "tests.otp.actor.actors:Shop"
+    ready: {call: notes}
+    pool: {size: 2, hash_by: customer}
+""")
+    (shop,) = encode.tree(load(file)).children
+    assert isinstance(shop, WireChild) and shop.kind == "server"
+    assert shop.health and shop.health.ready and b"notes" in shop.health.ready.request
