@@ -12,7 +12,6 @@ import importlib
 import os
 import socket
 import sys
-from contextlib import suppress
 
 import msgspec
 
@@ -46,8 +45,10 @@ def main() -> None:
     os.environ.update(job.env)
     importer.imports_children = True
     for name in ("fcntl", "mmap", *job.modules):  # the first two are for large messages
-        with suppress(Exception, SystemExit):  # the worker raises it again, and tells the node
+        try:
             importlib.import_module(name)
+        except (Exception, SystemExit) as error:  # the worker raises it again, and tells the node
+            print(f"{job.spawn.path}: importing {name} failed: {error!r}", file=sys.stderr)
     if job.modules:
         child.preload(job.spawn.child.payload)
     process_end.prepare()
