@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterator
 from typing import (
+    TYPE_CHECKING,
     Annotated,
     Any,
     Concatenate,
+    Generic,
     ParamSpec,
     Protocol,
     TypeAlias,
@@ -24,9 +26,9 @@ from otp.worker.methods import TIMEOUT
 A = TypeVar("A")
 P = ParamSpec("P")
 R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
 Own_co = TypeVar("Own_co", covariant=True)
 Waited_co = TypeVar("Waited_co", covariant=True)
-Awaited_co = TypeVar("Awaited_co", covariant=True)
 
 Ref: TypeAlias = Annotated[A, "a handle whose methods block"]
 """`otp.Ref[Model]` is the type of a handle whose methods block."""
@@ -38,47 +40,87 @@ _Items: TypeAlias = Generator[R, None, None]
 _AsyncItems: TypeAlias = AsyncGenerator[R, None]
 
 
-class Blocking(Protocol[P, Own_co, Waited_co]):
-    """A method of an actor itself, or of a handle that blocks."""
-
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Own_co: ...
-    def wait(self, *args: P.args, **kwargs: P.kwargs) -> Waited_co: ...
-    def cast(self, *args: P.args, **kwargs: P.kwargs) -> None: ...
+class _Unknown:
+    """No method returns this. Its overloads catch Any, which would match those of coroutines."""
 
 
-class Awaited(Protocol[P, Awaited_co]):
-    """A method of a handle for asyncio."""
+class BlockingStream(Protocol[P, Own_co, Waited_co]):
+    """A generator of an actor itself, or of a handle that blocks."""
 
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Awaited_co: ...
-    async def cast(self, *args: P.args, **kwargs: P.kwargs) -> None: ...
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Own_co: ...
+    def wait(self, /, *args: P.args, **kwargs: P.kwargs) -> Waited_co: ...
 
 
-class Declared(Protocol[P, Own_co, Waited_co, Awaited_co]):
-    """A marked method, with the results of a plain call, of `wait`, and of an awaited handle."""
+class Blocking(BlockingStream[P, Own_co, Waited_co], Protocol):
+    """Any other method of an actor itself, or of a handle that blocks."""
 
-    @overload
-    def __get__(self, instance: None, owner: Any, /) -> Awaited[P, Awaited_co]: ...
-    @overload
-    def __get__(self, instance: object, owner: Any, /) -> Blocking[P, Own_co, Waited_co]: ...
+    def cast(self, /, *args: P.args, **kwargs: P.kwargs) -> None: ...
+
+
+class Awaited(Protocol[P, R_co]):
+    """A method of a handle for asyncio, unless it is a generator."""
+
+    async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+    async def cast(self, /, *args: P.args, **kwargs: P.kwargs) -> None: ...
+
+
+class Declared(Generic[P, R_co]):
+    """A marked method, with its parameters and its own result.
+
+    `__get__` tells the kinds of methods apart. With overloads of the decorator, mypy would check
+    nothing if the result is Any, and would take a type variable for a coroutine.
+    """
+
+    if TYPE_CHECKING:
+        # On the class: a handle for asyncio.
+        @overload
+        def __get__(self: Declared[P, _Unknown], on: None, cls: Any, /) -> Awaited[P, Any]: ...
+        @overload
+        def __get__(self: Declared[P, _Coroutine[R]], on: None, cls: Any, /) -> Awaited[P, R]: ...
+        @overload
+        def __get__(
+            self: Declared[P, AsyncIterator[R]], on: None, cls: Any, /
+        ) -> Callable[P, _AsyncItems[R]]: ...
+        @overload
+        def __get__(
+            self: Declared[P, Iterator[R]], on: None, cls: Any, /
+        ) -> Callable[P, _AsyncItems[R]]: ...
+        @overload
+        def __get__(self, on: None, cls: Any, /) -> Awaited[P, R_co]: ...
+
+        # On an instance: the actor itself, or a handle that blocks.
+        @overload
+        def __get__(
+            self: Declared[P, _Unknown], on: object, cls: Any, /
+        ) -> Blocking[P, Any, Any]: ...
+        @overload
+        def __get__(
+            self: Declared[P, _Coroutine[R]], on: object, cls: Any, /
+        ) -> Blocking[P, _Coroutine[R], R]: ...
+        @overload
+        def __get__(
+            self: Declared[P, AsyncIterator[R]], on: object, cls: Any, /
+        ) -> BlockingStream[P, _AsyncItems[R], _Items[R]]: ...
+        @overload
+        def __get__(
+            self: Declared[P, Iterator[R]], on: object, cls: Any, /
+        ) -> BlockingStream[P, _Items[R], _Items[R]]: ...
+        @overload
+        def __get__(self, on: object, cls: Any, /) -> Blocking[P, R_co, R_co]: ...
+        def __get__(self, on: object, cls: Any, /) -> Any: ...
+
+
+class _WithKeywords(Protocol[P, R_co]):
+    """A method with `**kwargs`. mypy accepts it only if `self` keeps its name."""
+
+    def __call__(_, self: Any, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
 
 
 class _Decorator(Protocol):
     @overload
-    def __call__(
-        self, function: Callable[Concatenate[Any, P], _Coroutine[R]], /
-    ) -> Declared[P, _Coroutine[R], R, _Coroutine[R]]: ...
+    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> Declared[P, R]: ...
     @overload
-    def __call__(  # type: ignore[overload-overlap]
-        self, function: Callable[Concatenate[Any, P], AsyncIterator[R]], /
-    ) -> Declared[P, _AsyncItems[R], _Items[R], _AsyncItems[R]]: ...
-    @overload
-    def __call__(  # type: ignore[overload-overlap]
-        self, function: Callable[Concatenate[Any, P], Iterator[R]], /
-    ) -> Declared[P, _Items[R], _Items[R], _AsyncItems[R]]: ...
-    @overload
-    def __call__(
-        self, function: Callable[Concatenate[Any, P], R], /
-    ) -> Declared[P, R, R, _Coroutine[R]]: ...
+    def __call__(self, function: _WithKeywords[P, R], /) -> Declared[P, R]: ...
     @overload
     def __call__(self, *, timeout: float | None = None) -> _Decorator: ...
 
