@@ -40,6 +40,8 @@ from otp.worker.methods import END, Stream
 
 _SYSTEM = {str(cls.__struct_config__.tag): cls for cls in SYSTEM_REQUESTS}
 """Requests that every server answers, by the name that `type` gives."""
+_TYPE_ARGUMENT = "otp.type"
+"""The key of a method's argument with the name "type", since that key has the method's name."""
 _TYPE = re.compile(r"[^\W\d][\w.]*")
 
 
@@ -52,15 +54,17 @@ def parse_request(words: Sequence[str]) -> Any:
     first, *rest = words
     value = _json(first) if not rest else first
     if value is not first:
-        return _struct(value) if isinstance(value, dict) and "type" in value else value
+        if isinstance(value, dict) and "type" in value:
+            return _struct(value.pop("type"), value)
+        return value
     if not _TYPE.fullmatch(first):
         raise ValueError(f"{shown(first)} is neither JSON nor a request such as: Add n=5")
-    return _struct({"type": first, **dict(map(_field, rest))})
+    return _struct(first, dict(map(_field, rest)))
 
 
 def _field(word: str) -> tuple[str, Any]:
     name, equals, text = word.partition("=")
-    if not equals or not name.isidentifier() or name == "type":
+    if not equals or not name.isidentifier():
         raise ValueError(f"{shown(word)} is not of the form field=value")
     return name, _json(text)
 
@@ -73,9 +77,8 @@ def _json(text: str) -> Any:
         return text
 
 
-def _struct(fields: dict[str, Any]) -> Any:
+def _struct(tag: Any, fields: dict[str, Any]) -> Any:
     """Builds a request of a new class with this tag; the receiver decodes it as its own class."""
-    tag = fields.pop("type")
     if not isinstance(tag, str):
         raise ValueError(f"`type` is {shown(tag)}; it must be the name of a request")
     for name in fields:
@@ -84,7 +87,12 @@ def _struct(fields: dict[str, Any]) -> Any:
     if tag not in _SYSTEM:
         name = tag if tag.isidentifier() else "Request"
         request_class: Any = msgspec.defstruct(
-            name, [(field, Any) for field in fields], bases=(Request,), tag=tag, frozen=True
+            name,
+            [(field, Any) for field in fields],
+            bases=(Request,),
+            tag=tag,
+            frozen=True,
+            rename={"type": _TYPE_ARGUMENT},
         )
         return request_class(**fields)
     system_class = _SYSTEM[tag]

@@ -1,7 +1,9 @@
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +16,12 @@ import otp
 from otp.cli.call import parse_request
 from otp.core.codec import describe, dump
 from otp.core.frames import MSGPACK, SYSTEM
-from otp.testing import eventually
+from otp.testing import Start, eventually
 from otp.worker import sys as otp_sys
+from tests.gate import Gate
 from tests.otp import programs
+from tests.otp.actor.actors import Shop
+from tests.otp.actor.far_workers import Branch
 from tests.otp.counters import Counter
 from tests.otp.programs import Command, is_one_line
 from tests.shared_node import Grow
@@ -64,7 +69,7 @@ WITHOUT_ANSWER = [
     ("w Add n=-1", 1, "otp call: call w: ValueError: it only counts up"),
     ("wx Add n=1", 1, "no process 'wx'"),
     ("w@there Add n=1", 1, "node there is not connected; the request was not sent"),
-    ("program Add n=1", 1, "program is not a GenServer; see `otp ps`"),
+    ("program Add n=1", 1, "program is not a server; see `otp ps`"),
     ("w Add n=1 --timeout soon", 2, "'soon' is not a duration"),
 ]
 
@@ -72,6 +77,121 @@ WITHOUT_ANSWER = [
 def test_calls_without_a_reply(node: otp.Node, otp_main: Command) -> None:
     for arguments, code, message in WITHOUT_ANSWER:
         is_one_line(otp_main("call", *arguments.split()), code, message)
+
+
+# ---------------------------------------------------------------- methods of an actor
+
+
+@pytest.fixture
+def shop(home: None, on_shared_node: Grow) -> otp.Ref[Shop]:
+    node = on_shared_node(otp.Supervisor("root", children=[otp.ChildSpec("shop", Shop)]))
+    return node.ref(Shop, "shop", timeout=60)
+
+
+def test_a_method_gets_its_arguments_as_their_annotations_say(
+    shop: otp.Ref[Shop], otp_main: Command
+) -> None:
+    for arguments, printed in [
+        ("double n=21", "42"),
+        ("echo value=hi", '"hi"'),
+        ('price order={"cents":7} at=2027-01-01T00:30:00Z', '{"cents":7}'),
+        ("send type=t call=2", "\"('t', (), 2.0, {})\""),
+        ("note value=1", "null"),
+        ("count end=3", "0\n1\n2"),
+    ]:
+        done = otp_main("call", "shop", *arguments.split())
+        assert (done.returncode, done.stdout, done.stderr) == (0, f"{printed}\n", "")
+
+
+def test_wrong_calls_of_a_method(shop: otp.Ref[Shop], otp_main: Command) -> None:
+    pid = shop.pid()
+    for arguments, message in [
+        ("triple n=1", "it has no method 'triple'; its methods are ask, ask_in_thread, cached,"),
+        ("on_stop", "it has no method 'on_stop'"),
+        ("double", "double takes n; it got none"),
+        ("double m=1", "double takes n; it got m"),
+        ("double n=1 type=t", "double takes n; it got n, type"),
+        ("double n=x", "n of double: Expected `int`, got `str`"),
+        ("fail key=a", "otp call: call shop: NoEntry: no entry a"),
+    ]:
+        is_one_line(otp_main("call", "shop", *arguments.split()), 1, message)
+    assert shop.pid() == pid
+
+
+def test_an_exception_in_a_stream_follows_its_items(shop: otp.Ref[Shop], otp_main: Command) -> None:
+    done = otp_main("call", "shop", "count", "end=1", "fails=true")
+    assert (done.returncode, done.stdout) == (1, "0\n")
+    assert done.stderr == "otp call: call shop: NoEntry: no entry item\n"
+
+
+HIDDEN = """\
+from dataclasses import dataclass
+
+import otp
+
+
+@dataclass
+class Item:
+    cents: int
+
+
+class SoldOut(LookupError):
+    pass
+
+
+class Stock(otp.Actor):
+    def declared(self) -> Item:
+        return Item(1)
+
+    def undeclared(self):
+        return Item(2)
+
+    def items(self):
+        yield Item(3)
+        raise SoldOut("no more")
+"""
+
+
+def test_results_of_classes_that_the_command_cannot_import(
+    home: None, otp_start: Start, otp_main: Command, tmp_path: Path
+) -> None:
+    (folder := tmp_path / "elsewhere").mkdir()
+    programs.write(folder, hidden_py=HIDDEN)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(folder)
+        otp_start(otp.Supervisor("root", children=[otp.ChildSpec("stock", "hidden:Stock")]))
+    sys.modules.pop("hidden", None)
+    assert otp_main("call", "stock", "declared").stdout == '{"cents":1}\n'
+    assert otp_main("call", "stock", "undeclared").stdout == '{"cents":2}\n'
+    done = otp_main("call", "stock", "items")
+    assert (done.returncode, done.stdout) == (1, '{"cents":3}\n')
+    assert done.stderr == "otp call: SoldOut: no more\n"
+    assert "hidden" not in sys.modules
+
+
+@pytest.mark.parametrize(("ending", "code"), [("closed pipe", 1), ("Ctrl-C", 130)])
+def test_items_are_printed_as_they_come_and_leaving_closes_the_generator(
+    home: None, on_shared_node: Grow, gate: Gate, ending: str, code: int
+) -> None:
+    node = on_shared_node(otp.Supervisor("root", children=[otp.ChildSpec("shop", Branch)]))
+    argument = f"gate={msgspec.json.encode(gate).decode()}"
+    with subprocess.Popen(
+        programs.otp_command("call", "shop", "ticks", argument, "--timeout", "60"),
+        env=programs.environ(PYTHONUNBUFFERED=""),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as command:
+        assert command.stdout is not None and command.stderr is not None
+        assert command.stdout.readline() == '"first"\n'
+        gate.arrived()
+        if ending == "Ctrl-C":
+            command.send_signal(signal.SIGINT)
+        else:
+            command.stdout.close()
+            gate.open()
+        assert (command.wait(programs.SECONDS_MAX), command.stderr.read()) == (code, "")
+    eventually(lambda: node.ref(Branch, "shop", timeout=30).notes() == ["closed"])
 
 
 # ---------------------------------------------------------------- otp shell
@@ -134,6 +254,7 @@ def test_an_error_at_a_plain_prompt_is_told_without_what_is_not_installed(
         ),
         (["otp.WhichChildren"], {"type": "otp.WhichChildren"}),
         (["Put", "equation=a=b"], {"type": "Put", "equation": "a=b"}),
+        (["send", "type=5"], {"type": "send", "otp.type": 5}),
     ],
 )
 def test_it_is_sent_as_the_tagged_struct_that_a_program_would_send(
@@ -164,7 +285,7 @@ def test_json_without_a_type_is_sent_as_it_is(word: str) -> None:
         (["Add", "n"], "'n' is not of the form field=value"),
         (["Add", "=5"], "'=5' is not of the form"),
         (["Add", "a b=5"], "'a b=5' is not of the form"),
-        (["Add", "type=5"], "'type=5' is not of the form"),
+        (["otp.sys.Trace", "type=5"], "Trace has no field 'type'"),
         (["otp.sys.Trace", "n=5"], "Trace has no field 'n'; it has messages, to"),
         (["otp.sys.Trace", "messages=x"], "Trace: Expected `int`, got `str`"),
         (["otp.sys.ReplaceState"], "ReplaceState: .*missing required field `state`"),
