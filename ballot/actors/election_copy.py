@@ -51,29 +51,19 @@ WRITER_SECONDS_MAX = 1.5
 attempt, which would only see that there is no reply."""
 
 
+OutsideEffect = (
+    r.GetRecord | r.RegisterIncarnation | r.ReadJournal | r.SwapRecord | r.Watch | r.StartCopies
+)
+
+
 class Outside(Protocol):
     """Everything around a copy that is not its own state."""
 
     def send_to_copies(self, to: tuple[str, ...], message: AnyCopyMessage) -> None:
         """Sends a message to the copies on these nodes."""
 
-    def get_record(self) -> None:
-        """Requests the record. The answer is `RecordRead`."""
-
-    def register_copy(self, expected: int) -> None:
-        """Requests an incarnation. The answer is `Registered`."""
-
-    def read_journal(self, join: Join) -> None:
-        """Asks the journal of this node for the log. The answer is an `Adopt`."""
-
-    def swap_record(self, expected: Record, record: Record) -> None:
-        """Requests a compare-and-swap of the record. The answer is `RecordRead`."""
-
-    def watch(self, node: str) -> None:
-        """Monitors the copy on a node instead of the one before. Its exit is a `CopyDown`."""
-
-    def start_copies(self, nodes: tuple[str, ...]) -> None:
-        """Asks nodes to start a copy of this election."""
+    def perform(self, effect: OutsideEffect) -> None:
+        """Starts what an effect asks for. Its answer, if it has one, is a later input."""
 
     def pass_on(self, sender: Any, node: str) -> None:
         """Forwards a call to the copy on another node."""
@@ -271,6 +261,11 @@ class ElectionCopy:
         room = len(self._readers) < READERS_MAX
         return follows and room and request.seen <= self.visible
 
+    def _leave_readers_to_writer(self) -> None:
+        while self._readers:
+            request, sender, _ = self._readers.popleft()
+            self.commands.handle(request, sender, self._outside.clock_ms())
+
     def _count(self, sender: Caller) -> None:
         assert isinstance(self.machine, WriterMachine), "only the writer confirms reads"
         self._outside.count(sender, self.machine.followers.most_complete())
@@ -328,18 +323,6 @@ class ElectionCopy:
                 self._latency.committed(upto, now)
             case r.ReadConfirmed(read):
                 self.commands.read_confirmed(read)
-            case r.GetRecord():
-                self._outside.get_record()
-            case r.RegisterIncarnation(expected):
-                self._outside.register_copy(expected)
-            case r.ReadJournal(join):
-                self._outside.read_journal(join)
-            case r.SwapRecord(expected, record):
-                self._outside.swap_record(expected, record)
-            case r.Watch(node):
-                self._outside.watch(node)
-            case r.StartCopies(nodes):
-                self._outside.start_copies(nodes)
             case r.TakeOverNow():
                 self._take_over(effect)
             case r.Serving():
@@ -365,12 +348,12 @@ class ElectionCopy:
             case r.Alarm(text):
                 self.commands.stop(text)
                 raise CopiesDiffer(f"inconsistent logs: {text}")
+            case _:
+                self._outside.perform(effect)
 
     def _take_over(self, effect: r.TakeOverNow) -> None:
         """Becomes the writer in place."""
-        while self._readers:
-            request, sender, _ = self._readers.popleft()
-            self.commands.handle(request, sender, self._outside.clock_ms())
+        self._leave_readers_to_writer()
         self.machine = WriterMachine(
             key=self.key,
             node=self.node,
@@ -444,9 +427,7 @@ class ElectionCopy:
         """
         self._outdated = True
         self._outside.log(f"{reason}. Until then this copy only keeps the log")
-        while self._readers:
-            request, sender, _ = self._readers.popleft()
-            self.commands.handle(request, sender, self._outside.clock_ms())
+        self._leave_readers_to_writer()
 
     def _fold(self, now: float) -> None:
         """Folds committed entries, so that a take-over need not replay the log."""

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, TypeVar
 
 import otp
 from ballot.actors.connections import Connections
@@ -20,6 +20,7 @@ from ballot.actors.election_copy import (
     CopyReplaced,
     CopyStopped,
     ElectionCopy,
+    OutsideEffect,
     adopt_from_journal,
 )
 from ballot.actors.ledger import UnknownEvent, decode_events
@@ -45,7 +46,7 @@ from ballot.election.messages import (
 )
 from ballot.replication import events as r
 from ballot.replication.local_copy import LogReader, chunk
-from ballot.replication.messages import AnyCopyMessage, Join, Record
+from ballot.replication.messages import AnyCopyMessage, Join
 from ballot.requests import (
     COORDINATION,
     COPIES,
@@ -75,6 +76,7 @@ from ballot.requests import (
 
 installed()  # in the fork server, so that a new copy need not search for plug-ins
 
+T = TypeVar("T")
 _LOG_IS_PUBLIC: Final[dict[type, bool]] = {
     ElectionOpened: False,
     ElectionClosed: True,
@@ -202,7 +204,7 @@ class Copy(otp.GenServer):
             case _ShowMetrics():
                 self._show_metrics()
             case CheckRecord():
-                self.get_record()
+                self.perform(r.GetRecord())
             case ReplaceCopies(members, version):
                 self.copy.take(r.ChangeMembers(members, version))
             case MoveWriter(node):
@@ -232,10 +234,10 @@ class Copy(otp.GenServer):
 
     # ------------------------------------------------------------ the end
 
-    def _guard(self, action: Any) -> None:
+    def _guard(self, action: Callable[[], T]) -> T:
         """Runs a part of the copy, and exits in order if the copy cannot go on."""
         try:
-            action()
+            return action()
         except CopyStopped as stopped:
             raise otp.Stop(f"stopped: {stopped}") from None
         except CopyDismissed:
@@ -299,62 +301,54 @@ class Copy(otp.GenServer):
     def _log(self, after: int) -> LogPart:
         if not self.store.state().voter:
             return LogPart((), False)
-        part = LogPart((), False)
-
-        def read() -> None:
-            nonlocal part
-            part = self.public_log.part(after, self.copy.visible)
-
-        self._guard(read)
-        return part
+        return self._guard(partial(self.public_log.part, after, self.copy.visible))
 
     # ------------------------------------------------------------ for ElectionCopy: see `Outside`
 
     def send_to_copies(self, to: tuple[str, ...], message: AnyCopyMessage) -> None:
         self._connections.send(to, message)
 
-    def get_record(self) -> None:
-        self._ask_records(ReadRecord(self.key), self._record_read)
-
-    def register_copy(self, expected: int) -> None:
-        request = RegisterCopy(self.key, self.node, expected)
-        self._ask_records(request, partial(self._registered, expected))
-
-    def read_journal(self, join: Join) -> None:
-        self.send_request(
-            JOURNAL, GetJournalPart(self.key, join.after), partial(self._journal_read, join)
-        )
+    def perform(self, effect: OutsideEffect) -> None:
+        match effect:
+            case r.GetRecord():
+                self._ask_records(ReadRecord(self.key), r.RecordRead)
+            case r.RegisterIncarnation(before):
+                register = RegisterCopy(self.key, self.node, before)
+                self._ask_records(register, lambda answer: r.Registered(before, *answer))
+            case r.SwapRecord(expected, record):
+                # Replaced or not, the state machine needs only the current record.
+                swap = CasRecord(self.key, expected, record)
+                self._ask_records(swap, lambda answer: r.RecordRead(answer[1]))
+            case r.ReadJournal(join):
+                then = partial(self._journal_read, join)
+                self.send_request(JOURNAL, GetJournalPart(self.key, join.after), then)
+            case r.Watch(node):
+                if self._watched is not None:
+                    self.demonitor(self._watched)
+                self._watched, self._watched_node = self.monitor(copy_address(self.key, node)), node
+            case r.StartCopies(nodes):
+                for node in nodes:
+                    self.cast(f"{MANAGER}@{node}", StartCopy(self.key))
 
     def _journal_read(self, join: Join, part: JournalPart, error: Exception | None) -> None:
         if error is None:
             self.copy.take(adopt_from_journal(join, part))
 
-    def swap_record(self, expected: Record, record: Record) -> None:
-        self._ask_records(CasRecord(self.key, expected, record), self._swapped)
-
-    def _ask_records(self, request: Any, then: Callable[[Any, Exception | None], None]) -> None:
+    def _ask_records(self, request: otp.Request[T], as_input: Callable[[T], r.WriterInput]) -> None:
         """Sends a request to the record store, unless an equal one still waits for its answer.
 
         The state machine repeats its requests. If the store got them all, it would become slower
         the longer its queue is, and answer only requests that have timed out.
         """
 
-        def answered(answer: Any, error: Exception | None) -> None:
+        def answered(answer: T, error: Exception | None) -> None:
             self._asked.remove(request)
-            then(answer, error)
+            if error is None:
+                self.copy.take(as_input(answer))
 
         if request not in self._asked:
             self._asked.append(request)
             self.send_request(COORDINATION, request, answered, timeout=RECORD_SECONDS_MAX)
-
-    def watch(self, node: str) -> None:
-        if self._watched is not None:
-            self.demonitor(self._watched)
-        self._watched, self._watched_node = self.monitor(copy_address(self.key, node)), node
-
-    def start_copies(self, nodes: tuple[str, ...]) -> None:
-        for node in nodes:
-            self.cast(f"{MANAGER}@{node}", StartCopy(self.key))
 
     def pass_on(self, sender: otp.From[Any], node: str) -> None:
         sender.pass_on(copy_address(self.key, node))
@@ -367,18 +361,3 @@ class Copy(otp.GenServer):
 
     def clock_ms(self) -> int:
         return time.time_ns() // 1_000_000
-
-    def _record_read(self, record: Record | None, error: Exception | None) -> None:
-        if error is None:
-            self.copy.take(r.RecordRead(record))
-
-    def _registered(
-        self, expected: int, answer: tuple[bool, Record | None], error: Exception | None
-    ) -> None:
-        if error is None:
-            self.copy.take(r.Registered(expected, *answer))
-
-    def _swapped(self, answer: tuple[bool, Record | None], error: Exception | None) -> None:
-        # Replaced or not, the state machine needs only the current record.
-        if error is None:
-            self.copy.take(r.RecordRead(answer[1]))

@@ -21,6 +21,7 @@ from ballot.actors.election_copy import (
     CopyReplaced,
     CopyStopped,
     ElectionCopy,
+    OutsideEffect,
     adopt_from_journal,
 )
 from ballot.authorization import Officers
@@ -31,13 +32,19 @@ from ballot.election.messages import Command, Recorded, Refused
 from ballot.replication.events import (
     ChangeMembers,
     CopyDown,
+    GetRecord,
     HandOverTo,
+    ReadJournal,
     RecordRead,
     Registered,
+    RegisterIncarnation,
     Save,
+    StartCopies,
+    SwapRecord,
     Tick,
+    Watch,
 )
-from ballot.replication.messages import AnyCopyMessage, Entry, EntryId, Join, Record
+from ballot.replication.messages import AnyCopyMessage, Entry, EntryId, Record
 from ballot.requests import (
     ClientRequest,
     CommandBatch,
@@ -192,27 +199,24 @@ class Host:
         for node in to:
             self.world.send(self.node, node, message)
 
-    def get_record(self) -> None:
-        self.world.read_record(self)
-
-    def register_copy(self, expected: int) -> None:
-        self.world.register(self, expected)
-
-    def read_journal(self, join: Join) -> None:
-        most = self.world.rng.choice((1, 3, 1024))
-        part = journal_part(self.world.journals.get(self.node, []), join.after, most)
-        self.world.after(0.01, partial(self.arrive, adopt_from_journal(join, part)))
-
-    def swap_record(self, expected: Record, record: Record) -> None:
-        self.world.between_effects()
-        self.world.swap(self, expected, record)
-
-    def watch(self, node: str) -> None:
-        self.world.watch(self, node)
-
-    def start_copies(self, nodes: tuple[str, ...]) -> None:
-        for node in nodes:
-            self.world.after(0.01, partial(self.world.start_missing, node))
+    def perform(self, effect: OutsideEffect) -> None:
+        match effect:
+            case GetRecord():
+                self.world.read_record(self)
+            case RegisterIncarnation(before):
+                self.world.register(self, before)
+            case ReadJournal(join):
+                most = self.world.rng.choice((1, 3, 1024))
+                part = journal_part(self.world.journals.get(self.node, []), join.after, most)
+                self.world.after(0.01, partial(self.arrive, adopt_from_journal(join, part)))
+            case SwapRecord(expected, record):
+                self.world.between_effects()
+                self.world.swap(self, expected, record)
+            case Watch(node):
+                self.world.watch(self, node)
+            case StartCopies(nodes):
+                for node in nodes:
+                    self.world.after(0.01, partial(self.world.start_missing, node))
 
     def count(self, sender: Any, node: str) -> None:
         raise AssertionError("no client asks for a result")

@@ -21,6 +21,7 @@ from ballot.election.messages import (
 )
 from ballot.election.state import Election
 from ballot.replication import messages
+from ballot.replication.events import GetRecord
 from ballot.replication.local_copy import CopyState
 from ballot.replication.messages import START, Entry, entry_after
 from tests.ballot.samples import AT, accept, cast, command, definition
@@ -141,9 +142,9 @@ class Asking(Copy):
 
 def test_a_slow_record_store_gets_each_request_once() -> None:
     copy = Asking()
-    copy.get_record()
-    copy.get_record()
+    copy.perform(GetRecord())
+    copy.perform(GetRecord())
     assert len(copy.sent) == 1
     copy.sent[0](None, otp.Disconnected(what="call", to="coordination"))
-    copy.get_record()
+    copy.perform(GetRecord())
     assert len(copy.sent) == 2
