@@ -237,7 +237,7 @@ class ElectionCopy:
 
     # ------------------------------------------------------------ inputs
 
-    def take(self, item: r.FollowerInput | r.WriterInput) -> None:
+    def take(self, item: r.WriterInput) -> None:
         """Adds an input for the next `step`."""
         if isinstance(item, r.HandOverTo):
             if isinstance(self.machine, WriterMachine):

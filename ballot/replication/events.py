@@ -81,17 +81,7 @@ class HandOverTo(msgspec.Struct, frozen=True):
 FollowerInput = (
     Tick | RecordRead | Registered | CopyDown | ChangeMembers | HandOverTo | AnyCopyMessage
 )
-WriterInput = (
-    Tick
-    | RecordRead
-    | Registered
-    | CopyDown
-    | Propose
-    | ConfirmRead
-    | ChangeMembers
-    | HandOverTo
-    | AnyCopyMessage
-)
+WriterInput = FollowerInput | Propose | ConfirmRead
 
 # --- effects -----------------------------------------------------------------------------------
 

@@ -151,8 +151,7 @@ class FollowerMachine:
                 self._take_over(message)
             case Leave() if message.epoch >= self.copy.promised:
                 if message.incarnation == self.copy.incarnation:
-                    self.stopped = True
-                    self._last_effects.append(Dismissed())
+                    self._stop(Dismissed())
 
     def _effects(self) -> list[Effect]:
         save = self.copy.save()
@@ -168,6 +167,14 @@ class FollowerMachine:
 
     def _reply(self, to: str, message: AnyCopyMessage) -> None:
         self._replies[to, message.epoch, type(message)] = Send((to,), message)
+
+    def _header(self, to: AnyCopyMessage) -> tuple[str, int, str, int]:
+        """Returns the fields of a `FollowerMessage` that answers this message."""
+        return self.key, to.epoch, self.node, self.copy.incarnation
+
+    def _stop(self, effect: Effect) -> None:
+        self.stopped = True
+        self._last_effects.append(effect)
 
     def _take_over(self, message: HandOver) -> None:
         """Becomes the writer, unless this copy has changed since the writer's last entry."""
@@ -206,14 +213,10 @@ class FollowerMachine:
             self._matched = 0
 
     def _refuse(self, message: AnyCopyMessage) -> None:
-        refuse = Refuse(
-            self.key, message.epoch, self.node, self.copy.incarnation, self.copy.promised
-        )
-        self._reply(message.node, refuse)
+        self._reply(message.node, Refuse(*self._header(message), self.copy.promised))
 
     def _reply_no_copy(self, message: AnyCopyMessage) -> None:
-        incarnation = self.copy.incarnation
-        self._reply(message.node, NoCopy(self.key, message.epoch, self.node, incarnation))
+        self._reply(message.node, NoCopy(*self._header(message)))
 
     def _prepare(self, message: Prepare, now: float) -> None:
         if self._accepts(message, now):
@@ -223,18 +226,14 @@ class FollowerMachine:
         """Sends a part of the log to a new writer, since this copy has the best one."""
         if not self._accepts(message, now):
             return
-        incarnation = self.copy.incarnation
-        if message.incarnation != incarnation:
+        if message.incarnation != self.copy.incarnation:
             self._reply_no_copy(message)
             return
         prev, last = message.after, self.copy.last
         known = self.copy.entry_id(prev.position) == prev
         entries = chunk(self.copy.entry, prev.position, last.position) if known else ()
         end = known and prev.position + len(entries) == last.position
-        self._reply(
-            message.node,
-            FetchChunk(self.key, message.epoch, self.node, incarnation, prev, known, entries, end),
-        )
+        self._reply(message.node, FetchChunk(*self._header(message), prev, known, entries, end))
 
     # --- replication ---------------------------------------------------------------------------
 
@@ -242,9 +241,7 @@ class FollowerMachine:
         if not self._accepts(message, now):
             return
         if not self.copy.contains(message.prev):
-            after = self._agreed(message)
-            gap = Gap(self.key, message.epoch, self.node, self.copy.incarnation, after)
-            self._reply(message.node, gap)
+            self._reply(message.node, Gap(*self._header(message), self._agreed(message)))
             return
         self.copy.merge(message.entries)
         self._matched = max(self._matched, message.prev.position + len(message.entries))
@@ -261,15 +258,7 @@ class FollowerMachine:
 
     def _acknowledge(self, message: Append | Adopt) -> None:
         # Not the length of the log: entries of an older writer may follow after `_matched`.
-        ack = Ack(
-            self.key,
-            message.epoch,
-            self.node,
-            self.copy.incarnation,
-            self._matched,
-            self.copy.commit,
-        )
-        self._reply(message.node, ack)
+        self._reply(message.node, Ack(*self._header(message), self._matched, self.copy.commit))
 
     def _commit(self, commit: int) -> None:
         self.copy.commit = max(self.copy.commit, min(commit, self._matched))
@@ -278,14 +267,7 @@ class FollowerMachine:
         if not self._accepts(message, now):
             return
         self._commit(message.commit)
-        ok = HeartbeatOk(
-            self.key,
-            message.epoch,
-            self.node,
-            self.copy.incarnation,
-            message.read,
-            self.copy.commit,
-        )
+        ok = HeartbeatOk(*self._header(message), message.read, self.copy.commit)
         self._reply(message.node, ok)
 
     # --- a copy without a log (R8) -------------------------------------------------------------
@@ -296,16 +278,13 @@ class FollowerMachine:
 
     def _record_read(self, record: Record | None, now: float) -> None:
         if record is None:
-            self.stopped = True
-            self._last_effects.append(Stopped(f"there is no election {self.key}"))
+            self._stop(Stopped(f"there is no election {self.key}"))
         elif self.copy.voter:
             if self._is_former_member(record):
-                self.stopped = True
-                self._last_effects.append(Dismissed())
+                self._stop(Dismissed())
                 return
             if self.copy.incarnation < record.incarnations.get(self.node, 0):
-                self.stopped = True
-                self._last_effects.append(Replaced())
+                self._stop(Replaced())
                 return
             if record.epoch >= self.copy.promised + RECOVERY_EPOCHS:
                 self._promise(record.epoch)

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+import msgspec
+
 from ballot.replication.events import GAP_SECONDS, RESEND_SECONDS, Effect
 from ballot.replication.local_copy import InvariantViolated, LocalCopy, chunk
 from ballot.replication.messages import (
@@ -34,28 +36,17 @@ COMMIT_SECONDS = 0.1
 double the messages of an election with a few ballots per second."""
 
 
-class Progress:
+class Progress(msgspec.Struct):
     """The replication progress of one follower. `match` and `next` are Raft's."""
 
-    __slots__ = (
-        "asked_at",
-        "commit",
-        "confirmed_read",
-        "gap",
-        "gap_at",
-        "joining",
-        "match",
-        "next",
-    )
-
-    def __init__(self, now: float) -> None:
-        self.match = 0  # the follower holds the writer's log up to this position
-        self.next = 1  # the position to send next: one more than the last one sent
-        self.commit = 0  # the commit position that the follower has received
-        self.confirmed_read = 0  # the highest read that it has confirmed
-        self.joining = False  # it has no log, and asks for it with `Join`
-        self.asked_at = now  # its last reply, or the last request because it was silent
-        self.gap, self.gap_at = -1, now  # the last `Gap` that was answered
+    asked_at: float  # its last reply, or the last request because it was silent
+    match: int = 0  # the follower holds the writer's log up to this position
+    next: int = 1  # the position to send next: one more than the last one sent
+    commit: int = 0  # the commit position that the follower has received
+    confirmed_read: int = 0  # the highest read that it has confirmed
+    joining: bool = False  # it has no log, and asks for it with `Join`
+    gap: int = -1  # the last `Gap` that was answered, and when
+    gap_at: float = 0.0
 
 
 class Followers:
@@ -83,8 +74,7 @@ class Followers:
         """Adds nodes that will become members. They have no log yet."""
         for node in nodes:
             if node not in self.progress:
-                self.progress[node] = Progress(now)
-                self.progress[node].joining = True
+                self.progress[node] = Progress(now, joining=True)
 
     def forget(self, node: str, now: float) -> None:
         """Handles the loss of a copy: its node has a new one."""
@@ -94,6 +84,11 @@ class Followers:
     def send(self, to: tuple[str, ...], message: AnyCopyMessage) -> None:
         """Sends a message after all changes of the own copy are saved (R1)."""
         self._effects += self._copy.send(to, message)
+
+    @property
+    def _header(self) -> tuple[str, int, str]:
+        """The fields of each `CopyMessage` of this writer."""
+        return self._key, self.epoch, self._node
 
     # --- the quorum ----------------------------------------------------------------------------
 
@@ -136,7 +131,7 @@ class Followers:
         self.send(tuple(to), self._append_message(prev, (entry,)))
 
     def _append_message(self, prev: EntryId, entries: tuple[Entry, ...]) -> Append:
-        return Append(self._key, self.epoch, self._node, prev, entries, self.commit)
+        return Append(*self._header, prev, entries, self.commit)
 
     def ack(self, message: Ack, now: float) -> None:
         """Handles an acknowledgement."""
@@ -187,24 +182,14 @@ class Followers:
         entries = chunk(self._copy.entry, prev.position, last)
         follower.next = prev.position + len(entries) + 1
         end = follower.next > last
-        adopt = Adopt(
-            self._key,
-            self.epoch,
-            self._node,
-            message.incarnation,
-            prev,
-            entries,
-            self.commit,
-            end,
-        )
+        adopt = Adopt(*self._header, message.incarnation, prev, entries, self.commit, end)
         self.send((message.node,), adopt)
 
     # --- heartbeats ----------------------------------------------------------------------------
 
     def heartbeat(self, read: int, to: Collection[str]) -> None:
         """Sends the commit position. `read` is the last read that needs a confirmation, or 0."""
-        message = WriterHeartbeat(self._key, self.epoch, self._node, read, self.commit)
-        self.send(tuple(to), message)
+        self.send(tuple(to), WriterHeartbeat(*self._header, read, self.commit))
 
     def heartbeat_ok(self, message: HeartbeatOk) -> None:
         """Handles the reply to a heartbeat."""
