@@ -213,10 +213,7 @@ class Elections:
         self, key: str, *, count: bool = False, timeout: float = COMMAND_SECONDS_MAX
     ) -> Outcome | Refused:
         """The current status of an election from its writer; with `count` also the result."""
-        to, request = otp.Via(GROUP, key), GetOutcome(key, count)
-        reply = await self._retry(key, partial(self._ask, to, request), timeout)
-        assert isinstance(reply, (Outcome, Refused))
-        return reply
+        return await self._read(key, GetOutcome(key, count), Outcome, timeout)
 
     async def voter(
         self, key: str, code: str, *, timeout: float = COMMAND_SECONDS_MAX
@@ -225,10 +222,7 @@ class Elections:
 
         For elections with `roll="codes"`.
         """
-        to, request = otp.Via(GROUP, key), GetVoter(key, code)
-        reply = await self._retry(key, partial(self._ask, to, request), timeout)
-        assert isinstance(reply, (VoterStatus, Refused))
-        return reply
+        return await self._read(key, GetVoter(key, code), VoterStatus, timeout)
 
     async def office(
         self,
@@ -238,10 +232,9 @@ class Elections:
         timeout: float = COMMAND_SECONDS_MAX,
     ) -> OfficeStatus | Refused:
         """The view of an officer on an election, also which of these codes have voted."""
-        to, request = otp.Via(GROUP, key), GetOffice(key, self._token, tuple(codes))
-        reply = await self._retry(key, partial(self._ask, to, request), timeout)
-        assert isinstance(reply, (OfficeStatus, Refused))
-        return reply
+        return await self._read(
+            key, GetOffice(key, self._token, tuple(codes)), OfficeStatus, timeout
+        )
 
     async def projection(
         self,
@@ -258,12 +251,19 @@ class Elections:
         copy that replies, so that readers do not disturb the writer. With an empty name, the value
         has the names of all projections of plug-ins. `bytes_max` refuses a larger value.
         """
-        to = otp.Via(GROUP, key) if node is None else copy_address(key, node)
         request = GetProjection(key, name, self._seen.get(key, 0), bytes_max)
-        reply = await self._retry(key, partial(self._ask, to, request), timeout)
-        assert isinstance(reply, (Projected, Refused))
+        reply = await self._read(key, request, Projected, timeout, node)
         if isinstance(reply, Projected):
             self._saw(key, reply.position)
+        return reply
+
+    async def _read(
+        self, key: str, request: object, kind: type[T], timeout: float, node: str | None = None
+    ) -> T | Refused:
+        """Asks the writer, or the copy on `node`, until there is an answer."""
+        to = otp.Via(GROUP, key) if node is None else copy_address(key, node)
+        reply = await self._retry(key, partial(self._ask, to, request), timeout)
+        assert isinstance(reply, (kind, Refused))
         return reply
 
     def _saw(self, key: str, position: int) -> None:
@@ -407,9 +407,7 @@ class Elections:
     async def node_info(self, node: str) -> NodeInfo | None:
         """The abilities of a node, or None for an older version. Raises like `copy`."""
         try:
-            info = await self._ask_once(f"{MANAGER}@{node}", GetNodeInfo())
-            assert isinstance(info, NodeInfo)
-            return info
+            return await self._ask_once(f"{MANAGER}@{node}", GetNodeInfo())
         except otp.Undecodable:
             return None
 

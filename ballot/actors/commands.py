@@ -367,8 +367,10 @@ class Commands:
         recorded = answers.recorded
         for number, encoded in enumerate(request.commands):
             answer = self._decide(encoded, answers, number, now_ms, request.token)
-            if answer is not None:
+            if isinstance(answer, Recorded):
                 recorded[number] = answer
+            elif answer is not None:
+                answers.put(number, answer)
         if recorded:  # one reply for all, when the last of them is committed
             last = max(answer.position for answer in recorded.values())
             self._reply(answers.put_recorded, None, last, answers=len(recorded))
@@ -403,31 +405,28 @@ class Commands:
 
     def _decide(
         self, encoded: msgspec.Raw, answers: Answers, number: int, now_ms: int, token: str
-    ) -> Recorded | None:
-        """Returns the answer to a recorded command. All others get theirs by `answers.put`."""
+    ) -> Recorded | Refused | None:
+        """Returns the answer to a recorded command, or a refusal that does not depend on the log.
+
+        All other commands get their answers later, by `answers.put`.
+        """
         try:
             command = _decode_command(encoded)
         except (msgspec.DecodeError, RecursionError) as error:
-            answers.put(number, Refused("bad_command", f"the command cannot be decoded: {error}"))
-            return None
+            return Refused("bad_command", f"the command cannot be decoded: {error}")
         if not isinstance(command, NEEDS_NO_OFFICER):
             actor = self._actor(command, token)
             if not actor:
-                answers.put(number, Refused("not_authorized", REFUSAL))
-                return None
+                return Refused("not_authorized", REFUSAL)
             if actor != command.actor:
                 command = msgspec.structs.replace(command, actor=actor)
         if command.key != self._key:
-            text = f"this is {self._key}, not {command.key[:80]!r}"
-            answers.put(number, Refused("no_such_election", text))
-            return None
+            return Refused("no_such_election", f"this is {self._key}, not {command.key[:80]!r}")
         if command.actor == SCHEDULE and self._has_codes:
-            answers.put(number, Refused("not_authorized", f"nobody else may be {SCHEDULE!r}"))
-            return None
+            return Refused("not_authorized", f"nobody else may be {SCHEDULE!r}")
         digest = payload_hash(command)
         if isinstance(digest, Refused):
-            answers.put(number, digest)
-            return None
+            return digest
         if (known := self._find(command)) is not None:
             event, place = known
             if event.payload_hash == digest:

@@ -18,7 +18,7 @@ import sys
 import tempfile
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import BinaryIO, Literal, NamedTuple
 from urllib.parse import urlsplit
 
 import msgspec
@@ -436,26 +436,21 @@ def _first_port(run: Path) -> str:
     return ""
 
 
-def _open_lock(run: Path, *texts: bytes) -> int:
+def _open_lock(run: Path, *texts: bytes) -> BinaryIO:
     """Opens the lock file of a run if it has one of these texts. Raises OSError for others."""
     lock = os.open(run / LOCK, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
     if os.read(lock, max(map(len, texts)) + 1) not in texts:
         os.close(lock)
         raise FileNotFoundError(run / LOCK)  # other programs have lock files, too
-    return lock
+    return open(lock, "rb")
 
 
 def _is_locked(run: Path) -> bool:
-    try:
-        lock = _open_lock(run, LOCK_TEXT, KEPT_LOCK_TEXT)
-    except OSError:
-        return False
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    finally:
-        os.close(lock)
+    with suppress(OSError), _open_lock(run, LOCK_TEXT, KEPT_LOCK_TEXT) as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
     return False
 
 
@@ -470,18 +465,11 @@ def delete_abandoned_runs(parent: Path) -> None:
     for path in parent.iterdir() if parent.is_dir() else ():
         if path.name.startswith(UNLOCKED_PREFIX) or path.is_symlink():
             continue
-        try:
-            lock = _open_lock(path, LOCK_TEXT)
-        except OSError:
-            continue  # not the folder of a run
-        try:
+        # This fails for a folder that is not that of a run, and for a run that is active.
+        with suppress(OSError), _open_lock(path, LOCK_TEXT) as lock:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             _delete_sockets(path, path.name)
             shutil.rmtree(path, ignore_errors=True)
-        except BlockingIOError:
-            continue  # this run is active
-        finally:
-            os.close(lock)
 
 
 def _delete_sockets(run: Path, id: str) -> None:
@@ -539,9 +527,7 @@ def _check_on_disk(folder: Path, option: str) -> None:
 
 
 def _check_free_bytes(ram: Path, free_bytes_min: int) -> None:
-    path = ram
-    while not path.exists():
-        path = path.parent
+    path = next(each for each in (ram, *ram.parents) if each.exists())
     if (free := shutil.disk_usage(path).free) < free_bytes_min:
         raise ClusterError(
             f"{path} has {free >> 20} MiB free, but the copies need {free_bytes_min >> 20} MiB; "

@@ -111,7 +111,6 @@ class Manager(otp.GenServer):
         self.reading = self.read_again = False  # a request for changes is on its way
         self.monitors: dict[str, int] = {}  # key -> monitor of this node's copy, if it is ready
         self.inodes: dict[str, int] = {}  # key -> file of this node's copy
-        self.keys_by_ref: dict[int, str] = {}
         self.starting: set[str] = set()
         self.last_retry: dict[str, float] = {}  # key -> when its supervisor was started again
         self.waiting: dict[str, deque[otp.Forwarded]] = {}
@@ -489,15 +488,12 @@ class Manager(otp.GenServer):
         """Monitors a copy that is ready, and gives it the messages that wait for it."""
         if (old := self.monitors.pop(key, None)) is not None:
             self.demonitor(old)
-            self.keys_by_ref.pop(old, None)
-        ref = self.monitor(copy_address(key, self.node))
-        self.monitors[key] = ref
-        self.keys_by_ref[ref] = key
+        self.monitors[key] = self.monitor(copy_address(key, self.node))
         self._forward_waiting(key, self.node)
 
     def _copy_exited(self, ref: int, reason: otp.Reason) -> None:
-        key = self.keys_by_ref.pop(ref, None)
-        if key is None or self.monitors.get(key) != ref:
+        key = next((key for key, monitor in self.monitors.items() if monitor == ref), None)
+        if key is None:
             return
         del self.monitors[key]
         if reason.kind == "normal":  # its election has other members now

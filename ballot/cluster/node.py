@@ -20,6 +20,7 @@ import stat
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Literal, NoReturn
 
@@ -373,16 +374,11 @@ def _load_saved(file: NodeFile) -> None:
 def join_when_possible(file: NodeFile, id: str) -> ClusterNodes:
     """Adds the node to the list of nodes. Waits for the record store, and reports that."""
     records = open_records(file.etcd or file.records_file or "")
+    answers = partial(node_answers, tls=file.tls)
     reported_at = float("-inf")
     while True:
         try:
-            return join(
-                records,
-                file.name,
-                file.public_address,
-                id,
-                answers=lambda address: node_answers(address, file.tls),
-            )
+            return join(records, file.name, file.public_address, id, answers=answers)
         except CoordinationError as error:
             if time.monotonic() - reported_at >= REPORT_SECONDS:
                 reported_at = time.monotonic()

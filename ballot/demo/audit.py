@@ -10,10 +10,11 @@ from contextlib import suppress
 
 import msgspec
 
+from ballot.actors.ledger import decode_all
 from ballot.client import RETRYABLE, Elections
 from ballot.demo.load import Receipt
-from ballot.election.messages import Ballot, BallotCasted, Choice, LogEvent, Recorded
-from ballot.replication.messages import START, Entry, EntryId, events_of, verified
+from ballot.election.messages import Ballot, BallotCasted, Choice, Recorded
+from ballot.replication.messages import START, Entry, EntryId, verified
 from ballot.requests import CopyStatus
 
 LOG_SECONDS_MAX = 120.0
@@ -21,8 +22,6 @@ LOG_SECONDS_MAX = 120.0
 IN_SYNC_SECONDS_MAX = 30.0
 """Limit for the copies to reach the same position after the last ballot."""
 POLL_SECONDS = 0.01
-
-_decode = msgspec.msgpack.Decoder(LogEvent).decode
 
 
 class Audit(msgspec.Struct, frozen=True):
@@ -60,8 +59,7 @@ class LogAuditor:
         if not verified(entry, self.last):
             self.faults.append(f"entry {entry.position} of the log does not match its hash")
         self.last = entry.id
-        for leaf, raw in enumerate(events_of(entry)):
-            event = _decode(raw)
+        for leaf, event in decode_all(entry):
             if isinstance(event, BallotCasted):
                 self._count += 1
                 self._ballots.setdefault(event.command_id, (event.ballot, entry.position, leaf))
