@@ -20,14 +20,7 @@ import msgspec
 
 import otp
 from ballot.cluster.versions import level_of, node_version, site_version, upgrade_first
-from ballot.election.messages import (
-    COMMAND_ID_BYTES,
-    Command,
-    Definition,
-    Recorded,
-    Refused,
-    Retry,
-)
+from ballot.election import messages as m
 from ballot.election.projections import SUMMARY, Figures
 from ballot.requests import (
     COMMANDS_MAX,
@@ -102,7 +95,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 def new_id() -> bytes:
     """A new, random command id."""
-    return secrets.token_bytes(COMMAND_ID_BYTES)
+    return secrets.token_bytes(m.COMMAND_ID_BYTES)
 
 
 class _Queue:
@@ -165,8 +158,8 @@ class Elections:
             client.close()
 
     async def command(
-        self, command: Command, *, timeout: float = COMMAND_SECONDS_MAX
-    ) -> Recorded | Refused:
+        self, command: m.Command, *, timeout: float = COMMAND_SECONDS_MAX
+    ) -> m.Recorded | m.Refused:
         """Carries out a command exactly once. Raises CommandTimeout without a reply in time.
 
         Commands for one election that are sent in the same turn of the event loop leave together.
@@ -176,14 +169,14 @@ class Elections:
             return refused
         encoded = _encode(command)
         reply = await self._retry(command.key, partial(self._join, command.key, encoded), timeout)
-        assert isinstance(reply, (Recorded, Refused))
-        if isinstance(reply, Recorded):
+        assert isinstance(reply, (m.Recorded, m.Refused))
+        if isinstance(reply, m.Recorded):
             self._saw(command.key, reply.position)
         return reply
 
     async def check_versions(
-        self, what: Command | Definition | str, *, timeout: float = COMMAND_SECONDS_MAX
-    ) -> Refused | None:
+        self, what: m.Command | m.Definition | str, *, timeout: float = COMMAND_SECONDS_MAX
+    ) -> m.Refused | None:
         """Returns a refusal if a node or site is too old for a command, definition or event.
 
         It names them. Those that do not answer are passed over, and must be upgraded before they
@@ -205,19 +198,19 @@ class Elections:
         found = await asyncio.gather(*map(is_old, nodes), *map(is_old_site, self._sites))
         names = [*nodes, *(f"the site {url}" for url in self._sites)]
         if old := [name for name, each in zip(names, found, strict=True) if each]:
-            return Refused("older_version", upgrade_first(old))
+            return m.Refused("older_version", upgrade_first(old))
         self._level = level
         return None
 
     async def outcome(
         self, key: str, *, count: bool = False, timeout: float = COMMAND_SECONDS_MAX
-    ) -> Outcome | Refused:
+    ) -> Outcome | m.Refused:
         """The current status of an election from its writer; with `count` also the result."""
         return await self._read(key, GetOutcome(key, count), Outcome, timeout)
 
     async def voter(
         self, key: str, code: str, *, timeout: float = COMMAND_SECONDS_MAX
-    ) -> VoterStatus | Refused:
+    ) -> VoterStatus | m.Refused:
         """Whether a ballot of the voter with this code counts, as the writer of the election knows.
 
         For elections with `roll="codes"`.
@@ -230,7 +223,7 @@ class Elections:
         codes: Sequence[bytes] = (),
         *,
         timeout: float = COMMAND_SECONDS_MAX,
-    ) -> OfficeStatus | Refused:
+    ) -> OfficeStatus | m.Refused:
         """The view of an officer on an election, also which of these codes have voted."""
         return await self._read(
             key, GetOffice(key, self._token, tuple(codes)), OfficeStatus, timeout
@@ -244,7 +237,7 @@ class Elections:
         node: str | None = None,
         timeout: float = COMMAND_SECONDS_MAX,
         bytes_max: int = 0,
-    ) -> Projected | Refused:
+    ) -> Projected | m.Refused:
         """The value of a projection, and the position in the log up to which it is complete.
 
         It may be late, but never older than what this client has seen before. `node` chooses the
@@ -259,11 +252,11 @@ class Elections:
 
     async def _read(
         self, key: str, request: object, kind: type[T], timeout: float, node: str | None = None
-    ) -> T | Refused:
+    ) -> T | m.Refused:
         """Asks the writer, or the copy on `node`, until there is an answer."""
         to = otp.Via(GROUP, key) if node is None else copy_address(key, node)
         reply = await self._retry(key, partial(self._ask, to, request), timeout)
-        assert isinstance(reply, (kind, Refused))
+        assert isinstance(reply, (kind, m.Refused))
         return reply
 
     def _saw(self, key: str, position: int) -> None:
@@ -298,7 +291,7 @@ class Elections:
                 break
             try:
                 reply = await attempt(node, min(remaining, ATTEMPT_SECONDS))
-                if not isinstance(reply, Retry):
+                if not isinstance(reply, m.Retry):
                     return reply
                 last, reason_known = reply.text, True
             except RETRYABLE as error:

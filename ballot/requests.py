@@ -8,17 +8,8 @@ from typing import Annotated, Any, Literal, Protocol, TypeAlias
 import msgspec
 
 import otp
+from ballot.election import messages as m
 from ballot.election.counting.result import Result
-from ballot.election.messages import (
-    UNCHANGED,
-    Action,
-    Answer,
-    CandidateChanges,
-    Officer,
-    Recorded,
-    Refused,
-    Retry,
-)
 from ballot.election.projections import Figures
 from ballot.election.state import Slips, Status
 from ballot.replication.messages import Entry, EntryId, Record
@@ -233,7 +224,7 @@ class LogPart(msgspec.Struct, frozen=True):
 
     entries: tuple[Entry, ...]
     end: bool
-    refused: Refused | None = None
+    refused: m.Refused | None = None
 
 
 class GetLog(otp.Request[LogPart], frozen=True):
@@ -256,7 +247,7 @@ COMMANDS_MAX = 256
 """Limit of commands in one request."""
 
 
-class CommandBatch(otp.Request[list[Recorded | Refused | Retry]], frozen=True):
+class CommandBatch(otp.Request[list[m.Recorded | m.Refused | m.Retry]], frozen=True):
     """Carries out commands for one election. The reply has one answer for each, in order.
 
     The commands are encoded, so that one that cannot be decoded does not affect the others.
@@ -268,7 +259,7 @@ class CommandBatch(otp.Request[list[Recorded | Refused | Retry]], frozen=True):
     """That of an officer. Voters need none: they have credentials."""
 
 
-class GetOutcome(otp.Request[Outcome | Refused | Retry], frozen=True):
+class GetOutcome(otp.Request[Outcome | m.Refused | m.Retry], frozen=True):
     """Returns the current outcome, after two followers have confirmed the writer.
 
     With `count`, a process on a follower's node also counts the ballots (`actors.counting`). The
@@ -294,7 +285,7 @@ class VoterStatus(msgspec.Struct, frozen=True, tag="voter"):
     """The votes of this voter, in parts of `VOTE`; 0 if all voters have one each."""
 
 
-class GetVoter(otp.Request[VoterStatus | Refused | Retry], frozen=True):
+class GetVoter(otp.Request[VoterStatus | m.Refused | m.Retry], frozen=True):
     """Returns the status of the voter with a code, after two followers have confirmed the writer.
 
     The election must have `roll="codes"`. A wrong code is refused as `not_authorized`. With secret
@@ -321,16 +312,16 @@ class OfficeStatus(msgspec.Struct, frozen=True, tag="office"):
     changed: int
     complete: bool
     closes: int
-    officers: tuple[Officer, ...]
-    requests: tuple[Action, ...]
+    officers: tuple[m.Officer, ...]
+    requests: tuple[m.Action, ...]
     ballots: tuple[bytes | None, ...]
     mailings: tuple[bytes, ...] = ()
-    candidates: CandidateChanges = UNCHANGED
+    candidates: m.CandidateChanges = m.UNCHANGED
     """What has changed about them since the sealing."""
     slips: Slips = msgspec.field(default_factory=Slips)
 
 
-class GetOffice(otp.Request[OfficeStatus | Refused | Retry], frozen=True):
+class GetOffice(otp.Request[OfficeStatus | m.Refused | m.Retry], frozen=True):
     """Returns the status for an officer, after two followers have confirmed the writer.
 
     `codes` are hashes. `token` is that of an officer of the election, or of the cluster: the site
@@ -353,7 +344,7 @@ class Projected(msgspec.Struct, frozen=True, tag="projected"):
     stopped: str = ""
 
 
-class GetProjection(otp.Request[Projected | Refused | Retry], frozen=True):
+class GetProjection(otp.Request[Projected | m.Refused | m.Retry], frozen=True):
     """Returns a projection, as the copy that gets the request knows it: it may be late.
 
     It is never older than the entry at position `seen`, which the reader knows of.
@@ -366,7 +357,7 @@ class GetProjection(otp.Request[Projected | Refused | Retry], frozen=True):
     """Refuses a value with more bytes, unless it is 0."""
 
 
-class GetPresent(otp.Request[Projected | Refused | Retry], frozen=True):
+class GetPresent(otp.Request[Projected | m.Refused | m.Retry], frozen=True):
     """Returns the command id of the ballot of a voter that counts, or nothing.
 
     The copy that gets the request answers from its own log, and never asks the writer: a dishonest
@@ -391,7 +382,7 @@ class Caller(Protocol):
         """Sends the reply."""
 
 
-def reply_to_all(request: ClientRequest, sender: Caller, answer: Answer) -> None:
+def reply_to_all(request: ClientRequest, sender: Caller, answer: m.Answer) -> None:
     """Gives each command of a request the same answer."""
     sender.reply([answer] * len(request.commands) if isinstance(request, CommandBatch) else answer)
 

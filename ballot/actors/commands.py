@@ -28,25 +28,9 @@ from msgspec import UNSET
 
 from ballot.actors.ledger import Ledger
 from ballot.authorization import REFUSAL, Officers
+from ballot.election import messages as m
 from ballot.election import opening
 from ballot.election.codes import code_hash
-from ballot.election.messages import (
-    Answer,
-    BallotCasted,
-    BallotReplaced,
-    Command,
-    CreateElection,
-    EnvelopeCasted,
-    EpochStarted,
-    Event,
-    LogEvent,
-    Officer,
-    Recorded,
-    Refused,
-    Retry,
-    credential_hash,
-    payload_hash,
-)
 from ballot.election.officers import CLUSTER, NEEDS_NO_OFFICER, SCHEDULE, officer_name
 from ballot.election.rules import (
     WRONG_CODE,
@@ -90,14 +74,14 @@ BATCH_EVENTS_MAX = 2_000
 BATCH_BYTES_MAX = 1 << 20
 """Limit of bytes in one batch; a larger event gets a batch of its own."""
 
-BALLOTS = (BallotCasted, BallotReplaced, EnvelopeCasted)
+BALLOTS = (m.BallotCasted, m.BallotReplaced, m.EnvelopeCasted)
 """The events of `CastBallot` and `CastEnvelope`."""
 ABSENT_MS = int(float(os.environ.get("BALLOT_ABSENT_SECONDS", opening.ABSENT_MS / 1000)) * 1000)
 """See `opening.ABSENT_MS`. Another value is for tests."""
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(LogEvent).decode
-_decode_command = msgspec.msgpack.Decoder(Command).decode
+_decode = msgspec.msgpack.Decoder(m.LogEvent).decode
+_decode_command = msgspec.msgpack.Decoder(m.Command).decode
 
 Item = TypeVar("Item")
 
@@ -217,17 +201,17 @@ class Answers:
 
     def __init__(self, sender: Caller, count: int) -> None:
         self._sender, self._left = sender, count
-        self._answers: list[Answer | None] = [None] * count
-        self.recorded: dict[int, Recorded] = {}
+        self._answers: list[m.Answer | None] = [None] * count
+        self.recorded: dict[int, m.Recorded] = {}
 
-    def put(self, number: int, answer: Answer) -> None:
+    def put(self, number: int, answer: m.Answer) -> None:
         """Sets the answer to one command."""
         self._answers[number] = answer
         self._left -= 1
         if not self._left:
             self._sender.reply(self._answers)
 
-    def put_recorded(self, retry: Retry | None) -> None:
+    def put_recorded(self, retry: m.Retry | None) -> None:
         """Sets all answers in `recorded`, or `retry` instead of them."""
         for number, answer in self.recorded.items():
             self._answers[number] = retry or answer
@@ -246,7 +230,7 @@ class Unconfirmed(msgspec.Struct, frozen=True, gc=False):
     """
 
     reply: Reply
-    answer: Refused | Recorded | Read
+    answer: m.Refused | m.Recorded | Read
     position: int
 
 
@@ -287,7 +271,7 @@ class Commands:
         """The position of the last batch that has left for the log."""
         return self._batches.proposed
 
-    def barrier(self, event: EpochStarted) -> messages.Batch:
+    def barrier(self, event: m.EpochStarted) -> messages.Batch:
         """Returns the first batch of a new epoch."""
         return self._batches.take_barrier(_encode(event))
 
@@ -340,7 +324,7 @@ class Commands:
         elif isinstance(request, (GetProjection, GetPresent)):
             self._project(request, sender)
         elif self._replies.full:
-            reply_to_all(request, sender, Retry("reply queue is full; retry with the same id"))
+            reply_to_all(request, sender, m.Retry("reply queue is full; retry with the same id"))
         else:
             self.follow_schedule(now_ms)
             self._carry_out(request, sender, now_ms)
@@ -349,11 +333,11 @@ class Commands:
         """Opens or closes the election if its time has come."""
         while self._serving and not self._paused:
             command = scheduled(self._ledger.election, now_ms)
-            digest = payload_hash(command) if command is not None else None
+            digest = m.payload_hash(command) if command is not None else None
             if command is None or not isinstance(digest, bytes):
                 return
             decision = self._apply_rules(command, now_ms, digest)
-            if isinstance(decision, Refused):
+            if isinstance(decision, m.Refused):
                 print(f"{self._key}: the schedule failed: {decision.text}", file=sys.stderr)
                 return
             self._record(decision)
@@ -367,7 +351,7 @@ class Commands:
         recorded = answers.recorded
         for number, encoded in enumerate(request.commands):
             answer = self._decide(encoded, answers, number, now_ms, request.token)
-            if isinstance(answer, Recorded):
+            if isinstance(answer, m.Recorded):
                 recorded[number] = answer
             elif answer is not None:
                 answers.put(number, answer)
@@ -378,13 +362,13 @@ class Commands:
     def _project(self, request: GetProjection | GetPresent, sender: Caller) -> None:
         position = self._batches.complete()
         if position < request.seen:
-            sender.reply(Retry("another copy has become the writer; retry"))
+            sender.reply(m.Retry("another copy has become the writer; retry"))
         else:
             self._reply(sender.reply, self._ledger.project(request, position), position)
 
     def _queue(self, request: ClientRequest, sender: Caller) -> None:
         if len(self._early) >= REQUESTS_WAITING_MAX:
-            retry = Retry("the writer is changing and its queue is full; retry")
+            retry = m.Retry("the writer is changing and its queue is full; retry")
             reply_to_all(request, sender, retry)
         else:
             self._early.append((request, sender))
@@ -399,13 +383,13 @@ class Commands:
         if position <= self._committed:
             reply(answer)
         elif self._replies.full:
-            reply(Retry("reply queue is full; retry with the same id"))
+            reply(m.Retry("reply queue is full; retry with the same id"))
         else:
             self._replies.hold(position, (reply, answer), answers=answers)
 
     def _decide(
         self, encoded: msgspec.Raw, answers: Answers, number: int, now_ms: int, token: str
-    ) -> Recorded | Refused | None:
+    ) -> m.Recorded | m.Refused | None:
         """Returns the answer to a recorded command, or a refusal that does not depend on the log.
 
         All other commands get their answers later, by `answers.put`.
@@ -413,70 +397,72 @@ class Commands:
         try:
             command = _decode_command(encoded)
         except (msgspec.DecodeError, RecursionError) as error:
-            return Refused("bad_command", f"the command cannot be decoded: {error}")
+            return m.Refused("bad_command", f"the command cannot be decoded: {error}")
         if not isinstance(command, NEEDS_NO_OFFICER):
             actor = self._actor(command, token)
             if not actor:
-                return Refused("not_authorized", REFUSAL)
+                return m.Refused("not_authorized", REFUSAL)
             if actor != command.actor:
                 command = msgspec.structs.replace(command, actor=actor)
         if command.key != self._key:
-            return Refused("no_such_election", f"this is {self._key}, not {command.key[:80]!r}")
+            return m.Refused("no_such_election", f"this is {self._key}, not {command.key[:80]!r}")
         if command.actor == SCHEDULE and self._has_codes:
-            return Refused("not_authorized", f"nobody else may be {SCHEDULE!r}")
-        digest = payload_hash(command)
-        if isinstance(digest, Refused):
+            return m.Refused("not_authorized", f"nobody else may be {SCHEDULE!r}")
+        digest = m.payload_hash(command)
+        if isinstance(digest, m.Refused):
             return digest
         if (known := self._find(command)) is not None:
             event, place = known
             if event.payload_hash == digest:
-                recorded = Recorded(*place, event.version)
+                recorded = m.Recorded(*place, event.version)
                 if not isinstance(event, BALLOTS) or not self._has_codes:
                     return recorded
                 present = self._ledger.election.present.get(event.actor, b"")
                 recorded = msgspec.structs.replace(recorded, present=present)
                 self._confirm(partial(answers.put, number), recorded)
                 return None
-            refused = Refused("id_reused", "this command id was used for another command")
+            refused = m.Refused("id_reused", "this command id was used for another command")
             self._reply(partial(answers.put, number), refused, place[0])
             return None
         decision = self._apply_rules(command, now_ms, digest)
-        if isinstance(decision, Refused):
+        if isinstance(decision, m.Refused):
             self._confirm(partial(answers.put, number), decision)
             return None
         return self._record(decision)
 
-    def _actor(self, command: Command, token: str) -> str:
+    def _actor(self, command: m.Command, token: str) -> str:
         """Returns who has sent a command that is no ballot, or nothing for an unknown token.
 
         In an election with officers, the token says who it is, and not the command.
         """
         election, is_cluster = self._ledger.election, bool(token) and self._officers.include(token)
-        if not election.officers or isinstance(command, CreateElection):
+        if not election.officers or isinstance(command, m.CreateElection):
             return command.actor if is_cluster else ""
         return officer_name(election, token) or (CLUSTER if is_cluster else "")
 
-    def _apply_rules(self, command: Command, now_ms: int, digest: bytes) -> list[Event] | Refused:
+    def _apply_rules(
+        self, command: m.Command, now_ms: int, digest: bytes
+    ) -> list[m.Event] | m.Refused:
         try:
             return decide(self._ledger.election, command, now_ms, digest, absent_ms=ABSENT_MS)
         except Exception:  # a bug in the rules must not stop the election
             print(f"{self._key}: error in the rules for {type(command).__name__}:", file=sys.stderr)
             traceback.print_exc()
-            return Refused("failed", "internal error in the rules; see the log of the writer")
+            return m.Refused("failed", "internal error in the rules; see the log of the writer")
 
-    def _record(self, events: list[Event]) -> Recorded:
+    def _record(self, events: list[m.Event]) -> m.Recorded:
         assert len(events) == 1, "a command has one event, so that the log has all or nothing of it"
         event = events[0]
         position, leaf = self._batches.add(_encode(event))
         self._ledger.apply(event, position, leaf)
         present = event.command_id if self._has_codes and isinstance(event, BALLOTS) else UNSET
-        return Recorded(position, leaf, event.version, present)
+        return m.Recorded(position, leaf, event.version, present)
 
     @property
     def _has_codes(self) -> bool:
         return has_codes(self._ledger.election)
 
-    def _find(self, command: Command) -> tuple[Event, tuple[int, int]] | None:
+    def _find(self, command: m.Command) -> tuple[m.Event, tuple[int, int]] | None:
         """Returns the event of a command that was recorded before, and its place in the log."""
         if command.command_id not in self._ledger.index:
             return None
@@ -487,7 +473,7 @@ class Commands:
             else:
                 raw = messages.events_of(self._log.read(position))[leaf]
             event = _decode(raw)
-            if not isinstance(event, EpochStarted) and event.actor == actor:
+            if not isinstance(event, m.EpochStarted) and event.actor == actor:
                 return event, (position, leaf)
         return None
 
@@ -510,7 +496,7 @@ class Commands:
 
     def stop(self, reason: str) -> None:
         """Asks all waiting callers to retry: their commands may be committed by the next writer."""
-        retry = Retry(f"{reason}; retry with the same id")
+        retry = m.Retry(f"{reason}; retry with the same id")
         waiting = [reply for reply, _ in self._replies.drain()]
         for unconfirmed in (self._unconfirmed, *self._rounds.values()):
             waiting += [each.reply for each in unconfirmed]
@@ -522,10 +508,10 @@ class Commands:
 
     # ------------------------------------------------------------ refusals and reads
 
-    def _confirm(self, reply: Reply, answer: Refused | Recorded | Read) -> None:
+    def _confirm(self, reply: Reply, answer: m.Refused | m.Recorded | Read) -> None:
         """Keeps an answer until two followers have confirmed that there is no newer writer."""
         if len(self._unconfirmed) >= UNCONFIRMED_MAX:
-            reply(Retry(f"{UNCONFIRMED_MAX} callers wait for a confirmation; retry"))
+            reply(m.Retry(f"{UNCONFIRMED_MAX} callers wait for a confirmation; retry"))
         else:
             self._unconfirmed.append(Unconfirmed(reply, answer, self._batches.end))
 
@@ -541,38 +527,38 @@ class Commands:
             else:
                 self._reply(each.reply, each.answer, each.position)
 
-    def _outcome(self, request: GetOutcome) -> Outcome | Refused:
+    def _outcome(self, request: GetOutcome) -> Outcome | m.Refused:
         figures = self._ledger.projections.figures()
         if request.count and figures.status not in ("closed", "certified"):
             text = f"the election is {figures.status}; ballots are counted after it has closed"
             if figures.status == "opening":
                 text = opening.OPENS_ENVELOPES
-            return Refused("bad_state", text)
+            return m.Refused("bad_state", text)
         return Outcome(figures)
 
-    def _voter(self, request: GetVoter) -> VoterStatus | Refused:
+    def _voter(self, request: GetVoter) -> VoterStatus | m.Refused:
         election, code = self._ledger.election, request.code
-        hashed = credential_hash(code) if is_secret(election) else code_hash(code)
+        hashed = m.credential_hash(code) if is_secret(election) else code_hash(code)
         if not self._has_codes or hashed not in election.roll:
-            return Refused("not_authorized", WRONG_CODE)
+            return m.Refused("not_authorized", WRONG_CODE)
         present = election.present.get(hashed.hex(), b"")
         return VoterStatus(
             election.status, present, election.closes, election.shares.get(hashed, 0)
         )
 
-    def _office(self, request: GetOffice) -> OfficeStatus | Refused:
+    def _office(self, request: GetOffice) -> OfficeStatus | m.Refused:
         election, token = self._ledger.election, request.token
         if election.definition is None:  # it has no officers yet, who could be asked for a token
-            return Refused("no_such_election", f"{self._key}: no such election; create it first")
+            return m.Refused("no_such_election", f"{self._key}: no such election; create it first")
         if officer_name(election, token) is None and not (token and self._officers.include(token)):
-            return Refused("not_authorized", REFUSAL)
+            return m.Refused("not_authorized", REFUSAL)
         present = election.present
         return OfficeStatus(
             status=election.status,
             changed=election.changed,
             complete=election.complete,
             closes=election.closes,
-            officers=tuple(Officer(*each) for each in election.officers.items()),
+            officers=tuple(m.Officer(*each) for each in election.officers.items()),
             requests=tuple(election.requests.values()),
             ballots=tuple(
                 present.get(code.hex(), b"") if code in election.roll else None

@@ -11,17 +11,9 @@ from pathlib import Path
 import otp
 from ballot.actors.ledger import decode_all
 from ballot.actors.plugins import Projections
+from ballot.election import messages as m
 from ballot.election.counting import tally
 from ballot.election.counting.result import Result, with_notes
-from ballot.election.messages import (
-    Definition,
-    ElectionClosed,
-    EpochStarted,
-    Event,
-    LogEvent,
-    Refused,
-    Retry,
-)
 from ballot.election.opening import notes
 from ballot.election.projections import SUMMARY, Summary
 from ballot.election.rules import ballots_counted, count_inputs, evolve
@@ -50,20 +42,20 @@ class CountedLog:
         """Adds the next entry of the log."""
         self._add(entry, [event for _, event in decode_all(entry)])
 
-    def _add(self, entry: Entry, content: Sequence[LogEvent]) -> None:
+    def _add(self, entry: Entry, content: Sequence[m.LogEvent]) -> None:
         self.last = entry.id
-        events = [event for event in content if not isinstance(event, EpochStarted)]
+        events = [event for event in content if not isinstance(event, m.EpochStarted)]
         for event in events:
             self._apply(event)
-            if isinstance(event, ElectionClosed):
+            if isinstance(event, m.ElectionClosed):
                 self.lot, self.closed_at = entry.hash.hex(), event.at
         self.projections.apply(events)
 
-    def _apply(self, event: Event) -> None:
+    def _apply(self, event: m.Event) -> None:
         evolve(self.election, event)
 
     @property
-    def definition(self) -> Definition:
+    def definition(self) -> m.Definition:
         """The definition, which each closed election has."""
         assert self.election.definition is not None
         return self.election.definition
@@ -102,8 +94,8 @@ class Counting(otp.GenServer):
         self._counts: dict[str, CountedLog] = {}
 
     def handle_call(
-        self, request: GetOutcome, sender: otp.From[Outcome | Refused | Retry]
-    ) -> Outcome | Refused | Retry:
+        self, request: GetOutcome, sender: otp.From[Outcome | m.Refused | m.Retry]
+    ) -> Outcome | m.Refused | m.Retry:
         key = request.key
         count = self._counts.pop(key, None) or CountedLog()
         self._counts[key] = count  # the last one used
@@ -114,12 +106,12 @@ class Counting(otp.GenServer):
             try:
                 part = self.call(copy_address(key, self.node), GetLog(key, count.last.position))
             except otp.OtpError as error:
-                return Retry(f"the copy on {self.node} does not answer: {error}")
+                return m.Retry(f"the copy on {self.node} does not answer: {error}")
             if part.refused is not None or not (part.entries or part.end):
-                return Retry(f"the copy on {self.node} does not have the whole log yet")
+                return m.Retry(f"the copy on {self.node} does not have the whole log yet")
             for entry in part.entries:
                 count.add(entry)
             end = part.end
         if not count.is_ready:
-            return Retry(f"the copy on {self.node} does not have all ballots yet")
+            return m.Retry(f"the copy on {self.node} does not have all ballots yet")
         return count.outcome()

@@ -36,14 +36,7 @@ from ballot.actors.store import (
     set_aside,
 )
 from ballot.authorization import Officers, read_token
-from ballot.election.messages import (
-    ElectionClosed,
-    ElectionCreated,
-    ElectionInvalidated,
-    ElectionOpened,
-    ElectionValidated,
-    Refused,
-)
+from ballot.election import messages as m
 from ballot.replication import events as r
 from ballot.replication.local_copy import LogReader, chunk
 from ballot.replication.messages import AnyCopyMessage, Join
@@ -78,10 +71,10 @@ installed()  # in the fork server, so that a new copy need not search for plug-i
 
 T = TypeVar("T")
 _LOG_IS_PUBLIC: Final[dict[type, bool]] = {
-    ElectionOpened: False,
-    ElectionClosed: True,
-    ElectionValidated: True,
-    ElectionInvalidated: True,
+    m.ElectionOpened: False,
+    m.ElectionClosed: True,
+    m.ElectionValidated: True,
+    m.ElectionInvalidated: True,
 }
 
 
@@ -101,7 +94,7 @@ class PublicLog:
         self._scan(visible)
         if not self._public:
             text = "the log is public after the election has closed"
-            return LogPart((), True, Refused("bad_state", text))
+            return LogPart((), True, m.Refused("bad_state", text))
         entries = chunk(self._log.read, after, visible)
         return LogPart(entries, after + len(entries) >= visible)
 
@@ -111,7 +104,7 @@ class PublicLog:
             with suppress(UnknownEvent):  # none of those that decide it
                 for _, event in decode_events(self._log.read(self._scanned)):
                     self._public = _LOG_IS_PUBLIC.get(type(event), self._public)
-                    if isinstance(event, ElectionCreated):
+                    if isinstance(event, m.ElectionCreated):
                         self._public = event.definition.secrecy == "secret"
 
 

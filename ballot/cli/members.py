@@ -27,16 +27,8 @@ from ballot.cli.web import node_file
 from ballot.cluster.node import site_addresses
 from ballot.cluster.records import LOOPBACK
 from ballot.cluster.saved_copies import sync
+from ballot.election import messages as m
 from ballot.election.codes import code_hashes
-from ballot.election.messages import (
-    AddVoters,
-    CreateElection,
-    Definition,
-    Paper,
-    RemoveVoters,
-    definition_hash,
-    roll_hash,
-)
 from ballot.election.vote import Vote
 from ballot.files.lists.links import (
     CODE,
@@ -107,7 +99,7 @@ async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> Non
     voters = read_voters(arguments.file.parent / file.voters, notes) if file.voters else []
     _warn(notes)
     try:
-        done = await session.command(CreateElection, file.key, definition=file.definition())
+        done = await session.command(m.CreateElection, file.key, definition=file.definition())
         if voters:
             done = await _send_voters(session, file.key, voters)
     except ConsoleError as error:
@@ -147,10 +139,12 @@ async def _create_paper(
         links = with_members(links, people, by, random_code)
         _write_links(path, _links_text(links, file.key, sites))
     codes = code_hashes(links.first_codes)
-    paper = before or Paper(file.key, tuple(definitions), len(codes), roll_hash(codes), title)
+    paper = before or m.Paper(file.key, tuple(definitions), len(codes), m.roll_hash(codes), title)
     for key, definition in definitions.items():
         if await session.find(key) is None:
-            await session.command(CreateElection, key, definition=replace(definition, paper=paper))
+            await session.command(
+                m.CreateElection, key, definition=replace(definition, paper=paper)
+            )
     done = await _send_codes(session, paper, path, links)
     questions = f"{count(len(definitions), 'question')}, " if several else ""
     vote = Vote(definitions.values())
@@ -168,8 +162,8 @@ async def _create_paper(
 
 
 async def _paper_so_far(
-    session: ConsoleSession, definitions: dict[str, Definition], title: str
-) -> Paper | None:
+    session: ConsoleSession, definitions: dict[str, m.Definition], title: str
+) -> m.Paper | None:
     """Returns the paper that an interrupted run has created, if any. Raises ConsoleError."""
     paper = None
     for key, definition in definitions.items():
@@ -178,12 +172,12 @@ async def _paper_so_far(
         paper = found.paper or None
         same = paper is not None and (paper.questions, paper.title) == (tuple(definitions), title)
         wanted = replace(definition, paper=found.paper)
-        if not same or definition_hash(found) != definition_hash(wanted):
+        if not same or m.definition_hash(found) != m.definition_hash(wanted):
             raise ConsoleError(f"{key} exists already, and is not the same; choose a new key")
     return paper
 
 
-def _check_times(definitions: dict[str, Definition]) -> None:
+def _check_times(definitions: dict[str, m.Definition]) -> None:
     """Raises ConsoleError before anything is written, if the election would never be open."""
     for definition in definitions.values():
         if definition.closes and definition.closes <= time.time() * 1000:
@@ -251,7 +245,7 @@ async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace)
     session.show(done, text)
 
 
-async def _check_not_closed(session: ConsoleSession, paper: Paper) -> None:
+async def _check_not_closed(session: ConsoleSession, paper: m.Paper) -> None:
     """Raises ConsoleError if the list of voters cannot change any more."""
     for key in paper.questions:
         if (status := (await session.figures(key)).status) not in ("sealed", "open"):
@@ -266,11 +260,11 @@ async def _send_voters(session: ConsoleSession, key: str, voters: Sequence[bytes
     done = None
     for first in range(0, len(voters), CODES_IN_COMMAND):
         some = tuple(voters[first : first + CODES_IN_COMMAND])
-        done = await session.command(AddVoters, key, credentials=some)
+        done = await session.command(m.AddVoters, key, credentials=some)
     return done
 
 
-async def _send_codes(session: ConsoleSession, paper: Paper, path: Path, links: Links) -> Any:
+async def _send_codes(session: ConsoleSession, paper: m.Paper, path: Path, links: Links) -> Any:
     """Sends all codes and removals to all questions. A repetition changes nothing.
 
     A question opens only if its roll has once been that of the paper. So these codes come first.
@@ -278,7 +272,7 @@ async def _send_codes(session: ConsoleSession, paper: Paper, path: Path, links: 
     codes, done = code_hashes(links.first_codes), None
     first, later = codes[: paper.codes], codes[paper.codes :]
     for key in paper.questions:
-        if roll_hash(first) != paper.codes_hash and (await session.figures(key)).missing_codes:
+        if m.roll_hash(first) != paper.codes_hash and (await session.figures(key)).missing_codes:
             raise ConsoleError(
                 f"{path}: the first {paper.codes:,} members are not those of `ballot create`; "
                 "restore the order of the lines, and try again"
@@ -289,7 +283,7 @@ async def _send_codes(session: ConsoleSession, paper: Paper, path: Path, links: 
             for start in range(0, len(removals), CODES_IN_COMMAND):
                 pairs = removals[start : start + CODES_IN_COMMAND]
                 done = await session.command(
-                    RemoveVoters,
+                    m.RemoveVoters,
                     key,
                     credentials=code_hashes(old for old, _ in pairs),
                     replacements=code_hashes(new for _, new in pairs if new),

@@ -12,16 +12,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES
-from ballot.election.messages import (
-    BackupMade,
-    Command,
-    CreateElection,
-    Definition,
-    ReportOpening,
-    RequestAdded,
-    SlipsGiven,
-)
 from ballot.requests import NodeInfo
 
 REPORT_OF_BALLOTS: Final = "report_opening.report.ballots"
@@ -31,12 +23,12 @@ LEVELS: Final = {
     "contest.rules.finalist_ties": 1,
     "contest.rules.first_preference_required": 1,
     "contest.rules.one_elected_per_stage": 2,
-    RequestAdded.kind: 2,
-    BackupMade.kind: 2,
+    m.RequestAdded.kind: 2,
+    m.BackupMade.kind: 2,
     "secrecy=secret": 3,
     "contest.rules.tie=officers": 5,
     "give_slips": 5,
-    SlipsGiven.kind: 5,
+    m.SlipsGiven.kind: 5,
     "roll=shares": 6,
     "contest.rules.majorities": 6,
     "contest.rules.quorums": 6,
@@ -72,16 +64,16 @@ class SiteInfo(msgspec.Struct, frozen=True):
     public_key: str | None = None
 
 
-def level_of(what: Command | Definition | str) -> int:
+def level_of(what: m.Command | m.Definition | str) -> int:
     """Returns the level that nodes and sites need to read a command, a definition or an event."""
     if isinstance(what, str):
         return LEVELS.get(what, 0)
-    if isinstance(what, Definition):
+    if isinstance(what, m.Definition):
         return max(LEVELS.get(part, 0) for part in _parts(msgspec.to_builtins(what)))
-    if isinstance(what, ReportOpening) and what.report.ballots:
+    if isinstance(what, m.ReportOpening) and what.report.ballots:
         return LEVELS[REPORT_OF_BALLOTS]
     level = LEVELS.get(str(what.__struct_config__.tag), 0)
-    return max(level, level_of(what.definition)) if isinstance(what, CreateElection) else level
+    return max(level, level_of(what.definition)) if isinstance(what, m.CreateElection) else level
 
 
 def _parts(value: Any, path: str = "") -> Iterator[str]:

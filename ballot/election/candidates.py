@@ -10,31 +10,23 @@ from collections.abc import Callable, Collection
 
 from msgspec.structs import replace
 
-from ballot.election.messages import (
-    UNCHANGED,
-    UNKNOWN_CANDIDATE,
-    Candidate,
-    CandidateChanges,
-    CandidateWithdrawn,
-    Choice,
-    Definition,
-    NameCorrected,
-    NewName,
-)
+from ballot.election import messages as m
 from ballot.election.phrases import Phrase, later
 from ballot.election.validation import Fault, folded, name_fault
 
 
-def after(changes: CandidateChanges, event: CandidateWithdrawn | NameCorrected) -> CandidateChanges:
+def after(
+    changes: m.CandidateChanges, event: m.CandidateWithdrawn | m.NameCorrected
+) -> m.CandidateChanges:
     """Returns the changes after one more."""
-    if isinstance(event, NameCorrected):
-        return replace(changes, names=(*changes.names, NewName(event.candidate, event.name)))
+    if isinstance(event, m.NameCorrected):
+        return replace(changes, names=(*changes.names, m.NewName(event.candidate, event.name)))
     return replace(changes, withdrawn=(*changes.withdrawn, event.candidate))
 
 
-def present(definition: Definition, changes: CandidateChanges) -> Definition:
+def present(definition: m.Definition, changes: m.CandidateChanges) -> m.Definition:
     """Returns a definition with the candidates as they are now."""
-    if changes == UNCHANGED:
+    if changes == m.UNCHANGED:
         return definition
     names = _corrected(changes)
     candidates = tuple(
@@ -45,32 +37,32 @@ def present(definition: Definition, changes: CandidateChanges) -> Definition:
     return replace(definition, contest=replace(definition.contest, candidates=candidates))
 
 
-def with_names(definition: Definition, changes: CandidateChanges) -> Definition:
+def with_names(definition: m.Definition, changes: m.CandidateChanges) -> m.Definition:
     """Returns a definition with all its candidates, by the names that they have now."""
     return present(definition, replace(changes, withdrawn=()))
 
 
-def _corrected(changes: CandidateChanges) -> dict[str, str]:
+def _corrected(changes: m.CandidateChanges) -> dict[str, str]:
     """Returns the present name of each candidate that had a wrong one, by id."""
     return {each.id: each.name for each in changes.names}
 
 
-def without(choice: Choice, gone: Collection[str]) -> Choice:
+def without(choice: m.Choice, gone: Collection[str]) -> m.Choice:
     """Returns a ballot without the candidates who have withdrawn.
 
     Later ranks move up. Scores stay as they are.
     """
     marks = [_left(cell, gone) for cell in choice.marks]
     if choice.kind != "r":
-        return Choice(choice.kind, tuple(marks))
+        return m.Choice(choice.kind, tuple(marks))
     kept = (cell for before, cell in zip(choice.marks, marks, strict=True) if cell or not before)
-    return Choice("r", tuple(kept))
+    return m.Choice("r", tuple(kept))
 
 
 def _left(cell: tuple[str, ...], gone: Collection[str]) -> tuple[str, ...]:
     left = tuple(each for each in cell if each not in gone)
     # A mark that no scanner could read only stands beside others.
-    return () if left != cell and left == (UNKNOWN_CANDIDATE,) else left
+    return () if left != cell and left == (m.UNKNOWN_CANDIDATE,) else left
 
 
 NEW_NAME = later("{before} is now called {now}.")
@@ -78,8 +70,8 @@ GONE = later("{now} has withdrawn, and gets no votes.")
 
 
 def sentences(
-    definition: Definition,
-    changes: CandidateChanges,
+    definition: m.Definition,
+    changes: m.CandidateChanges,
     say: Callable[..., str] = Phrase,
 ) -> tuple[str, ...]:
     """Says what has changed, for the ballot page and for the result. `say` can translate it."""
@@ -93,7 +85,9 @@ def sentences(
     )
 
 
-def withdrawal_fault(definition: Definition, changes: CandidateChanges, id: str) -> Fault | None:
+def withdrawal_fault(
+    definition: m.Definition, changes: m.CandidateChanges, id: str
+) -> Fault | None:
     """Returns why this candidate cannot withdraw, or None."""
     if fault := _no_candidate(definition, changes, id):
         return fault
@@ -106,7 +100,7 @@ def withdrawal_fault(definition: Definition, changes: CandidateChanges, id: str)
 
 
 def new_name_fault(
-    definition: Definition, changes: CandidateChanges, id: str, name: str
+    definition: m.Definition, changes: m.CandidateChanges, id: str, name: str
 ) -> Fault | None:
     """Returns why this candidate cannot get this name, or None.
 
@@ -116,7 +110,7 @@ def new_name_fault(
         return fault
     if problem := name_fault("name", name):
         return "bad_command", problem
-    given: list[Candidate | NewName] = [*definition.contest.candidates, *changes.names]
+    given: list[m.Candidate | m.NewName] = [*definition.contest.candidates, *changes.names]
     if any(folded(each.name) == folded(name) and each.id != id for each in given):
         return "bad_command", "this is or was the name of another candidate"
     if [each.name for each in given if each.id == id][-1] == name:
@@ -124,9 +118,9 @@ def new_name_fault(
     return None
 
 
-def changes_fault(definition: Definition, changes: CandidateChanges) -> str | None:
+def changes_fault(definition: m.Definition, changes: m.CandidateChanges) -> str | None:
     """Returns what is wrong with changes from a file, or None."""
-    known = UNCHANGED
+    known = m.UNCHANGED
     for each in changes.names:
         if fault := new_name_fault(definition, known, each.id, each.name):
             return f"{each.id}: {fault[1]}"
@@ -138,7 +132,7 @@ def changes_fault(definition: Definition, changes: CandidateChanges) -> str | No
     return None
 
 
-def _no_candidate(definition: Definition, changes: CandidateChanges, id: str) -> Fault | None:
+def _no_candidate(definition: m.Definition, changes: m.CandidateChanges, id: str) -> Fault | None:
     if definition.contest.method == "motion":
         return "bad_state", "the answers of a motion stay as they are"
     if id not in {each.id for each in definition.contest.candidates}:
@@ -146,6 +140,6 @@ def _no_candidate(definition: Definition, changes: CandidateChanges, id: str) ->
     return ("bad_state", "this candidate has withdrawn") if id in changes.withdrawn else None
 
 
-def _can_win(definition: Definition, candidate: Candidate) -> bool:
+def _can_win(definition: m.Definition, candidate: m.Candidate) -> bool:
     is_default = candidate.id == definition.contest.rules.default_option
     return not (candidate.none_of_the_above or is_default)

@@ -18,14 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, Suite
 
-from ballot.election.messages import (
-    COMMAND_ID_BYTES,
-    Choice,
-    Contest,
-    EnvelopeCasted,
-    Step,
-    credential_hash,
-)
+from ballot.election import messages as m
 from ballot.election.validation import choice_fault, numbers_to_choice
 
 SUITE = Suite(KEM.P256, KDF.HKDF_SHA256, AEAD.AES_128_GCM)
@@ -34,7 +27,7 @@ SEAL_BYTES = 65 + 16
 PART_BYTES_MAX = 900_000
 """Contents in one command, which must stay below `COMMAND_BYTES_MAX`."""
 
-INFORMAL = Choice("x", (("informal",),))
+INFORMAL = m.Choice("x", (("informal",),))
 """What counts for an envelope that does not open, or has no ballot of this election."""
 
 
@@ -46,12 +39,12 @@ def voter_key(code: str) -> Ed25519PrivateKey:
 
 def voter_hash(public: bytes) -> bytes:
     """Returns what the roll has of a voter's public key."""
-    return credential_hash(public.hex())
+    return m.credential_hash(public.hex())
 
 
 def ballot_id(envelope: bytes) -> bytes:
     """Returns the command id of a ballot. So nobody can exchange the envelope."""
-    return hashlib.sha256(envelope).digest()[:COMMAND_ID_BYTES]
+    return hashlib.sha256(envelope).digest()[: m.COMMAND_ID_BYTES]
 
 
 def short_number(digest: bytes) -> str:
@@ -77,7 +70,7 @@ def is_signed(public: bytes, signature: bytes, text: bytes) -> bool:
     return True
 
 
-def is_cast_by_voter(key: str, event: EnvelopeCasted) -> bool:
+def is_cast_by_voter(key: str, event: m.EnvelopeCasted) -> bool:
     """Returns whether the owner of a code has made this ballot. A dishonest writer could not."""
     return (
         event.command_id == ballot_id(event.envelope)
@@ -88,12 +81,12 @@ def is_cast_by_voter(key: str, event: EnvelopeCasted) -> bool:
     )
 
 
-def envelope_bytes(contest: Contest) -> int:
+def envelope_bytes(contest: m.Contest) -> int:
     """Returns the size of each outer envelope."""
     return len(contest.candidates) + 2 * SEAL_BYTES
 
 
-def info(step: Step, key: str, voter: bytes = b"") -> bytes:
+def info(step: m.Step, key: str, voter: bytes = b"") -> bytes:
     """Returns the `info` of an envelope. The outer one opens only as the ballot of its voter."""
     return f"ballot-envelope/1\n{step}\n{key}\n{voter.hex()}".encode()
 
@@ -125,7 +118,7 @@ def part_hash(part: Sequence[bytes]) -> bytes:
     return hashlib.sha256(msgspec.msgpack.encode(part)).digest()
 
 
-def choice_of(contest: Contest, marks: bytes) -> Choice:
+def choice_of(contest: m.Contest, marks: bytes) -> m.Choice:
     """Returns the choice on an opened ballot."""
     ids = [candidate.id for candidate in contest.candidates]
     if len(marks) != len(ids):

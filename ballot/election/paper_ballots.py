@@ -19,13 +19,8 @@ from typing import Final, Literal
 
 import msgspec
 
+from ballot.election import messages as m
 from ballot.election.envelopes import short_number
-from ballot.election.messages import (
-    CREDENTIAL_HASH_BYTES,
-    Choice,
-    CountSlips,
-    GiveSlips,
-)
 from ballot.election.state import Election, Slips
 from ballot.election.validation import SECRET_BALLOTS_MIN, Fault, choice_fault
 
@@ -47,7 +42,7 @@ def are_missing(slips: Slips) -> bool:
     return slips.out > 0 and not slips.counted_at
 
 
-def box_number(ballots: Iterable[tuple[int, Choice]]) -> str:
+def box_number(ballots: Iterable[tuple[int, m.Choice]]) -> str:
     """Returns the number of a box: a short hash of its ballots, in whatever order they come.
 
     Officers see it when they enter the ballots. The history shows it, too, so they notice if the
@@ -71,13 +66,13 @@ def cast_fault(state: Election, voter: str, at: int) -> Fault | None:
     return None
 
 
-def give_fault(state: Election, command: GiveSlips) -> Fault | None:
+def give_fault(state: Election, command: m.GiveSlips) -> Fault | None:
     """Returns why members cannot get a ballot on paper, or None."""
     if state.status not in ("sealed", "open") or state.slips.counted_at:
         return "bad_state", "nobody can vote on paper now"
     codes = command.credentials
-    if not codes or any(len(code) != CREDENTIAL_HASH_BYTES for code in codes):
-        return "bad_command", f"the hash of a credential has {CREDENTIAL_HASH_BYTES} bytes"
+    if not codes or any(len(code) != m.CREDENTIAL_HASH_BYTES for code in codes):
+        return "bad_command", f"the hash of a credential has {m.CREDENTIAL_HASH_BYTES} bytes"
     if len({*codes}) < len(codes):
         return "bad_command", "a code is there twice"
     if any(code not in state.roll for code in codes):
@@ -90,7 +85,7 @@ def give_fault(state: Election, command: GiveSlips) -> Fault | None:
     return None
 
 
-def count_fault(state: Election, command: CountSlips) -> Fault | None:
+def count_fault(state: Election, command: m.CountSlips) -> Fault | None:
     """Returns why this cannot be the content of the box, or None."""
     slips, definition = state.slips, state.definition
     assert definition is not None

@@ -6,16 +6,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from ballot.election.messages import (
-    UNCHANGED,
-    Action,
-    CandidateChanges,
-    Choice,
-    Definition,
-    Report,
-    Step,
-    TieDecision,
-)
+from ballot.election import messages as m
 
 Status = Literal["absent", "sealed", "open", "opening", "closed", "certified", "voided"]
 """Only secret ballots have `opening`: voting has closed, and the envelopes are opened."""
@@ -35,7 +26,7 @@ class StepState(msgspec.Struct):
     """The signatures of both communities under the public key."""
     since: int = 0
     """When this step of the opening began, in ms since 1970; 0 before that."""
-    reports: dict[str, Report] = {}
+    reports: dict[str, m.Report] = {}
     """What each community has found, by name."""
     parts: int = 0
     """Parts of the list that are in the log."""
@@ -55,11 +46,11 @@ class Opening(msgspec.Struct):
     inner: StepState = msgspec.field(default_factory=StepState)
     skipped: tuple[str, ...] = ()
 
-    def step(self, step: Step) -> StepState:
+    def step(self, step: m.Step) -> StepState:
         """Returns one of the two steps."""
         return self.outer if step == "outer" else self.inner
 
-    def pair(self, step: Step) -> tuple[str, ...]:
+    def pair(self, step: m.Step) -> tuple[str, ...]:
         """Returns the two communities with the key of a step. Its first one makes the key."""
         return self.holders[:2] if step == "outer" else self.holders[2:]
 
@@ -93,10 +84,10 @@ class Election(msgspec.Struct):
     status: Status = "absent"
     version: int = 0
     round: int = 0
-    definition: Definition | None = None
+    definition: m.Definition | None = None
     roll: set[bytes] = set()
     """The hash of each credential that may vote, if the roll is listed."""
-    choices: dict[Choice, int] = {}
+    choices: dict[m.Choice, int] = {}
     counts: list[int] = []
     """The number of ballots to count for each choice, by its number. By share: their votes, in
     parts of `VOTE`."""
@@ -120,7 +111,7 @@ class Election(msgspec.Struct):
     """True for a valid ballot, False for an invalid one, by credential."""
     officers: dict[str, bytes] = {}
     """The hash of the token of each officer, by name."""
-    requests: dict[bytes, Action] = {}
+    requests: dict[bytes, m.Action] = {}
     """What officers have requested, by command id. The actor is who did it."""
     mailings: tuple[bytes, ...] = ()
     """The command ids of the last mails to members, at most `MAILINGS_MAX`, the oldest first."""
@@ -128,10 +119,10 @@ class Election(msgspec.Struct):
     """The version of the last event that was no ballot, and not from a site."""
     opening: Opening | None = None
     """With secret ballots only."""
-    candidates: CandidateChanges = UNCHANGED
+    candidates: m.CandidateChanges = m.UNCHANGED
     """What has changed about the candidates since the sealing."""
     slips: Slips = msgspec.field(default_factory=Slips)
-    ties: tuple[TieDecision, ...] = ()
+    ties: tuple[m.TieDecision, ...] = ()
     """The decisions of officers, the oldest first."""
 
     @property

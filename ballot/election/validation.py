@@ -10,23 +10,15 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from ballot.election import majorities
+from ballot.election import messages as m
 from ballot.election.combinations import rule_against
-from ballot.election.messages import (
-    SCORE_MAX,
-    UNKNOWN_CANDIDATE,
-    BallotKind,
-    Choice,
-    Contest,
-    Definition,
-    RefusalReason,
-)
 from ballot.election.phrases import fault_of
 from ballot.election.quorum import quorum_number, ratio, share
 from ballot.election.scores import scores_to_choice
 
 ABOUT_CHARS_MAX = 2_000
 
-KIND_OF_METHOD: dict[str, BallotKind] = {
+KIND_OF_METHOD: dict[str, m.BallotKind] = {
     "plurality": "v",
     "approval": "a",
     "irv": "r",
@@ -57,7 +49,7 @@ section 167.70 (c)(1)(d). STAR: the Official Tiebreaker
 Protocol, https://www.starvoting.org/ties.
 """
 
-KIND_NAMES: dict[BallotKind, str] = {
+KIND_NAMES: dict[m.BallotKind, str] = {
     "r": "ranked",
     "a": "approval",
     "v": "choice",
@@ -78,7 +70,7 @@ ONE_SEAT = ("irv", "star", "motion")
 """Methods that always fill one seat."""
 
 NOT_TALLIED = ("blank", "overvote", "informal")
-BLANK = Choice("x", (("blank",),))
+BLANK = m.Choice("x", (("blank",),))
 
 NAME_CHARS_MAX = 256
 """Length of a key, actor, credential, precinct, id or name. Longer ones would fill the log."""
@@ -92,7 +84,7 @@ SCORES_MAX = 100
 RANKS_MAX = 1_000
 """The limit if the definition has none. More ranks than candidates make no sense."""
 
-Fault = tuple[RefusalReason, str]
+Fault = tuple[m.RefusalReason, str]
 """Why the rules refuse something: for programs, and for people."""
 
 
@@ -119,7 +111,7 @@ def folded(name: str) -> str:
     return " ".join(name.split()).casefold()
 
 
-def definition_fault(definition: Definition) -> str | None:
+def definition_fault(definition: m.Definition) -> str | None:
     """Checks the definition of a new election."""
     contest = definition.contest
     return (
@@ -135,7 +127,7 @@ def definition_fault(definition: Definition) -> str | None:
     )
 
 
-def _codes_fault(definition: Definition) -> str | None:
+def _codes_fault(definition: m.Definition) -> str | None:
     """Checks the fields for elections with codes."""
     about = (definition.about, *(each.about for each in definition.contest.candidates))
     if any(text and len(text) > ABOUT_CHARS_MAX for text in about):
@@ -150,7 +142,7 @@ def _codes_fault(definition: Definition) -> str | None:
     return None
 
 
-def _secrecy_fault(definition: Definition) -> str | None:
+def _secrecy_fault(definition: m.Definition) -> str | None:
     """Checks what secret ballots need."""
     holders = definition.holders or ()
     if definition.secrecy == "named":
@@ -171,18 +163,18 @@ def _secrecy_fault(definition: Definition) -> str | None:
     return None
 
 
-def _method_fault(contest: Contest) -> str | None:
+def _method_fault(contest: m.Contest) -> str | None:
     if contest.method in KIND_OF_METHOD:
         return None
     known = ", ".join(KIND_OF_METHOD)
     return f"method {contest.method[:NAME_CHARS_MAX]!r} is not supported; supported are {known}"
 
 
-def _candidates_fault(contest: Contest) -> str | None:
+def _candidates_fault(contest: m.Contest) -> str | None:
     count = len(contest.candidates)
     if not 1 <= count <= CANDIDATES_MAX:
         return f"there are {count} candidates, expected 1 to {CANDIDATES_MAX}"
-    seen = {UNKNOWN_CANDIDATE}
+    seen = {m.UNKNOWN_CANDIDATE}
     for candidate in contest.candidates:
         if fault := name_fault("candidate id", candidate.id) or name_fault("name", candidate.name):
             return fault
@@ -192,7 +184,7 @@ def _candidates_fault(contest: Contest) -> str | None:
     return None
 
 
-def _limits_fault(contest: Contest) -> str | None:
+def _limits_fault(contest: m.Contest) -> str | None:
     limits = {
         "seats": (contest.seats, CANDIDATES_MAX),
         "max_ranks": (contest.max_ranks, RANKS_MAX),
@@ -205,7 +197,7 @@ def _limits_fault(contest: Contest) -> str | None:
     return None
 
 
-def _rules_fault(contest: Contest) -> str | None:
+def _rules_fault(contest: m.Contest) -> str | None:
     rules, method = contest.rules, contest.method
     if rules.max_skipped_ranks is not None and rules.max_skipped_ranks < 0:
         return f"max_skipped_ranks is {rules.max_skipped_ranks}, expected 0 or more"
@@ -226,7 +218,7 @@ def _rules_fault(contest: Contest) -> str | None:
     return _numbers_fault(contest)
 
 
-def _numbers_fault(contest: Contest) -> str | None:
+def _numbers_fault(contest: m.Contest) -> str | None:
     """Checks the rules that are numbers in a text."""
     rules = contest.rules
     if rules.majorities or rules.quorums:
@@ -245,7 +237,7 @@ def _numbers_fault(contest: Contest) -> str | None:
     return None
 
 
-def motion_answers(contest: Contest) -> dict[str, str]:
+def motion_answers(contest: m.Contest) -> dict[str, str]:
     """Returns the ids of the answers to a motion, by "yes", "no" and "abstain".
 
     An answer is found by its id or name. Returns nothing if "yes" or "no" is missing.
@@ -259,7 +251,7 @@ def motion_answers(contest: Contest) -> dict[str, str]:
     return answers if "yes" in answers and "no" in answers else {}
 
 
-def numbers_to_choice(contest: Contest, numbers: Mapping[str, int]) -> Choice:
+def numbers_to_choice(contest: m.Contest, numbers: Mapping[str, int]) -> m.Choice:
     """Returns the choice with these ranks or scores, or with 1 for each chosen candidate.
 
     Ranks that are left out have no effect. Raises ValueError for a number that is not possible.
@@ -274,13 +266,13 @@ def numbers_to_choice(contest: Contest, numbers: Mapping[str, int]) -> Choice:
         ranks: dict[int, list[str]] = {}
         for id, rank in given.items():
             ranks.setdefault(rank, []).append(id)
-        return Choice("r", tuple(tuple(ids) for _, ids in sorted(ranks.items())))
+        return m.Choice("r", tuple(tuple(ids) for _, ids in sorted(ranks.items())))
     if max(given.values()) > 1:
         raise ValueError("a candidate is chosen or not")
-    return Choice(kind, (tuple(given),))
+    return m.Choice(kind, (tuple(given),))
 
 
-def choice_fault(contest: Contest, choice: Choice) -> Fault | None:
+def choice_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
     """Checks the marks of a ballot. Returns (reason, text) if the contest does not accept them."""
     wanted = KIND_OF_METHOD.get(contest.method)
     if choice.kind not in (wanted, "x"):
@@ -289,13 +281,13 @@ def choice_fault(contest: Contest, choice: Choice) -> Fault | None:
     return _CHOICE_FAULTS[choice.kind](contest, choice)
 
 
-def _not_tallied_fault(contest: Contest, choice: Choice) -> Fault | None:
+def _not_tallied_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
     if len(choice.marks) == 1 and len(choice.marks[0]) == 1 and choice.marks[0][0] in NOT_TALLIED:
         return None
     return "bad_ballot", f"a ballot of kind x needs one mark, one of {', '.join(NOT_TALLIED)}"
 
 
-def _ranked_fault(contest: Contest, choice: Choice) -> Fault | None:
+def _ranked_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
     most = contest.max_ranks or RANKS_MAX
     if len(choice.marks) > most:
         return "bad_ballot", f"{len(choice.marks)} ranks, at most {most} allowed"
@@ -303,13 +295,13 @@ def _ranked_fault(contest: Contest, choice: Choice) -> Fault | None:
     for rank, cell in enumerate(choice.marks, start=1):
         if len(cell) > len(ids) + 1:
             return "bad_ballot", f"rank {rank} has {len(cell)} marks for {len(ids)} candidates"
-        known = ids | {UNKNOWN_CANDIDATE} if len(cell) > 1 else ids
+        known = ids | {m.UNKNOWN_CANDIDATE} if len(cell) > 1 else ids
         if fault := _unknown_candidate(known, cell, f" at rank {rank}"):
             return fault
     return None
 
 
-def _set_fault(contest: Contest, choice: Choice) -> Fault | None:
+def _set_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
     if len(choice.marks) != 1:
         return "bad_ballot", f"{len(choice.marks)} lists of candidates, expected one"
     chosen = choice.marks[0]
@@ -322,8 +314,8 @@ def _set_fault(contest: Contest, choice: Choice) -> Fault | None:
     return _unknown_candidate(ids, chosen, "")
 
 
-def _score_fault(contest: Contest, choice: Choice) -> Fault | None:
-    best = contest.rules.max_score or SCORE_MAX
+def _score_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
+    best = contest.rules.max_score or m.SCORE_MAX
     if len(choice.marks) > best:
         return "bad_ballot", f"{len(choice.marks)} different scores, at most {best} allowed"
     scored = tuple(c for cell in choice.marks for c in cell)
@@ -339,7 +331,7 @@ def _unknown_candidate(ids: set[str], marks: tuple[str, ...], where: str) -> Fau
     return None
 
 
-_CHOICE_FAULTS: dict[BallotKind, Callable[[Contest, Choice], Fault | None]] = {
+_CHOICE_FAULTS: dict[m.BallotKind, Callable[[m.Contest, m.Choice], Fault | None]] = {
     "r": _ranked_fault,
     "a": _set_fault,
     "v": _set_fault,

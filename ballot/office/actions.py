@@ -19,22 +19,9 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from ballot.client import CommandTimeout, Elections
+from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES
 from ballot.election.codes import code_hashes
-from ballot.election.messages import (
-    COMMAND_ID_BYTES,
-    Action,
-    Command,
-    ConfirmAction,
-    DeclineAction,
-    Definition,
-    GiveSlips,
-    Officer,
-    Recorded,
-    Refused,
-    RequestAdded,
-    Secrecy,
-)
 from ballot.election.officers import is_for_two
 from ballot.election.paper_ballots import ON_PAPER, are_missing
 from ballot.election.state import Status
@@ -58,9 +45,9 @@ NO_OFFICER = later("You are not an officer of this vote. Its officers can add yo
 NOT_CLOSED: tuple[Status, ...] = ("sealed", "open")
 ORDER: tuple[Status, ...] = get_args(Status)
 
-STATUS_FOR: Mapping[type[Command], Sequence[Status]] = {
+STATUS_FOR: Mapping[type[m.Command], Sequence[Status]] = {
     **{kind: rule.possible_in for kind, rule in ACTION_RULES.items() if rule.skips_questions},
-    GiveSlips: NOT_CLOSED,
+    m.GiveSlips: NOT_CLOSED,
 }
 """In which status a question gets a command. All others: in each."""
 
@@ -70,7 +57,7 @@ HASHES_KEPT_MAX = 200_000
 
 
 @lru_cache(HASHES_KEPT_MAX)
-def _hash(code: str, secrecy: Secrecy) -> bytes:
+def _hash(code: str, secrecy: m.Secrecy) -> bytes:
     (hashed,) = code_hashes([code], secrecy)
     return hashed
 
@@ -89,15 +76,15 @@ class Request(msgspec.Struct, frozen=True):
     They have the same `gist`, and differ only in what each question has of its own.
     """
 
-    gist: Action
-    actions: dict[str, Action]
+    gist: m.Action
+    actions: dict[str, m.Action]
 
     @property
     def id(self) -> str:
         """The id of its command. Another request can have the same one."""
         return self.gist.command_id.hex()
 
-    def in_words(self, zone: str, sealed: Mapping[str, Definition]) -> str:
+    def in_words(self, zone: str, sealed: Mapping[str, m.Definition]) -> str:
         """Returns what it asks for, and at which questions, unless it is at all of them."""
         text = in_words(self.gist, zone, sealed)
         if self.actions.keys() >= sealed.keys():
@@ -107,7 +94,7 @@ class Request(msgspec.Struct, frozen=True):
         return say("{request}, only in {questions}", request=text, questions=where)
 
 
-def gist(action: Action) -> Action:
+def gist(action: m.Action) -> m.Action:
     """Returns an action without the fields in which the questions of one request differ."""
     rule = ACTION_RULES[type(action)]
     own = {"seen": UNSET, "expected_version": None, "lasting": UNSET, **rule.own_fields}
@@ -142,13 +129,13 @@ class VoteState(msgspec.Struct, frozen=True):
         return " ".join(str(each.changed) for each in self.questions.values())
 
     @property
-    def officer_list(self) -> tuple[Officer, ...]:
+    def officer_list(self) -> tuple[m.Officer, ...]:
         """Those who are officers of every question, with the hashes of their tokens."""
         questions = self.questions.values()
         return tuple(o for o in self.any_officers if all(o in q.officers for q in questions))
 
     @property
-    def any_officers(self) -> tuple[Officer, ...]:
+    def any_officers(self) -> tuple[m.Officer, ...]:
         """Also those of only some questions: a change of the officers has not reached all."""
         return tuple(dict.fromkeys(o for each in self.questions.values() for o in each.officers))
 
@@ -175,7 +162,7 @@ class VoteState(msgspec.Struct, frozen=True):
     @property
     def requests(self) -> list[Request]:
         """All that waits for a second officer. Each action of each question is in one of them."""
-        found: dict[Action, dict[str, Action]] = {}
+        found: dict[m.Action, dict[str, m.Action]] = {}
         for key, question in self.questions.items():
             for action in question.requests:
                 found.setdefault(gist(action), {})[key] = action
@@ -186,7 +173,7 @@ class VoteState(msgspec.Struct, frozen=True):
         """The ids of the requests that wait at some question."""
         return {r.command_id.hex() for each in self.questions.values() for r in each.requests}
 
-    def waits(self, kind: type[Command]) -> bool:
+    def waits(self, kind: type[m.Command]) -> bool:
         """Returns whether a request of this kind waits at each question that can carry it out."""
         able = [q for q in self.questions.values() if q.status in STATUS_FOR.get(kind, ORDER)]
         return bool(able) and all(any(isinstance(r, kind) for r in q.requests) for q in able)
@@ -268,7 +255,7 @@ class OfficerActions:
 
         It raises `Missing` only if all questions that exist have accepted the token.
         """
-        codes = [code for m in members for code in (m.code, *m.offers) if code]
+        codes = [code for each in members for code in (each.code, *each.offers) if code]
         answers = await _ask_all(self._vote.sealed, lambda key: self._status(key, codes))
         ballots: dict[str, dict[str, bytes | None]] = {code: {} for code in codes}
         for key, (_, found) in answers.items():
@@ -283,7 +270,7 @@ class OfficerActions:
         for start in range(0, max(1, len(codes)), CODES_MAX):
             some = [_hash(code, self._vote.secrecy) for code in codes[start : start + CODES_MAX]]
             answer = await self._elections.office(key, some, timeout=SECONDS_MAX)
-            if isinstance(answer, Refused):
+            if isinstance(answer, m.Refused):
                 if answer.reason == "not_authorized":
                     raise NoOfficer(say(NO_OFFICER))
                 is_missing = answer.reason == "no_such_election"
@@ -293,7 +280,7 @@ class OfficerActions:
 
     async def act(
         self,
-        kind: type[Command],
+        kind: type[m.Command],
         id: str,
         seen: str,
         of_question: Callable[[str], Mapping[str, Any]] = lambda key: {},
@@ -328,12 +315,12 @@ class OfficerActions:
         except ValueError:
             raise OfficeError(say(LOOK_AGAIN)) from None
 
-        def command(key: str) -> Command:
+        def command(key: str) -> m.Command:
             more: dict[str, Any] = {"seen": given[key], **fields, **of_question(key)}
             # The writer takes the actor from the token.
             return kind(command_id=command_id, key=key, actor="officer", **more)
 
-        if isinstance(first := command(keys[0]), Action):
+        if isinstance(first := command(keys[0]), m.Action):
             sent = msgspec.structs.replace(gist(first), actor="")
             same_id = (each.gist for each in view.requests if each.gist.command_id == command_id)
             if any(msgspec.structs.replace(each, actor="") != sent for each in same_id):
@@ -341,11 +328,11 @@ class OfficerActions:
         if view.needs_two and is_for_two(first):
             fields["lasting"] = await self._is_lasting(view, id)
 
-        async def send(key: str) -> Recorded | Refused:
+        async def send(key: str) -> m.Recorded | m.Refused:
             return await self._elections.command(command(key), timeout=SECONDS_MAX)
 
         answers = await _ask_all(keys, send)
-        problems = [(key, each) for key, each in answers.items() if isinstance(each, Refused)]
+        problems = [(key, each) for key, each in answers.items() if isinstance(each, m.Refused)]
         if problems:
             key, refused = problems[0]
             text = _text(refused, key)
@@ -362,7 +349,7 @@ class OfficerActions:
             if known.command_id.hex() == id:
                 return known.lasting
         is_read = any(each.lasting for each in actions)
-        if is_read or (self._can_read and await self._can_read(RequestAdded.kind)):
+        if is_read or (self._can_read and await self._can_read(m.RequestAdded.kind)):
             return True
         return UNSET
 
@@ -371,13 +358,13 @@ class OfficerActions:
 
         `seen` covers the moment after this check: the writers refuse if anything has changed.
         """
-        await self.act(ConfirmAction, request.id, seen, waiting=[request])
+        await self.act(m.ConfirmAction, request.id, seen, waiting=[request])
 
     async def decline(self, requests: Sequence[Request], seen: str) -> None:
         """Ends some requests that have the same id. Raises OfficeError."""
         asked = requests[0].gist.command_id
-        id = hashlib.sha256(f"decline {asked.hex()}".encode()).digest()[:COMMAND_ID_BYTES].hex()
-        await self.act(DeclineAction, id, seen, waiting=requests, request=asked)
+        id = hashlib.sha256(f"decline {asked.hex()}".encode()).digest()[: m.COMMAND_ID_BYTES].hex()
+        await self.act(m.DeclineAction, id, seen, waiting=requests, request=asked)
 
 
 async def _ask_all(questions: Collection[str], ask: Callable[[str], Awaitable[T]]) -> dict[str, T]:
@@ -400,7 +387,7 @@ async def _ask_all(questions: Collection[str], ask: Callable[[str], Awaitable[T]
     return dict(zip(questions, answers, strict=True))
 
 
-def _text(refused: Refused, key: str) -> str:
+def _text(refused: m.Refused, key: str) -> str:
     """Returns why the writer of a question has refused something. Its own words are English."""
     if refused.reason == "wrong_version":
         return say(LOOK_AGAIN)

@@ -22,16 +22,9 @@ from typing import Annotated, Any, Literal, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from ballot.election import messages as m
 from ballot.election.candidates import with_names
 from ballot.election.codes import code_hash, code_hashes
-from ballot.election.messages import (
-    UNCHANGED,
-    CandidateChanges,
-    Definition,
-    Officer,
-    Secrecy,
-    credential_hash,
-)
 from ballot.election.vote import Vote
 from ballot.i18n.language import later, say
 from ballot.office.clock import DAY_MS, HOUR_MS
@@ -131,18 +124,18 @@ class StoredVote(msgspec.Struct, frozen=True, kw_only=True):
     paper_by: str = ""
     members_by: str = ""
     sealed_by: str = ""
-    sealed: dict[str, Definition] = {}
+    sealed: dict[str, m.Definition] = {}
     contact: str = ""
     backup_at: Time = 0
     closes: Time = 0
-    guests: tuple[Officer, ...] = ()
+    guests: tuple[m.Officer, ...] = ()
     is_home: bool = False
     closed_at: Time = 0
     ended_at: Time = 0
     is_void: bool = False
     reminded_until: Time = 0
     mailings: tuple[Mailing, ...] = ()
-    candidates: dict[str, CandidateChanges] = {}
+    candidates: dict[str, m.CandidateChanges] = {}
     counts_slips: bool = False
 
     @property
@@ -151,16 +144,16 @@ class StoredVote(msgspec.Struct, frozen=True, kw_only=True):
         return Vote(self.sealed.values())
 
     @property
-    def secrecy(self) -> Secrecy:
+    def secrecy(self) -> m.Secrecy:
         """Whether ballots are secret. Before sealing, this is what officers have chosen."""
         is_secret = self.whole.is_secret if self.sealed else self.paper.secret
         return "secret" if is_secret else "named"
 
     @property
-    def named(self) -> dict[str, Definition]:
+    def named(self) -> dict[str, m.Definition]:
         """The sealed questions, with the names that candidates have now."""
         return {
-            key: with_names(sealed, self.candidates.get(key, UNCHANGED))
+            key: with_names(sealed, self.candidates.get(key, m.UNCHANGED))
             for key, sealed in self.sealed.items()
         }
 
@@ -388,18 +381,18 @@ class OfficeStore:
 
     # ------------------------------------------------------------ officers
 
-    def officers(self) -> tuple[Officer, ...]:
+    def officers(self) -> tuple[m.Officer, ...]:
         """Returns all officers, by name."""
         rows = self._db.execute("select name, token from officers order by name").fetchall()
-        return tuple(Officer(name, token) for name, token in rows)
+        return tuple(m.Officer(name, token) for name, token in rows)
 
     def officer(self, token: str) -> str | None:
         """Returns whose token this is, None for an unknown one."""
         query = "select name from officers where token = ?"
-        row = self._db.execute(query, (credential_hash(token),)).fetchone()
+        row = self._db.execute(query, (m.credential_hash(token),)).fetchone()
         return None if row is None else str(row[0])
 
-    def set_officer(self, officer: Officer) -> None:
+    def set_officer(self, officer: m.Officer) -> None:
         """Adds an officer, or replaces the token of the one with this name."""
         with self.change():
             self._end_sessions(officer.name)

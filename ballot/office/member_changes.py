@@ -16,13 +16,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ballot.client import new_id
-from ballot.election.messages import (
-    AddVoters,
-    GiveSlips,
-    InvalidateBallot,
-    RemoveVoters,
-    ValidateBallot,
-)
+from ballot.election import messages as m
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.i18n.language import later, say
 from ballot.office.actions import OfficerActions, VoteState, mark, settled
@@ -62,8 +56,9 @@ def settle(
         if store.has_mail(vote.key, "invitation"):
             first = [member for member in changed if not member.old_codes]
             again = [member for member in changed if member.old_codes]
+            represented = [member for member in first if member.proxy]
             store.add_mails(new_mails("invitation", vote, first, now_ms()))
-            store.add_mails(new_mails("proxy", vote, (m for m in first if m.proxy), now_ms()))
+            store.add_mails(new_mails("proxy", vote, represented, now_ms()))
             store.add_mails(new_mails("new link", vote, again, now_ms()))
         return store.members(vote.key)
 
@@ -147,7 +142,7 @@ class MemberChanges:
         tries again with the same click learns whether it was done.
         """
         view, members = await self.look()
-        again = [m for m in members if m.number in click.marks and m.request == click.id]
+        again = [one for one in members if one.number in click.marks and one.request == click.id]
         if again and all(view.is_on_paper(member.code) for member in again):
             return again
         if again:
@@ -178,12 +173,12 @@ class MemberChanges:
         """Marks members at each question that does not know yet that they vote on paper."""
 
         def missing(key: str) -> tuple[bytes, ...]:
-            codes = [m.code for m in members if view.ballots[m.code].get(key) == b""]
+            codes = [each.code for each in members if view.ballots[each.code].get(key) == b""]
             return self._vote.hashes(codes)
 
         keys = [key for key in view.questions if missing(key)]
         await self._actions.act(
-            GiveSlips, id, view.seen, lambda key: {"credentials": missing(key)}, only=keys
+            m.GiveSlips, id, view.seen, lambda key: {"credentials": missing(key)}, only=keys
         )
 
     async def new_links(self, click: Click, address: str = "", owner: NewOwner = SAME) -> None:
@@ -254,10 +249,10 @@ class MemberChanges:
             self._vote.key, [replace(each, request=click.id) for each in found]
         )
         await self._actions.act(
-            RemoveVoters,
+            m.RemoveVoters,
             click.id,
             click.seen,
-            lambda key: {"ballots": tuple(view.ballots[m.code].get(key) or b"" for m in found)},
+            lambda key: {"ballots": tuple(view.ballots[one.code].get(key) or b"" for one in found)},
             credentials=self._vote.hashes([each.code for each in found]),
             replacements=new,
             shares=shares,
@@ -275,7 +270,7 @@ class MemberChanges:
         codes = self._vote.hashes([code for member in added for code in member.offers])
         shares = tuple(member.share for member in added for _ in member.offers)
         await self._actions.act(
-            AddVoters,
+            m.AddVoters,
             click.id,
             click.seen,
             credentials=codes,
@@ -293,7 +288,7 @@ class MemberChanges:
         added, numbers = list[Member](), dict[int, int]()
         # By their codes: a command that was refused has given `Member.request` another id, too.
         asked = (each.gist for each in view.requests)
-        waiting = {code for r in asked if isinstance(r, AddVoters) for code in r.credentials}
+        waiting = {code for r in asked if isinstance(r, m.AddVoters) for code in r.credentials}
         for number, member in enumerate(new, start=first):
             before = known.get(_person(member))
             if before is not None and before.code:
@@ -327,7 +322,7 @@ class MemberChanges:
             for member in added
         ]
 
-    async def judge(self, click: Click, kind: type[InvalidateBallot | ValidateBallot]) -> None:
+    async def judge(self, click: Click, kind: type[m.InvalidateBallot | m.ValidateBallot]) -> None:
         """Declares the ballots of one member valid or invalid, after the close."""
         view, found = await self._chosen(click)
         if len(found) > 1 or not view.has_voted(found[0].code):

@@ -14,21 +14,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ballot.client import CommandTimeout, Elections
+from ballot.election import messages as m
 from ballot.election.codes import CODE_BYTES, new_code
-from ballot.election.messages import (
-    COMMAND_ID_BYTES,
-    AddVoters,
-    Answer,
-    Command,
-    CreateElection,
-    Definition,
-    Holder,
-    Officer,
-    Paper,
-    Refused,
-    roll_hash,
-    with_share,
-)
 from ballot.election.validation import SECRET_BALLOTS_MIN, definition_fault
 from ballot.i18n.language import later, say, translated
 from ballot.office.actions import NO_ANSWER, SECONDS_MAX
@@ -47,13 +34,13 @@ def random_code() -> str:
     return new_code(secrets.token_bytes(CODE_BYTES))
 
 
-def may_seal(vote: StoredVote, officer: str, officers: tuple[Officer, ...]) -> bool:
+def may_seal(vote: StoredVote, officer: str, officers: tuple[m.Officer, ...]) -> bool:
     """Returns whether this officer may seal a vote: if there are others, not the last author."""
     return len(officers) < 2 or officer not in (vote.paper_by, vote.members_by)
 
 
 def freeze(
-    store: OfficeStore, key: str, revision: int, officer: str, holders: tuple[Holder, ...] = ()
+    store: OfficeStore, key: str, revision: int, officer: str, holders: tuple[m.Holder, ...] = ()
 ) -> StoredVote:
     """Gives each member a code, and fixes the definitions. Raises OfficeError.
 
@@ -92,8 +79,8 @@ def freeze(
         entries = codes
         if by_share:
             pairs = zip(codes, members, strict=True)
-            entries = tuple(with_share(code, member.share) for code, member in pairs)
-        paper = Paper(key, tuple(questions), len(codes), roll_hash(entries), title)
+            entries = tuple(m.with_share(code, member.share) for code, member in pairs)
+        paper = m.Paper(key, tuple(questions), len(codes), m.roll_hash(entries), title)
         fields = {"paper": paper, "officers": officers}
         if vote.secrecy == "secret":
             fields |= {"secrecy": "secret", "holders": holders}
@@ -104,7 +91,7 @@ def freeze(
         return store.edit(key, revision, sealed=sealed, sealed_by=officer)
 
 
-async def check_versions(cluster: Elections, what: Command | Definition | str) -> None:
+async def check_versions(cluster: Elections, what: m.Command | m.Definition | str) -> None:
     """Raises OfficeError if a node or site is too old to read this: see `Elections`."""
     try:
         refused = await cluster.check_versions(what, timeout=SECONDS_MAX)
@@ -136,13 +123,13 @@ async def create(
     codes = vote.hashes([(member.old_codes or (member.code,))[0] for member in members])
     try:
         for number, (key, definition) in enumerate(vote.sealed.items()):
-            id = hashlib.sha256(f"{vote.revision}\n{key}".encode()).digest()[:COMMAND_ID_BYTES]
-            creation = CreateElection(
+            id = hashlib.sha256(f"{vote.revision}\n{key}".encode()).digest()[: m.COMMAND_ID_BYTES]
+            creation = m.CreateElection(
                 command_id=id, key=key, actor=vote.sealed_by, definition=definition
             )
             await check_versions(cluster, creation)  # the vote stays sealed, and continues later
             answer, is_lost = await _create(cluster, creation)
-            if isinstance(answer, Refused):
+            if isinstance(answer, m.Refused):
                 text = answer.text.removeprefix(f"{key}: ")
                 if number > 0:
                     problem = later(
@@ -158,31 +145,31 @@ async def create(
                 continue  # another officer has sealed it at the same time
             for start in range(0, len(codes), CODES_IN_COMMAND):
                 some = codes[start : start + CODES_IN_COMMAND]
-                shares = tuple(m.share for m in members[start : start + CODES_IN_COMMAND])
+                shares = tuple(each.share for each in members[start : start + CODES_IN_COMMAND])
                 id = hashlib.sha256(id + bytes([start // CODES_IN_COMMAND])).digest()
-                added = AddVoters(
-                    command_id=id[:COMMAND_ID_BYTES],
+                added = m.AddVoters(
+                    command_id=id[: m.COMMAND_ID_BYTES],
                     key=key,
                     actor="officer",
                     credentials=some,
                     shares=shares if definition.by_share else UNSET,
                 )
                 answer = await officer.command(added, timeout=SECONDS_MAX)
-                if isinstance(answer, Refused):
+                if isinstance(answer, m.Refused):
                     problem = later("The members are missing: {reason}.")
                     raise OfficeError(say(problem, reason=answer.text))
     except CommandTimeout:
         raise OfficeError(say(NO_ANSWER)) from None
 
 
-async def _create(cluster: Elections, creation: CreateElection) -> tuple[Answer, bool]:
+async def _create(cluster: Elections, creation: m.CreateElection) -> tuple[m.Answer, bool]:
     """Returns the answer to a creation, and whether the election exists but its record was lost.
 
     Nobody can read such an election until `ballot recover` has run.
     """
     answer = await cluster.command(creation, timeout=SECONDS_MAX)
-    if not (isinstance(answer, Refused) and answer.reason == "election_exists"):
+    if not (isinstance(answer, m.Refused) and answer.reason == "election_exists"):
         return answer, False
-    if isinstance(await cluster.projection(creation.key, timeout=SECONDS_MAX), Refused):
+    if isinstance(await cluster.projection(creation.key, timeout=SECONDS_MAX), m.Refused):
         return answer, True
     return await cluster.command(creation, timeout=SECONDS_MAX), False  # it may be back just now

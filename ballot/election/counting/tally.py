@@ -17,6 +17,7 @@ from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
+from ballot.election import messages as m
 from ballot.election.candidates import present, sentences, without
 from ballot.election.counting.choices import Choices
 from ballot.election.counting.irv import irv
@@ -33,24 +34,14 @@ from ballot.election.counting.star import star
 from ballot.election.counting.stv import stv
 from ballot.election.counting.ties import draw_lots, with_decision
 from ballot.election.majorities import MAJORITY_MISSED, QUORUM_MISSED, SIMPLE, MotionVotes, missed
-from ballot.election.messages import (
-    UNCHANGED,
-    VOTE,
-    CandidateChanges,
-    Choice,
-    Contest,
-    Definition,
-    TieDecision,
-    definition_hash,
-)
 from ballot.election.phrases import Notes, Phrase, later
 from ballot.election.quorum import share, unchecked, with_known_quorum
 from ballot.election.validation import motion_answers
 
-Ballots: TypeAlias = Mapping[Choice, int]
+Ballots: TypeAlias = Mapping[m.Choice, int]
 """The number of ballots for each choice."""
 
-Method: TypeAlias = Callable[[Definition, Ballots, bytes], Result]
+Method: TypeAlias = Callable[[m.Definition, Ballots, bytes], Result]
 
 
 class Shares(msgspec.Struct, frozen=True):
@@ -79,9 +70,9 @@ class CountInputs(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     lot: str = ""
     """The text from which lots are drawn. It must be unknown before the last ballot. The default is
     the hash of the ballots, so that two counts of the same ballots draw the same lots."""
-    changes: CandidateChanges = UNCHANGED
+    changes: m.CandidateChanges = m.UNCHANGED
     """Changes of the candidates. Whoever has withdrawn is counted as never having stood."""
-    decisions: tuple[TieDecision, ...] = ()
+    decisions: tuple[m.TieDecision, ...] = ()
     """Decisions of officers about ties."""
     slips: Annotated[int, msgspec.Meta(ge=0)] = 0
     """How many of the ballots were on paper."""
@@ -96,19 +87,19 @@ class CountInputs(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 NO_INPUTS: Final = CountInputs()
 
 
-def count(definition: Definition, ballots: Ballots, inputs: CountInputs = NO_INPUTS) -> Result:
+def count(definition: m.Definition, ballots: Ballots, inputs: CountInputs = NO_INPUTS) -> Result:
     """Counts ballots by the method of the definition. Raises LookupError for an unknown method."""
     sealed, changes, slips = definition, inputs.changes, inputs.slips
     members = inputs.shares.members if inputs.shares else None
-    if changes != UNCHANGED:
+    if changes != m.UNCHANGED:
         definition = present(sealed, changes)
         ballots = _without(ballots, changes)
         members = None if members is None else _without(members, changes)
     result = _count(definition, ballots, members, inputs)
-    if changes != UNCHANGED:
+    if changes != m.UNCHANGED:
         result = msgspec.structs.replace(
             with_notes(result, *sentences(sealed, changes)),
-            definition=definition_hash(sealed).hex(),
+            definition=m.definition_hash(sealed).hex(),
             changes=changes,
         )
     if slips:
@@ -117,12 +108,12 @@ def count(definition: Definition, ballots: Ballots, inputs: CountInputs = NO_INP
     return with_decision(result, inputs.decisions)
 
 
-def _without(ballots: Ballots, changes: CandidateChanges) -> Ballots:
+def _without(ballots: Ballots, changes: m.CandidateChanges) -> Ballots:
     return Choices((without(choice, changes.withdrawn), n) for choice, n in ballots.items())
 
 
 def _count(
-    definition: Definition, ballots: Ballots, members: Ballots | None, inputs: CountInputs
+    definition: m.Definition, ballots: Ballots, members: Ballots | None, inputs: CountInputs
 ) -> Result:
     """Counts ballots for the candidates who stand, without decisions of officers."""
     method = METHODS.get(definition.contest.method)
@@ -149,7 +140,7 @@ def _count(
         result = msgspec.structs.replace(result, members=figures)
     if known_quorum is definition:
         return result
-    own_hash = definition_hash(definition).hex()
+    own_hash = m.definition_hash(definition).hex()
     return msgspec.structs.replace(result, definition=own_hash, rules=definition.contest.rules)
 
 
@@ -166,7 +157,7 @@ def ballots_hash(ballots: Ballots) -> str:
 # --- one round: the most votes -----------------------------------------------------------------
 
 
-def most_votes(definition: Definition, ballots: Ballots, lot_seed: bytes) -> Result:
+def most_votes(definition: m.Definition, ballots: Ballots, lot_seed: bytes) -> Result:
     """Plurality and approval: the candidates with the most votes win.
 
     A ballot may choose up to `choices_limit` candidates.
@@ -181,7 +172,7 @@ def most_votes(definition: Definition, ballots: Ballots, lot_seed: bytes) -> Res
     return msgspec.structs.replace(result, winners=winners, ties=ties)
 
 
-def _with_tally(definition: Definition, ballots: Ballots) -> Result:
+def _with_tally(definition: m.Definition, ballots: Ballots) -> Result:
     """Returns a result without winners, but with the votes of each candidate."""
     contest = definition.contest
     tally = {candidate.id: 0 for candidate in contest.candidates}
@@ -195,7 +186,7 @@ def _with_tally(definition: Definition, ballots: Ballots) -> Result:
     return msgspec.structs.replace(empty_result(definition, categories), tally=tally)
 
 
-def _category(choice: Choice, limit: int) -> str:
+def _category(choice: m.Choice, limit: int) -> str:
     """Returns the field of `Result` that counts a ballot: votes, blank, overvote or informal."""
     if choice.kind == "x":
         return choice.marks[0][0]
@@ -205,7 +196,7 @@ def _category(choice: Choice, limit: int) -> str:
 
 
 def _fill_seats(
-    contest: Contest, tally: Mapping[str, int], lot_seed: bytes
+    contest: m.Contest, tally: Mapping[str, int], lot_seed: bytes
 ) -> tuple[tuple[str, ...], tuple[Tie, ...]]:
     """Returns the winners, and a tie if candidates with equal votes compete for the last seats."""
     ranking = sorted((c for c in tally if tally[c]), key=lambda c: -tally[c])
@@ -224,7 +215,7 @@ def _fill_seats(
 # --- the motion --------------------------------------------------------------------------------
 
 
-def motion(definition: Definition, ballots: Ballots, lot_seed: bytes) -> Result:
+def motion(definition: m.Definition, ballots: Ballots, lot_seed: bytes) -> Result:
     """A question that is answered with yes, no or abstain. The winner is "yes" or "no".
 
     "yes" needs more votes than "no", and the `threshold` of both together. With equal votes, "no"
@@ -260,7 +251,7 @@ def motion(definition: Definition, ballots: Ballots, lot_seed: bytes) -> Result:
 
 
 def _by_majorities(
-    definition: Definition, result: Result, members: Ballots | None, inputs: CountInputs
+    definition: m.Definition, result: Result, members: Ballots | None, inputs: CountInputs
 ) -> Result:
     """Decides a motion by the rules of `majorities`, which can count votes and members."""
     rules, answers = definition.contest.rules, motion_answers(definition.contest)
@@ -278,7 +269,7 @@ def _by_majorities(
             rules.quorums or (),
             figures(result, all_votes),
             figures(heads, inputs.eligible),
-            1 if members is None else VOTE,
+            1 if members is None else m.VOTE,
         )
     except LookupError as error:
         note = unchecked(str(error.args[0]))

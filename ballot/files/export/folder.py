@@ -17,19 +17,9 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from ballot.election import messages as m
 from ballot.election.candidates import changes_fault
 from ballot.election.counting.tally import NO_INPUTS, CountInputs, Shares
-from ballot.election.messages import (
-    UNCHANGED,
-    Candidate,
-    Contest,
-    Definition,
-    Holder,
-    Officer,
-    Paper,
-    Roll,
-    Rules,
-)
 from ballot.election.validation import (
     KIND_NAMES,
     KIND_OF_METHOD,
@@ -67,7 +57,7 @@ class _Ballots(msgspec.Struct):
 class _Contest(msgspec.Struct):
     id: str
     method: str
-    candidates: tuple[Candidate, ...]
+    candidates: tuple[m.Candidate, ...]
     rules: dict[str, Any] = {}
     seats: int = 1
     max_ranks: int | None = None
@@ -81,9 +71,9 @@ class _WithCodes(msgspec.Struct):
     opens: int | msgspec.UnsetType = msgspec.UNSET
     closes: int | msgspec.UnsetType = msgspec.UNSET
     time_zone: str | msgspec.UnsetType = msgspec.UNSET
-    paper: Paper | msgspec.UnsetType = msgspec.UNSET
-    officers: tuple[Officer, ...] | msgspec.UnsetType = msgspec.UNSET
-    holders: tuple[Holder, ...] | msgspec.UnsetType = msgspec.UNSET
+    paper: m.Paper | msgspec.UnsetType = msgspec.UNSET
+    officers: tuple[m.Officer, ...] | msgspec.UnsetType = msgspec.UNSET
+    holders: tuple[m.Holder, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class _Shares(msgspec.Struct):
@@ -165,7 +155,7 @@ def load(
     )
 
 
-def _inputs(directory: Path, election: _Election, contest: Contest) -> CountInputs:
+def _inputs(directory: Path, election: _Election, contest: m.Contest) -> CountInputs:
     """Returns the inputs of the count. By share, reads what members chose. Raises FileError."""
     inputs = {name: getattr(election, name) for name in CountInputs.__struct_fields__}
     if not election.shares:
@@ -251,7 +241,7 @@ def _read_json(file: Path, shape: type[S], notes: list[str] | None = None) -> S:
     raise FileError(file, line, f"is not JSON: {problem}")
 
 
-def _definition(file: Path, election: _Election) -> tuple[Definition, tuple[str, ...]]:
+def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[str, ...]]:
     """Returns the definition for CreateElection, and notes on ignored rules."""
     if election.format not in (FORMAT, FORMAT_2):
         raise FileError(file, None, f"format is {election.format!r}, not {FORMAT!r}")
@@ -267,9 +257,9 @@ def _definition(file: Path, election: _Election) -> tuple[Definition, tuple[str,
     rules, notes = _rules(file, read.method, read.rules)
     most = read.max_choices  # null means no limit; a missing limit is that of the method
     most = (len(read.candidates) or 1) if most is None else most or None
-    contest = Contest(**msgspec.structs.asdict(read) | {"rules": rules, "max_choices": most})
-    roll: Roll = "open" if election.eligible is None else "listed"
-    definition = Definition(election.title, contest, roll=roll)
+    contest = m.Contest(**msgspec.structs.asdict(read) | {"rules": rules, "max_choices": most})
+    roll: m.Roll = "open" if election.eligible is None else "listed"
+    definition = m.Definition(election.title, contest, roll=roll)
     if election.codes:
         more = msgspec.structs.asdict(election.codes)
         more["secrecy"] = "secret" if election.codes.holders else "named"
@@ -277,12 +267,12 @@ def _definition(file: Path, election: _Election) -> tuple[Definition, tuple[str,
         definition = replace(definition, **more)
     if fault := name_fault("id", election.id) or definition_fault(definition):
         raise FileError(file, None, f"contest: {fault}")
-    if election.changes != UNCHANGED and (fault := changes_fault(definition, election.changes)):
+    if election.changes != m.UNCHANGED and (fault := changes_fault(definition, election.changes)):
         raise FileError(file, None, f"changes: {fault}")
     return definition, notes
 
 
-def _rules(file: Path, method: str, given: dict[str, Any]) -> tuple[Rules, tuple[str, ...]]:
+def _rules(file: Path, method: str, given: dict[str, Any]) -> tuple[m.Rules, tuple[str, ...]]:
     """Returns the rules. A rule without a value (null) is the default one.
 
     `save` always writes the rule `tie`. So rules with `tie` are those of an election that exists,
@@ -293,13 +283,13 @@ def _rules(file: Path, method: str, given: dict[str, Any]) -> tuple[Rules, tuple
     known = {
         name: str(value) if name in SHARES else value
         for name, value in given.items()
-        if name in Rules.__struct_fields__ and value is not None
+        if name in m.Rules.__struct_fields__ and value is not None
     }
     if type(given.get("quorum")) is int:
         known["quorum"] = given["quorum"]
     try:
-        rules = msgspec.convert(known, Rules)
+        rules = msgspec.convert(known, m.Rules)
     except msgspec.ValidationError as error:
         raise FileError(file, None, f"contest.rules: {error}") from None
-    unknown = (name for name in given if name not in Rules.__struct_fields__)
+    unknown = (name for name in given if name not in m.Rules.__struct_fields__)
     return rules, tuple(f"{file}: unknown rule {name!r} is ignored" for name in unknown)

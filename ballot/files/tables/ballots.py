@@ -13,18 +13,10 @@ from typing import TypeAlias
 
 import msgspec
 
+from ballot.election import messages as m
 from ballot.election.candidates import without
 from ballot.election.counting.choices import Choices
 from ballot.election.counting.tally import CountInputs, Shares
-from ballot.election.messages import (
-    UNKNOWN_CANDIDATE,
-    VOTE,
-    BallotKind,
-    Candidate,
-    Choice,
-    Contest,
-    Rules,
-)
 from ballot.election.scores import scores_to_choice
 from ballot.election.validation import (
     CANDIDATES_MAX,
@@ -42,7 +34,7 @@ from ballot.files.tables.named_columns import split_answer
 from ballot.files.tables.questions import ReadOptions
 from ballot.files.tables.roles import FEW, SCORES, Reading, is_fraction, whole
 
-EXPECTED: dict[BallotKind, str] = {
+EXPECTED: dict[m.BallotKind, str] = {
     "r": "names of candidates, the best first, or a rank in each column",
     "a": "names of candidates, or a 1 in their columns",
     "v": "the name of a candidate, or a 1 in its column",
@@ -50,7 +42,7 @@ EXPECTED: dict[BallotKind, str] = {
 }
 """The format of a line in errors, by kind of ballot."""
 
-OVERVOTE = (UNKNOWN_CANDIDATE, UNKNOWN_CANDIDATE)
+OVERVOTE = (m.UNKNOWN_CANDIDATE, m.UNKNOWN_CANDIDATE)
 
 BALLOTS_KNOWN = 1 << 16
 """How many different ballots are remembered, to read each of them only once."""
@@ -108,7 +100,7 @@ class TableBallots:
         cells = [row[column] for row in rows if column < len(row)] if column is not None else []
         fractions = [cell for cell in cells if is_fraction(cell)]
         if fractions:
-            self._unit, self._sign = VOTE, decimal_sign(fractions)
+            self._unit, self._sign = m.VOTE, decimal_sign(fractions)
         self._is_trial = False
         self._named = self._numbered = 0
         """How many lines have names, and how many have numbers or marks."""
@@ -159,7 +151,7 @@ class TableBallots:
                 for of in (choices, members)
             )
             notes += [f"{name} has withdrawn." for name in self._ids if name in gone]
-        candidates = [Candidate(name, name) for name in self._ids if name not in gone]
+        candidates = [m.Candidate(name, name) for name in self._ids if name not in gone]
         line = reading.heading or None
         contest = plain_contest(self._file, self._method, candidates, self._seats, line=line)
         if scores is not None:
@@ -291,7 +283,7 @@ class TableBallots:
 
     # --- one ballot ----------------------------------------------------------------------------
 
-    def _choice(self, cells: Sequence[str], scores: int | None) -> Choice:
+    def _choice(self, cells: Sequence[str], scores: int | None) -> m.Choice:
         """Returns the ballot of a line. Raises ValueError."""
         reading = self._reading
         if reading.shape == "answers" and reading.separator:
@@ -314,7 +306,7 @@ class TableBallots:
             return candidate
         kind = kind_of(cell)
         if kind in ("blank", "overvote"):
-            return None if kind == "blank" else UNKNOWN_CANDIDATE
+            return None if kind == "blank" else m.UNKNOWN_CANDIDATE
         if self._reading.shape != "grid":
             is_nobody = self._method != "motion" and key(cell) in NOBODY
             return None if is_nobody else self._add_name(cell)
@@ -325,22 +317,22 @@ class TableBallots:
         like = get_close_matches(key(name[:NAME_CHARS_MAX]), self._names, n=1)
         return f", did you mean {self._names[like[0]]!r}?" if like else ""
 
-    def _by_name(self, names: list[str | None]) -> Choice:
+    def _by_name(self, names: list[str | None]) -> m.Choice:
         """Returns a ballot with these names, the best first. None is a skipped rank."""
         while names and names[-1] is None:
             names.pop()
         if self._kind == "r":
-            marks = ((c, c) if c == UNKNOWN_CANDIDATE else (c,) if c else () for c in names)
-            return Choice("r", tuple(marks))
-        if UNKNOWN_CANDIDATE in names:
+            marks = ((c, c) if c == m.UNKNOWN_CANDIDATE else (c,) if c else () for c in names)
+            return m.Choice("r", tuple(marks))
+        if m.UNKNOWN_CANDIDATE in names:
             return OVERVOTED
         if self._kind == "s":
             raise ValueError("the ballot has names, and this method needs scores")
         chosen = tuple(dict.fromkeys(c for c in names if c))
         is_ranking = self._reading.shape in ("long", "choices") and self._kind == "v"
-        return Choice(self._kind, (chosen[: self._seats] if is_ranking else chosen,))
+        return m.Choice(self._kind, (chosen[: self._seats] if is_ranking else chosen,))
 
-    def _by_number(self, cells: Sequence[str], scores: int | None) -> Choice:
+    def _by_number(self, cells: Sequence[str], scores: int | None) -> m.Choice:
         """Returns a ballot with a number or a mark for each candidate. Raises ValueError."""
         names = self._reading.names
         filled = list(zip(compress(names, cells), filter(None, cells), strict=True))
@@ -362,12 +354,12 @@ class TableBallots:
                 for (name, cell), kind in zip(filled, kinds, strict=True)
                 if kind == "mark" or ((number(cell) or 0) == 1 if first else number(cell))
             )
-            return Choice(self._kind, (tuple(chosen),))
+            return m.Choice(self._kind, (tuple(chosen),))
         if "mark" in kinds or "no" in kinds:
             mark = next(c for (_, c), k in zip(filled, kinds, strict=True) if k in ("mark", "no"))
             raise ValueError(f"{mark!r} is not a number")
         if "overvote" in kinds:
-            return Choice("r", (OVERVOTE,)) if self._kind == "r" else OVERVOTED
+            return m.Choice("r", (OVERVOTE,)) if self._kind == "r" else OVERVOTED
         if self._reading.numbers == "candidate-numbers" and scores is None:
             numbers = [number(cell) for cell in cells]
             if wrong := next((n for n in numbers if (n or 0) > len(names)), None):
@@ -375,11 +367,11 @@ class TableBallots:
             return self._by_name([names[n - 1] if n else None for n in numbers])
         given = {name: n for name, cell in filled if (n := number(cell)) is not None}
         if scores is not None:
-            rules = Rules(max_score=scores)
-            return scores_to_choice(given, Contest("question", self._method, (), rules))
+            rules = m.Rules(max_score=scores)
+            return scores_to_choice(given, m.Contest("question", self._method, (), rules))
         return self._ranking(given)
 
-    def _ranking(self, given: dict[str, int]) -> Choice:
+    def _ranking(self, given: dict[str, int]) -> m.Choice:
         """Returns a ranking of candidates by their numbers. Raises ValueError."""
         if self._reading.numbers == "highest-best":
             best = sorted({n for n in given.values() if n}, reverse=True)
@@ -391,14 +383,14 @@ class TableBallots:
         for name, n in given.items():
             if n:
                 ranks[n - 1] += (name,)
-        return Choice("r", tuple(ranks))
+        return m.Choice("r", tuple(ranks))
 
-    def first(self, number: int, candidates: Sequence[str]) -> list[tuple[int, Choice]]:
+    def first(self, number: int, candidates: Sequence[str]) -> list[tuple[int, m.Choice]]:
         """Returns the first ballots and their lines, if each line is one.
 
         `candidates` are those that `dataset` has found, so the table need not be read again.
         """
-        reading, found = self._reading, list[tuple[int, Choice]]()
+        reading, found = self._reading, list[tuple[int, m.Choice]]()
         for name in dict.fromkeys((*candidates, *reading.names)):
             self._add_name(name)
         scores = self._scores() if self._kind == "s" else None

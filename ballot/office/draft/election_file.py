@@ -10,14 +10,7 @@ import msgspec
 import yaml
 from msgspec import UNSET, UnsetType
 
-from ballot.election.messages import (
-    Candidate,
-    Contest,
-    Definition,
-    Overvote,
-    Rules,
-    credential_hash,
-)
+from ballot.election import messages as m
 from ballot.election.quorum import quorum_number, words_fault
 from ballot.election.validation import KIND_OF_METHOD, definition_fault, new_rules
 from ballot.files.lists.voters import read_credentials
@@ -121,14 +114,14 @@ class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     seats: int = 1
     choices: int | None = None
     """How many candidates a ballot may rank or choose."""
-    rules: Rules = Rules()
+    rules: m.Rules = m.Rules()
 
-    def contest(self) -> Contest:
+    def contest(self) -> m.Contest:
         """Returns the contest, with the rule on overvotes that fits the method."""
         candidates = tuple(
-            Candidate(id, each)
+            m.Candidate(id, each)
             if isinstance(each, str)
-            else Candidate(
+            else m.Candidate(
                 id, each.name, about=each.about, none_of_the_above=each.none_of_the_above
             )
             for id, each in self.candidates.items()
@@ -136,11 +129,11 @@ class FileQuestion(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         rules = self.rules
         if rules.overvote is None:
             ranked = KIND_OF_METHOD.get(self.method) == "r"
-            overvote: Overvote = "skip" if ranked else "not-counted"
+            overvote: m.Overvote = "skip" if ranked else "not-counted"
             rules = msgspec.structs.replace(rules, overvote=overvote)
         limit = "max_ranks" if KIND_OF_METHOD.get(self.method) == "r" else "max_choices"
         given: Any = {"seats": self.seats, limit: self.choices}
-        return Contest("question", self.method, candidates, rules, **given)
+        return m.Contest("question", self.method, candidates, rules, **given)
 
 
 class ElectionFile(FileQuestion, kw_only=True):
@@ -149,10 +142,10 @@ class ElectionFile(FileQuestion, kw_only=True):
     key: str
     voters: str | None = None
 
-    def definition(self) -> Definition:
+    def definition(self) -> m.Definition:
         """Returns the definition. Raises BadFile if it is not valid."""
         roll = "open" if self.voters is None else "listed"
-        definition = Definition(self.title, self.contest(), roll=roll)  # type: ignore[arg-type]
+        definition = m.Definition(self.title, self.contest(), roll=roll)  # type: ignore[arg-type]
         if fault := key_fault(self.key) or definition_fault(definition) or words_fault(self.rules):
             raise BadFile(fault)
         quorum = self.rules.quorum
@@ -179,7 +172,7 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     closes: str | None = None
     time_zone: str | None = None
 
-    def definitions(self) -> dict[str, Definition]:
+    def definitions(self) -> dict[str, m.Definition]:
         """Returns the definition of each question by its key, without its `paper`.
 
         Raises BadFile if one is not valid.
@@ -193,7 +186,7 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         found = {}
         for number, question in enumerate(self.questions, start=1):
             about = [self.about if number == 1 else UNSET, question.about]
-            definition = Definition(
+            definition = m.Definition(
                 question.title,
                 question.contest(),
                 roll="codes",
@@ -266,4 +259,4 @@ def _with_rules(question: Any) -> Any:
 
 def read_voters(path: Path, notes: list[str] | None = None) -> list[bytes]:
     """Returns the hashes of the credentials in a file. Raises FileError."""
-    return [credential_hash(credential) for credential in read_credentials(path, notes)]
+    return [m.credential_hash(credential) for credential in read_credentials(path, notes)]

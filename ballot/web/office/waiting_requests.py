@@ -13,24 +13,8 @@ from functools import cached_property
 
 import msgspec
 
+from ballot.election import messages as m
 from ballot.election.candidates import with_names
-from ballot.election.messages import (
-    UNKNOWN_CANDIDATE,
-    AddVoters,
-    ChangeOfficers,
-    Choice,
-    Contest,
-    CountSlips,
-    DecideTie,
-    Definition,
-    ExtendElection,
-    InvalidateBallot,
-    Officer,
-    RemoveVoters,
-    SendMails,
-    ValidateBallot,
-    WithdrawCandidate,
-)
 from ballot.election.paper_ballots import box_number
 from ballot.election.scores import choice_to_scores
 from ballot.election.validation import KIND_OF_METHOD
@@ -83,7 +67,7 @@ def waiting_requests(
     view: VoteState,
     members: Sequence[Member],
     officer: str,
-    officers: Sequence[Officer],
+    officers: Sequence[m.Officer],
     now: int,
 ) -> list[Waiting]:
     """Returns what waits for another officer, as the one with this name sees it at a time in ms.
@@ -107,8 +91,8 @@ def waiting_requests(
                 own=action.actor == officer,
                 ends=[said for other, said in requests if _ends_with(other, request)],
                 problem=words.problem(request, now),
-                subject=action.subject if isinstance(action, SendMails) else "",
-                mail=action.text if isinstance(action, SendMails) else "",
+                subject=action.subject if isinstance(action, m.SendMails) else "",
+                mail=action.text if isinstance(action, m.SendMails) else "",
             )
         )
     return found
@@ -143,7 +127,7 @@ class _Words:
         vote: StoredVote,
         view: VoteState,
         members: Sequence[Member],
-        officers: Sequence[Officer],
+        officers: Sequence[m.Officer],
     ) -> None:
         self._vote, self._view, self._members, self._officers = vote, view, members, officers
         self.sealed = {
@@ -154,7 +138,7 @@ class _Words:
     @cached_property
     def _codes(self) -> dict[bytes, tuple[Member, str]]:
         """Each valid or offered code with its member, by its hash."""
-        codes = [(m, code) for m in self._members for code in (m.code, *m.offers) if code]
+        codes = [(who, code) for who in self._members for code in (who.code, *who.offers) if code]
         return dict(zip(self._vote.hashes(code for _, code in codes), codes, strict=True))
 
     def problem(self, request: Request, now: int) -> str:
@@ -163,51 +147,51 @@ class _Words:
             status = self._view.questions[key]
             is_secret = self.sealed[key].secrecy == "secret"
             match action:
-                case ExtendElection() if action.closes <= now:
+                case m.ExtendElection() if action.closes <= now:
                     return say("This time is over.")
-                case CountSlips() if action.given != status.slips.given:
+                case m.CountSlips() if action.given != status.slips.given:
                     return say("More members have got a ballot on paper since then.")
-                case WithdrawCandidate() if is_secret and status.status == "open":
+                case m.WithdrawCandidate() if is_secret and status.status == "open":
                     return say("Nobody can withdraw from a secret vote that has begun.")
-                case RemoveVoters() if self._has_voted_since(key, action):
+                case m.RemoveVoters() if self._has_voted_since(key, action):
                     return say("Somebody on this list has voted since then.")
-                case SendMails() if not self._is_saved(action):
+                case m.SendMails() if not self._is_saved(action):
                     return say("This site does not have this mail, so it cannot send it.")
         return ""
 
-    def _has_voted_since(self, key: str, action: RemoveVoters) -> bool:
+    def _has_voted_since(self, key: str, action: m.RemoveVoters) -> bool:
         for hashed, seen in zip(action.credentials, action.ballots or (), strict=False):
             _, code = self._codes.get(hashed, (None, ""))
             if (self._view.ballots.get(code, {}).get(key) or b"") != seen:
                 return True
         return False
 
-    def _is_saved(self, action: SendMails) -> bool:
+    def _is_saved(self, action: m.SendMails) -> bool:
         asked = (action.command_id.hex(), action.mail, action.subject, action.text)
-        return any((m.id, m.kind, m.subject, m.text) == asked for m in self._vote.mailings)
+        return any((it.id, it.kind, it.subject, it.text) == asked for it in self._vote.mailings)
 
     def details(self, request: Request) -> Details:
         """Returns all that somebody must know of a request, beside its first line."""
         match action := request.gist:
-            case AddVoters():
+            case m.AddVoters():
                 return self._added(action)
-            case RemoveVoters():
+            case m.RemoveVoters():
                 return self._removed(action)
-            case ValidateBallot() | InvalidateBallot():
+            case m.ValidateBallot() | m.InvalidateBallot():
                 known = {hashed.hex(): member for hashed, (member, _) in self._codes.items()}
                 member = known.get(action.credential)
                 return Details([_name(member) if member else _strangers(1)])
-            case ChangeOfficers():
+            case m.ChangeOfficers():
                 return self._new_officers(action, request.actions)
-            case DecideTie():
+            case m.DecideTie():
                 names = candidates_in_words(action.key, action.decision.tied, self.sealed)
                 return Details(summary=[say("The tie is between {names}.", names=names)])
-            case CountSlips():
+            case m.CountSlips():
                 return self._boxes(request)
             case _:
                 return Details()
 
-    def _added(self, action: AddVoters) -> Details:
+    def _added(self, action: m.AddVoters) -> Details:
         found, strangers = Details(), 0
         shares = dict(zip(action.credentials, action.shares or (), strict=False))
         for hashed in dict.fromkeys(action.credentials):
@@ -229,7 +213,7 @@ class _Words:
         found.warnings += [_foreign_links(strangers)] if strangers else []
         return found
 
-    def _removed(self, action: RemoveVoters) -> Details:
+    def _removed(self, action: m.RemoveVoters) -> Details:
         found, foreign = Details(), 0
         new_codes = dict(zip(action.credentials, action.replacements, strict=False))
         shares = dict(zip(action.credentials, action.shares or (), strict=False))
@@ -265,7 +249,7 @@ class _Words:
         found.warnings += [_foreign_links(foreign)] if foreign else []
         return found
 
-    def _new_officers(self, action: ChangeOfficers, keys: Iterable[str]) -> Details:
+    def _new_officers(self, action: m.ChangeOfficers, keys: Iterable[str]) -> Details:
         """Names say nothing about links: an officer could put a second own one beside any name."""
         present = [self._view.questions[key].officers for key in keys]
         text = later(
@@ -282,9 +266,9 @@ class _Words:
     def _boxes(self, request: Request) -> Details:
         found = Details()
         for key, action in request.actions.items():
-            assert isinstance(action, CountSlips)
+            assert isinstance(action, m.CountSlips)
             contest = with_usual_answers(self.sealed[key]).contest
-            names = {**whole_names(contest), UNKNOWN_CANDIDATE: say(TOO_MANY)}
+            names = {**whole_names(contest), m.UNKNOWN_CANDIDATE: say(TOO_MANY)}
             found.summary.append(box_line(key, box_number(action.ballots), self.sealed))
             found.summary += _of_question(key, [_totals(contest, action.ballots)], self.sealed)
             ballots = [
@@ -323,13 +307,13 @@ def _foreign_links(count: int) -> str:
 # ------------------------------------------------------------ ballots on paper
 
 
-def box_line(key: str, box: str, sealed: Mapping[str, Definition]) -> str:
+def box_line(key: str, box: str, sealed: Mapping[str, m.Definition]) -> str:
     """Says which number the box of a question has."""
     (line,) = _of_question(key, [say("The number of the box is {number}.", number=box)], sealed)
     return line
 
 
-def _of_question(key: str, lines: list[str], sealed: Mapping[str, Definition]) -> list[str]:
+def _of_question(key: str, lines: list[str], sealed: Mapping[str, m.Definition]) -> list[str]:
     """Returns lines with the title of their question, if the vote has several."""
     if len(sealed) < 2:
         return lines
@@ -337,7 +321,7 @@ def _of_question(key: str, lines: list[str], sealed: Mapping[str, Definition]) -
     return [answer(title, line) for line in lines]
 
 
-def _ballot(contest: Contest, choice: Choice, names: Mapping[str, str]) -> str:
+def _ballot(contest: m.Contest, choice: m.Choice, names: Mapping[str, str]) -> str:
     """Returns all marks of a ballot in one line."""
     if choice.kind == "x":
         return say(OTHERS.get(choice.marks[0][0], TOO_MANY))
@@ -345,7 +329,7 @@ def _ballot(contest: Contest, choice: Choice, names: Mapping[str, str]) -> str:
     return current().comma.join(marks) or say("no vote")
 
 
-def _totals(contest: Contest, ballots: Ballots) -> str:
+def _totals(contest: m.Contest, ballots: Ballots) -> str:
     """Returns what officers can count by hand: votes, points, or the marks at the first rank."""
     names, totals, others = whole_names(contest), Counter[str](), Counter[str]()
     for count, choice in ballots:

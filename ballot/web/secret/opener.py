@@ -28,25 +28,8 @@ from cryptography.hazmat.primitives.asymmetric.ec import (
 
 from ballot.client import RETRYABLE, CommandTimeout, Elections
 from ballot.cluster.versions import REPORT_OF_BALLOTS, ask_site, level_of
+from ballot.election import messages as m
 from ballot.election.envelopes import SUITE, parts_of
-from ballot.election.messages import (
-    COMMAND_ID_BYTES,
-    AskForKey,
-    ConfirmKey,
-    Definition,
-    KeyAsked,
-    KeyConfirmed,
-    KeyMade,
-    MakeKey,
-    OfCommunity,
-    OpeningReported,
-    RecordOpening,
-    Refused,
-    Report,
-    ReportOpening,
-    Step,
-    definition_hash,
-)
 from ballot.election.opening import agreed, present_step, signed_text
 from ballot.election.state import Opening, StepState
 from ballot.i18n.language import later, say
@@ -106,14 +89,14 @@ class Opener:
         self._keys_at = float("-inf")
         self._older = set[str]()
         """The sites that could not read a report that names its ballots, at their last answer."""
-        self._lists: dict[tuple[str, Step, int], Opened] = {}
+        self._lists: dict[tuple[str, m.Step, int], Opened] = {}
         """What was in the envelopes, by election, step, and the time at which the step began. After
         a recovery, the log can have other envelopes, and the step begins again."""
-        self._tried_at: dict[tuple[str, Step, int], float] = {}
-        self._agreed_at: dict[tuple[str, Step, int], float] = {}
+        self._tried_at: dict[tuple[str, m.Step, int], float] = {}
+        self._agreed_at: dict[tuple[str, m.Step, int], float] = {}
         self._audits: dict[str, tuple[Opening | None, float, Audited | None]] = {}
         """The last audit of each election: for which projection, when, and what it has returned."""
-        self._checked: dict[str, Definition] = {}
+        self._checked: dict[str, m.Definition] = {}
         """The definitions that fit to the key file, so that no ballot page waits for the file."""
         self._places = asyncio.Semaphore(AT_ONCE_MAX)
         self._said: dict[str, str] = {}
@@ -170,7 +153,7 @@ class Opener:
         self._checked[known.key] = known.sealed
         return ""
 
-    def problem(self, definition: Definition, keys: Mapping[str, str] | None = None) -> str:
+    def problem(self, definition: m.Definition, keys: Mapping[str, str] | None = None) -> str:
         """Returns why the holders of a vote are not the communities that this site knows.
 
         Else, who seals a vote could name holders whose keys are all its own.
@@ -219,7 +202,7 @@ class Opener:
                 raise MessageError(problem)
             if (shown := await opening_of(self._reader, known, only_own=True)) is None:
                 return
-            name: Step = "outer" if self._name in shown.pair("outer") else "inner"
+            name: m.Step = "outer" if self._name in shown.pair("outer") else "inner"
             if status == "opening":
                 await self._open(elections, known, shown, name)
             elif self._is_next(known, shown, name):
@@ -250,7 +233,7 @@ class Opener:
                 self._audits[known.key] = shown, time.monotonic(), state
         return state
 
-    def _is_next(self, known: KnownElection, opening: Opening, name: Step) -> bool:
+    def _is_next(self, known: KnownElection, opening: Opening, name: m.Step) -> bool:
         """Returns whether the exchange of keys waits for this community, and it can take part."""
         if self._is_unchecked(known) and not self._has_all_public_keys:
             return False
@@ -265,7 +248,7 @@ class Opener:
         return load_key(self._file.first(known.key, "letter", new_key))
 
     async def _exchange_key(
-        self, elections: Elections, known: KnownElection, shown: Opening, name: Step
+        self, elections: Elections, known: KnownElection, shown: Opening, name: m.Step
     ) -> None:
         """Asks for the key of the own envelopes, makes it, or confirms it."""
         state = await self._audited(known, shown)
@@ -280,7 +263,7 @@ class Opener:
             return
         if not self._older and self._is_unchecked(known):
             self._file.first(key, ALL_NEW, bytes)
-        self._file.first(key, DEFINITION, partial(definition_hash, state.definition))
+        self._file.first(key, DEFINITION, partial(m.definition_hash, state.definition))
         send = partial(self._send, elections, known)
         if self._name == first:
             private = load_key(self._file.first(key, "key", new_key))
@@ -289,9 +272,9 @@ class Opener:
                 sealed = self._file.first(key, f"answer {step.letter.hex()}", answer)
             except ValueError:
                 raise MessageError(f"{second} has sent a key that cannot be used") from None
-            await send(MakeKey, KeyMade.kind, name, public=public_part(private), private=sealed)
+            await send(m.MakeKey, m.KeyMade.kind, name, public=public_part(private), private=sealed)
         elif step.letter != public_part(letter := self._letter(known)):
-            await send(AskForKey, KeyAsked.kind, name, letter=public_part(letter))
+            await send(m.AskForKey, m.KeyAsked.kind, name, letter=public_part(letter))
         else:
             try:
                 content = SUITE.decrypt(step.private, letter, info=_about_letter(key, name, step))
@@ -300,10 +283,10 @@ class Opener:
                 raise MessageError(f"{first} has sent a key that cannot be used") from None
             if public_part(private) != step.public:
                 raise MessageError(f"{first} has sent another key than it says")
-            await send(ConfirmKey, KeyConfirmed.kind, name, public=step.public)
+            await send(m.ConfirmKey, m.KeyConfirmed.kind, name, public=step.public)
 
     async def _open(
-        self, elections: Elections, known: KnownElection, shown: Opening, name: Step
+        self, elections: Elections, known: KnownElection, shown: Opening, name: m.Step
     ) -> None:
         """Opens the own envelopes, reports what is inside, and records the list."""
         key, step = known.key, shown.step(name)
@@ -336,12 +319,12 @@ class Opener:
                 await self._record(elections, known, shown, name, found)
 
     async def _report(
-        self, elections: Elections, known: KnownElection, name: Step, report: Report
+        self, elections: Elections, known: KnownElection, name: m.Step, report: m.Report
     ) -> None:
         """Sends a report. It names its ballots, unless a node or site is too old for that."""
         if known.broken is not None:
             await audited(self._reader, known)  # raises: the list is older than this finding
-        send = partial(self._send, elections, known, ReportOpening, OpeningReported.kind, name)
+        send = partial(self._send, elections, known, m.ReportOpening, m.OpeningReported.kind, name)
         if report.ballots and self._file.get(known.key, ALL_NEW) is None:
             # An older site would find no valid report, and end the vote. A silent one may be older.
             await self._ask_for_keys()
@@ -354,7 +337,12 @@ class Opener:
             await send(report=report.findings)
 
     async def _record(
-        self, elections: Elections, known: KnownElection, shown: Opening, name: Step, found: Opened
+        self,
+        elections: Elections,
+        known: KnownElection,
+        shown: Opening,
+        name: m.Step,
+        found: Opened,
     ) -> None:
         """Sends the list. The writer could have made up that the partner agrees, or is left out."""
         state = await self._audited(known, shown)
@@ -367,7 +355,7 @@ class Opener:
         for number, contents in enumerate(parts_of(found.contents)):
             if number >= opening.step(name).parts:
                 id = _id("record", name, number)
-                record = RecordOpening(
+                record = m.RecordOpening(
                     command_id=id, key=known.key, actor=self._name, step=name, contents=contents
                 )
                 await self._command(elections, record)
@@ -376,11 +364,11 @@ class Opener:
         self,
         elections: Elections,
         known: KnownElection,
-        command: Callable[..., OfCommunity],
+        command: Callable[..., m.OfCommunity],
         kind: str,
-        step: Step,
+        step: m.Step,
         **fields: object,
-    ) -> Refused | None:
+    ) -> m.Refused | None:
         """Signs a message, and sends it. Equal messages have equal ids, also after a restart."""
         text = signed_text(known.key, kind, step, *fields.values())
         signature, id = self._signer.sign_text(text), _id(text)
@@ -388,9 +376,9 @@ class Opener:
         made = command(**common, step=step, **fields, signature=signature)
         return await self._command(elections, made)
 
-    async def _command(self, elections: Elections, command: OfCommunity) -> Refused | None:
+    async def _command(self, elections: Elections, command: m.OfCommunity) -> m.Refused | None:
         answer = await elections.command(command, timeout=SEND_SECONDS_MAX)
-        if not isinstance(answer, Refused):
+        if not isinstance(answer, m.Refused):
             return None
         self._say(command.key, answer.text)  # perhaps the site has read an old state
         return answer
@@ -431,14 +419,14 @@ class Opener:
 
 
 def _id(*fields: object) -> bytes:
-    return hashlib.sha256(msgspec.msgpack.encode(fields)).digest()[:COMMAND_ID_BYTES]
+    return hashlib.sha256(msgspec.msgpack.encode(fields)).digest()[: m.COMMAND_ID_BYTES]
 
 
-def _about_letter(key: str, name: Step, step: StepState) -> bytes:
+def _about_letter(key: str, name: m.Step, step: StepState) -> bytes:
     return signed_text(key, "letter", name, step.letter)
 
 
-def _sealed(private: EllipticCurvePrivateKey, key: str, name: Step, step: StepState) -> bytes:
+def _sealed(private: EllipticCurvePrivateKey, key: str, name: m.Step, step: StepState) -> bytes:
     """Returns a private key, encrypted for the community that has asked for it."""
     letter = EllipticCurvePublicKey.from_encoded_point(SECP256R1(), step.letter)
     return SUITE.encrypt(encoded(private), letter, info=_about_letter(key, name, step))

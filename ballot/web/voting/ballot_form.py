@@ -14,14 +14,7 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 from msgspec import UnsetType
 
-from ballot.election.messages import (
-    SCORE_MAX,
-    UNKNOWN_CANDIDATE,
-    Candidate,
-    Choice,
-    Contest,
-    Definition,
-)
+from ballot.election import messages as m
 from ballot.election.scores import choice_to_scores
 from ballot.election.validation import (
     KIND_OF_METHOD,
@@ -82,7 +75,7 @@ def first(form: Form, name: str) -> str:
     return "".join(form.get(name, ())[:1])
 
 
-def kind_of(contest: Contest) -> Kind:
+def kind_of(contest: m.Contest) -> Kind:
     """Returns how people fill in a question."""
     letter = KIND_OF_METHOD[contest.method]
     if letter == "r":
@@ -92,7 +85,7 @@ def kind_of(contest: Contest) -> Kind:
     return "one" if contest.method == "motion" or most_marks(contest) == 1 else "some"
 
 
-def question(number: int, definition: Definition, form: Form, seed: str) -> QuestionFields:
+def question(number: int, definition: m.Definition, form: Form, seed: str) -> QuestionFields:
     """Returns a question with the marks of a form.
 
     Each voter sees the candidates in another order, which `seed` decides; not in a motion.
@@ -137,17 +130,17 @@ def is_link(about: str | UnsetType) -> bool:
     return bool(about) and re.fullmatch(r"https?://[^\s\"'<>]+", str(about)) is not None
 
 
-def most_marks(contest: Contest) -> int:
+def most_marks(contest: m.Contest) -> int:
     """Returns the limit of ranks or choices, or the best score."""
     letter = KIND_OF_METHOD[contest.method]
     if letter == "s":
-        return contest.rules.max_score or SCORE_MAX
+        return contest.rules.max_score or m.SCORE_MAX
     if letter == "r":
         return min(contest.max_ranks or len(contest.candidates), len(contest.candidates))
     return 1 if contest.method == "motion" else contest.choices_limit
 
 
-def read_choice(number: int, definition: Definition, form: Form) -> Choice:
+def read_choice(number: int, definition: m.Definition, form: Form) -> m.Choice:
     """Returns the choice in a form. Raises FormError for one that could not count."""
     contest, kind = definition.contest, kind_of(definition.contest)
     ids, title = [each.id for each in contest.candidates], visible(definition.title)
@@ -188,7 +181,7 @@ def _number(value: str, title: str, most: int) -> int:
     return number
 
 
-def _check_ranks(numbers: Mapping[str, int], definition: Definition) -> None:
+def _check_ranks(numbers: Mapping[str, int], definition: m.Definition) -> None:
     """Raises FormError if several candidates have the same rank."""
     for rank in sorted({*numbers.values()} - {0}):
         ids = [id for id, number in numbers.items() if number == rank]
@@ -201,7 +194,7 @@ def _check_ranks(numbers: Mapping[str, int], definition: Definition) -> None:
             raise FormError(say(text, title=title, rank=rank, names=who))
 
 
-def marks_of(contest: Contest, choice: Choice) -> list[tuple[str, str]]:
+def marks_of(contest: m.Contest, choice: m.Choice) -> list[tuple[str, str]]:
     """Returns (mark, id) of each chosen candidate, the best one first. A mark may be empty."""
     if choice.kind == "x":
         return []
@@ -212,7 +205,7 @@ def marks_of(contest: Contest, choice: Choice) -> list[tuple[str, str]]:
     return [(str(rank) if choice.kind == "r" else "", id) for rank, ids in ranks for id in ids]
 
 
-def fields(number: int, contest: Contest, choice: Choice) -> list[tuple[str, str]]:
+def fields(number: int, contest: m.Contest, choice: m.Choice) -> list[tuple[str, str]]:
     """Returns the fields of a form that has this choice."""
     if choice.kind == "s":
         scores = choice_to_scores(choice, contest)
@@ -221,20 +214,20 @@ def fields(number: int, contest: Contest, choice: Choice) -> list[tuple[str, str
     return [(f"q{number}.{id}", rank) if rank else (f"q{number}", id) for rank, id in marks]
 
 
-def summary(contest: Contest, choice: Choice) -> list[tuple[str, str]]:
+def summary(contest: m.Contest, choice: m.Choice) -> list[tuple[str, str]]:
     """Returns `marks_of` with the names of the candidates."""
     names = candidate_names(contest)
     return [(mark, names[id].full) for mark, id in marks_of(contest, choice)]
 
 
-def marked(choice: Choice, mark: str, name: str) -> str:
+def marked(choice: m.Choice, mark: str, name: str) -> str:
     """Returns a name with its score or its rank, such as "Ann 5" or "1. Ann"."""
     return f"{name} {mark}" if choice.kind == "s" else f"{mark}. {name}" if mark else name
 
 
-def in_words(contest: Contest, choice: Choice) -> str:
+def in_words(contest: m.Contest, choice: m.Choice) -> str:
     """Returns a ballot in one line, such as "1. Ann, 2. Bo"."""
-    overvote = Candidate(UNKNOWN_CANDIDATE, say(TOO_MANY))
+    overvote = m.Candidate(m.UNKNOWN_CANDIDATE, say(TOO_MANY))
     contest = msgspec.structs.replace(contest, candidates=(*contest.candidates, overvote))
     words = [marked(choice, *each) for each in dict.fromkeys(summary(contest, choice))]
     if not words:

@@ -21,20 +21,9 @@ from litestar import Response
 from litestar.exceptions import ServiceUnavailableException
 
 from ballot.client import RETRYABLE, CommandTimeout, Elections, new_id
+from ballot.election import messages as m
 from ballot.election.candidates import sentences, with_names
 from ballot.election.codes import normal_code
-from ballot.election.messages import (
-    COMMAND_ID_BYTES,
-    Ballot,
-    CastBallot,
-    CastEnvelope,
-    Choice,
-    Contest,
-    Definition,
-    Recorded,
-    Refused,
-    Step,
-)
 from ballot.election.opening import STEPS, keys_of, waits_for_key
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.state import Status
@@ -80,7 +69,7 @@ class WriterClient:
         self, reader: ClusterReader, sites: Mapping[str, str], opener: Opener | None = None
     ) -> None:
         self._reader, self.opener = reader, opener
-        self._keys = dict[str, tuple[Definition, dict[Step, bytes]]]()
+        self._keys = dict[str, tuple[m.Definition, dict[m.Step, bytes]]]()
         self.community, self._sites = reader.community, sites
         self._folders: tuple[str, ...] = ()
         self._elections = Elections([])
@@ -95,7 +84,7 @@ class WriterClient:
             self._elections = Elections(self._folders)
         return self._elections
 
-    async def envelope_keys(self, known: KnownElection) -> tuple[dict[Step, bytes], str]:
+    async def envelope_keys(self, known: KnownElection) -> tuple[dict[m.Step, bytes], str]:
         """Returns the public keys of the envelopes, or the community whose part is missing."""
         definition = known.sealed
         signed_by, keys = self._keys.get(known.key, (None, {}))
@@ -151,17 +140,17 @@ class BallotQuestion(msgspec.Struct):
     at: int = 0
 
     @property
-    def sealed(self) -> Definition:
+    def sealed(self) -> m.Definition:
         """The definition on which members vote."""
         return self.known.sealed
 
     @property
-    def present(self) -> Definition:
+    def present(self) -> m.Definition:
         """The same with the candidates as they are now."""
         return with_usual_answers(self.known.present)
 
     @property
-    def named(self) -> Definition:
+    def named(self) -> m.Definition:
         """The same with those who have withdrawn: an earlier ballot can have their marks."""
         return with_usual_answers(with_names(self.sealed, self.known.figures.candidates))
 
@@ -203,7 +192,7 @@ class Number(msgspec.Struct, frozen=True):
     text: str = ""
 
 
-def note_of(contest: Contest, marks: int, blank: str) -> str:
+def note_of(contest: m.Contest, marks: int, blank: str) -> str:
     """Returns what a voter should know about a ballot with so many marks."""
     left = len(contest.candidates) - marks if kind_of(contest) == "ranked" else 0
     return say(blank) if not marks else texts.not_ranked(left) if left else ""
@@ -323,7 +312,7 @@ class BallotPage:
     def _confirm(
         self,
         asked: Sequence[BallotQuestion],
-        choices: Sequence[Choice],
+        choices: Sequence[m.Choice],
         ids: Sequence[tuple[str, str]],
         *,
         replaces: bool = False,
@@ -354,7 +343,7 @@ class BallotPage:
             if each.stage.is_open and (numbers is None or str(each.number) in numbers)
         ]
 
-    def _choices(self, asked: Sequence[BallotQuestion]) -> list[Choice]:
+    def _choices(self, asked: Sequence[BallotQuestion]) -> list[m.Choice]:
         """Returns the choice for each question. Raises FormError."""
         return [read_choice(each.number, each.named, self._form) for each in asked]
 
@@ -362,7 +351,7 @@ class BallotPage:
         """Returns the id of each ballot, and of the one that it replaces. Raises FormError."""
         ids = [(self._bytes("id", q.number), self._bytes("replaces", q.number)) for q in asked]
         sizes = {(len(id), len(old)) for id, old in ids}
-        if not ids or sizes - {(COMMAND_ID_BYTES, 0), (COMMAND_ID_BYTES, COMMAND_ID_BYTES)}:
+        if not ids or sizes - {(m.COMMAND_ID_BYTES, 0), (m.COMMAND_ID_BYTES, m.COMMAND_ID_BYTES)}:
             raise FormError(say(texts.SEND_AGAIN))
         return ids
 
@@ -411,20 +400,20 @@ class BallotPage:
         return answer
 
     async def _send(
-        self, code: str, question: BallotQuestion, choice: Choice, ids: tuple[bytes, bytes]
+        self, code: str, question: BallotQuestion, choice: m.Choice, ids: tuple[bytes, bytes]
     ) -> Fate:
         id, old = ids
-        command = CastBallot(
+        command = m.CastBallot(
             command_id=id,
             key=question.known.key,
             actor=VOTER,
-            ballot=Ballot(code, choice),
+            ballot=m.Ballot(code, choice),
             replaces=old or msgspec.UNSET,
         )
         return await self._fate(code, question, command)
 
     async def _fate(
-        self, code: str, question: BallotQuestion, command: CastBallot | CastEnvelope
+        self, code: str, question: BallotQuestion, command: m.CastBallot | m.CastEnvelope
     ) -> Fate:
         """Sends a ballot, and returns what has become of it."""
         title, id = question.sealed.title, command.command_id
@@ -433,14 +422,14 @@ class BallotPage:
             answer = await elections.command(command, timeout=WRITER_SECONDS_MAX)
         except CommandTimeout:
             return Fate(title, say(texts.NOT_SURE), sure=False)
-        if isinstance(answer, Recorded):
+        if isinstance(answer, m.Recorded):
             if answer.present == id:
                 return Fate(title, say(texts.IN_THE_BOX), counts=True)
             text = texts.OTHER_COUNTS if answer.present else texts.REMOVED
             return Fate(title, say(text))
         return Fate(title, await self._refused(question, code, answer))
 
-    async def _refused(self, question: BallotQuestion, code: str, refused: Refused) -> str:
+    async def _refused(self, question: BallotQuestion, code: str, refused: m.Refused) -> str:
         if refused.reason == "not_open":
             with suppress(ServiceUnavailableException):  # only the reason is shorter then
                 if await self._voter(question, code):
