@@ -12,7 +12,7 @@ import os
 import sys
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import cast
+from typing import NoReturn, cast
 
 import otp
 from ballot.authorization import read_token
@@ -36,8 +36,6 @@ from otp.web.hosting import Application, Message, Receive, Send
 
 NEWS_SECONDS = 1.0
 """How often the site learns which votes there are."""
-TURN_SECONDS = 0.25
-"""How long a heartbeat or a request to exit waits for an idle event loop."""
 
 
 def office_of(settings: Settings, reader: ClusterReader) -> Office:
@@ -60,8 +58,8 @@ def office_of(settings: Settings, reader: ClusterReader) -> Office:
         return Office(reader, settings.sites, problem=problem)
 
 
-async def serve(settings: Settings, socket: str) -> None:
-    """Answers requests until a part of this process has failed."""
+async def serve(settings: Settings, socket: str) -> NoReturn:
+    """Answers requests until a part of this process has failed. Then raises `otp.Stop`."""
     reader = ClusterReader(settings.community, Path(settings.sockets))
     office = office_of(settings, reader)
     site = pages(
@@ -94,6 +92,7 @@ async def serve(settings: Settings, socket: str) -> None:
         tasks = (site.state.reading, site.state.office)
         with closing(await accept_streams(socket, handle)):
             await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+    raise otp.Stop("a part of the officers' process has failed")
 
 
 def _known(office: Office) -> frozenset[str]:
@@ -102,19 +101,13 @@ def _known(office: Office) -> frozenset[str]:
     return frozenset()
 
 
-class OfficeServer(otp.GenServer):
-    """Runs the event loop in turns. So it answers the heartbeat only while the loop works."""
+class OfficeServer(otp.Actor):
+    """Answers the heartbeat in the event loop of the pages, and so only while this loop works."""
 
     def __init__(self, settings: Settings, run_dir: str) -> None:
         NODE.join(run_dir)
-        self._loop = asyncio.new_event_loop()
-        self._serving = self._loop.create_task(serve(settings, f"{run_dir}/{SOCKET}"))
-        self.send_after(0, None)
+        self._settings, self._socket = settings, f"{run_dir}/{SOCKET}"
 
-    def handle_info(self, message: None) -> None:
-        """Runs one turn."""
-        self._loop.run_until_complete(asyncio.wait([self._serving], timeout=TURN_SECONDS))
-        if self._serving.done():
-            self._serving.result()
-            raise otp.Stop("a part of the officers' process has failed")
-        self.send_after(0, None)
+    async def on_start(self) -> None:
+        """Begins to serve. A failure of a part crashes the actor."""
+        self.otp.spawn(serve(self._settings, self._socket))
