@@ -214,10 +214,7 @@ class Answers:
     def put_recorded(self, retry: m.Retry | None) -> None:
         """Sets all answers in `recorded`, or `retry` instead of them."""
         for number, answer in self.recorded.items():
-            self._answers[number] = retry or answer
-        self._left -= len(self.recorded)
-        if not self._left:
-            self._sender.reply(self._answers)
+            self.put(number, retry or answer)
 
 
 Read: TypeAlias = GetOutcome | GetVoter | GetOffice

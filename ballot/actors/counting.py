@@ -70,11 +70,6 @@ class CountedLog:
         pairs = ((n, choice) for choice, n in ballots_counted(self.election).items())
         return exported(path, key, self.definition, pairs, self.inputs)
 
-    @property
-    def is_ready(self) -> bool:
-        """Whether the log has all ballots. That of a follower can lack the last envelopes."""
-        return self.election.status not in BEFORE_RESULT
-
     def outcome(self) -> Outcome:
         """Counts the ballots, unless nothing has changed since the last time."""
         position = self.last.position
@@ -112,6 +107,6 @@ class Counting(otp.GenServer):
             for entry in part.entries:
                 count.add(entry)
             end = part.end
-        if not count.is_ready:
+        if count.election.status in BEFORE_RESULT:  # a follower can lack the last envelopes
             return m.Retry(f"the copy on {self.node} does not have all ballots yet")
         return count.outcome()

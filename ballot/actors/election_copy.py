@@ -51,16 +51,12 @@ WRITER_SECONDS_MAX = 1.5
 attempt, which would only see that there is no reply."""
 
 
-OutsideEffect = (
-    r.GetRecord | r.RegisterIncarnation | r.ReadJournal | r.SwapRecord | r.Watch | r.StartCopies
-)
+_RecordEffect = r.GetRecord | r.RegisterIncarnation | r.SwapRecord
+OutsideEffect = r.Send | _RecordEffect | r.ReadJournal | r.Watch | r.StartCopies
 
 
 class Outside(Protocol):
     """Everything around a copy that is not its own state."""
-
-    def send_to_copies(self, to: tuple[str, ...], message: AnyCopyMessage) -> None:
-        """Sends a message to the copies on these nodes."""
 
     def perform(self, effect: OutsideEffect) -> None:
         """Starts what an effect asks for. Its answer, if it has one, is a later input."""
@@ -316,8 +312,6 @@ class ElectionCopy:
             case r.Save():
                 self.store.apply(effect)
                 self._unfolded_bytes += sum(len(entry.events) for entry in effect.entries)
-            case r.Send(to, message):
-                self._outside.send_to_copies(to, message)
             case r.Committed(upto):
                 self.commands.committed(upto)
                 self._latency.committed(upto, now)

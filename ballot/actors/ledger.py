@@ -30,18 +30,8 @@ class UnknownEvent(Exception):
     """A newer version of `ballot` has written an event that this one does not know."""
 
 
-def decode_events(entry: Entry) -> Iterator[tuple[int, Event]]:
-    """Yields the events of an entry that change the election, with their numbers in it.
-
-    Raises `UnknownEvent`.
-    """
-    for leaf, event in decode_all(entry):
-        if not isinstance(event, EpochStarted):
-            yield leaf, event
-
-
 def decode_all(entry: Entry) -> Iterator[tuple[int, LogEvent]]:
-    """Yields the same, and the beginnings of epochs."""
+    """Yields the events of an entry with their numbers in it. Raises `UnknownEvent`."""
     for leaf, raw in enumerate(events_of(entry)):
         try:
             event = _decode(raw)

@@ -23,7 +23,7 @@ from ballot.actors.election_copy import (
     OutsideEffect,
     adopt_from_journal,
 )
-from ballot.actors.ledger import UnknownEvent, decode_events
+from ballot.actors.ledger import UnknownEvent, decode_all
 from ballot.actors.plugins import installed
 from ballot.actors.store import (
     DAMAGED_SUFFIX,
@@ -102,7 +102,7 @@ class PublicLog:
         while self._scanned < visible:
             self._scanned += 1
             with suppress(UnknownEvent):  # none of those that decide it
-                for _, event in decode_events(self._log.read(self._scanned)):
+                for _, event in decode_all(self._log.read(self._scanned)):
                     self._public = _LOG_IS_PUBLIC.get(type(event), self._public)
                     if isinstance(event, m.ElectionCreated):
                         self._public = event.definition.secrecy == "secret"
@@ -167,7 +167,9 @@ class Copy(otp.GenServer):
 
     def handle_cast(self, message: AnyCopyMessage) -> None:
         self.copy.take(message)
-        self._show_metrics_soon()
+        if not self._shows_metrics_soon:
+            self._shows_metrics_soon = True
+            self.send_after(METRICS_SECONDS, _ShowMetrics())
 
     def handle_call(self, request: ClientRequest | GetCopy | GetLog, sender: otp.From[Any]) -> Any:
         match request:
@@ -264,11 +266,6 @@ class Copy(otp.GenServer):
                 self.log(f"deleted files cannot be restored: {error}")
             self._files_restored = False
 
-    def _show_metrics_soon(self) -> None:
-        if not self._shows_metrics_soon:
-            self._shows_metrics_soon = True
-            self.send_after(METRICS_SECONDS, _ShowMetrics())
-
     def _show_metrics(self) -> None:
         self._shows_metrics_soon = False
         metrics = self.copy.metrics()
@@ -298,11 +295,10 @@ class Copy(otp.GenServer):
 
     # ------------------------------------------------------------ for ElectionCopy: see `Outside`
 
-    def send_to_copies(self, to: tuple[str, ...], message: AnyCopyMessage) -> None:
-        self._connections.send(to, message)
-
     def perform(self, effect: OutsideEffect) -> None:
         match effect:
+            case r.Send(to, message):
+                self._connections.send(to, message)
             case r.GetRecord():
                 self._ask_records(ReadRecord(self.key), r.RecordRead)
             case r.RegisterIncarnation(before):

@@ -77,11 +77,7 @@ class StoreError(Exception):
     """A copy cannot be used; the message has its path, the problem and a remedy."""
 
     def __init__(self, path: str, problem: str, remedy: str) -> None:
-        self.path, self.problem, self.remedy = path, problem, remedy
-        super().__init__(path, problem, remedy)
-
-    def __str__(self) -> str:
-        return f"copy {self.path}: {self.problem}; {self.remedy}"
+        super().__init__(f"copy {path}: {problem}; {remedy}")
 
 
 class StoreBusy(StoreError):

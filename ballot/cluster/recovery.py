@@ -22,13 +22,12 @@ from ballot.requests import NodeLog
 
 COPIES_NEEDED = 3
 OWNER = "ballot recover"
-RESTORE = "next: ballot recover --records"
-"""What a person must do if the record store has lost elections."""
 
 
 def lost_record_text(key: str, nodes: Sequence[str]) -> str:
-    """Returns why an election cannot be created: these nodes have its log."""
-    return f"{key} exists on {', '.join(nodes)}, but its record was lost; {RESTORE}"
+    """Returns why an election cannot be created: these nodes have its log. Says what to do."""
+    names = ", ".join(nodes)
+    return f"{key} exists on {names}, but its record was lost; next: ballot recover --records"
 
 
 def voters(logs: Sequence[NodeLog]) -> list[NodeLog]:

@@ -35,7 +35,6 @@ from ballot.replication.messages import (
     Append,
     Batch,
     CopyMessage,
-    EntryId,
     Fetch,
     FetchChunk,
     FollowerMessage,
@@ -149,11 +148,6 @@ class WriterMachine:
     def phase(self) -> str:
         """A `takeover.Phase`, or `stopped`."""
         return "stopped" if self.stopped else self.takeover.phase
-
-    @property
-    def last(self) -> EntryId:
-        """The last entry of the log, committed or not."""
-        return self.copy.last
 
     @property
     def commit(self) -> int:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import msgspec
 
-from ballot.actors.ledger import decode_events
 from ballot.actors.plugins import Projections, installed
 from ballot.election.messages import Command, Event, Recorded, Refused, payload_hash
 from ballot.election.projections import Figures
@@ -20,6 +19,7 @@ from ballot.election.rules import decide, evolve
 from ballot.election.state import Election
 from ballot.replication.local_copy import LogReader
 from ballot.requests import GetProjection, Projected
+from tests.ballot.log_events import decode_events
 from tests.simulation.linearizability import Operation, check_versions
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from ballot.actors.commands import Commands
-from ballot.actors.ledger import CommandIndex, Ledger, decode_events
+from ballot.actors.ledger import CommandIndex, Ledger
 from ballot.cluster import recovery
 from ballot.election.messages import Refused
 from ballot.election.rules import evolve
@@ -20,6 +20,7 @@ from ballot.replication.messages import Ack, Adopt, AnyCopyMessage, Append, Entr
 from ballot.replication.progress import Followers
 from ballot.replication.takeover import TakeOver
 from ballot.replication.writer import WriterMachine
+from tests.ballot.log_events import decode_events
 from tests.simulation.memory import MemoryStore
 from tests.simulation.runs import Change
 from tests.simulation.world import World

@@ -39,6 +39,7 @@ from ballot.replication.events import (
     Registered,
     RegisterIncarnation,
     Save,
+    Send,
     StartCopies,
     SwapRecord,
     Tick,
@@ -194,13 +195,12 @@ class Host:
 
     # --- see `Outside` -------------------------------------------------------------------------
 
-    def send_to_copies(self, to: tuple[str, ...], message: AnyCopyMessage) -> None:
-        self.world.between_effects()
-        for node in to:
-            self.world.send(self.node, node, message)
-
     def perform(self, effect: OutsideEffect) -> None:
         match effect:
+            case Send(to, message):
+                self.world.between_effects()
+                for node in to:
+                    self.world.send(self.node, node, message)
             case GetRecord():
                 self.world.read_record(self)
             case RegisterIncarnation(before):

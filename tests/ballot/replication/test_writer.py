@@ -438,10 +438,10 @@ def handing_over() -> Node:
 def test_a_writer_hands_over_when_everything_is_committed() -> None:
     node = handing_over()
     assert node.take(HandOverTo("f1")) == []  # only one at a time
-    hand_over = HandOver(KEY, 2, "w", HANDED_OVER, node.writer.last)
+    hand_over = HandOver(KEY, 2, "w", HANDED_OVER, node.writer.copy.last)
     assert to("f3", node.take(RecordRead(HANDED_OVER))) == [hand_over]
     assert hand_over in to("f3", node.take(Tick(), now=100.3))  # it may have been lost
-    first = Append(KEY, 3, "f3", node.writer.last, (), 2)
+    first = Append(KEY, 3, "f3", node.writer.copy.last, (), 2)
     assert node.take(ack("f2", 2), first) == [Follow((first,))]  # a follower replies to it
 
 

@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 import otp
-from ballot.actors.ledger import decode_events
 from ballot.client import REQUESTS_BEFORE_LANE, RETRYABLE, Elections, new_id
 from ballot.cluster.topology import MemberList, place
 from ballot.cluster.versions import LEVEL
 from ballot.election import messages as m
 from ballot.election.codes import code_hash, new_code, normal_code
 from ballot.replication.messages import START, verified
+from tests.ballot.log_events import decode_events
 from tests.ballot.samples import definition, ranked
 from tests.system.elections.clusters import IN_MEMORY, SHARED_NODES, AnyCluster
 from tests.system.elections.polls import until

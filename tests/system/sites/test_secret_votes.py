@@ -6,7 +6,6 @@ import re
 
 import pytest
 
-from ballot.actors.ledger import decode_events
 from ballot.election.codes import code_hash, normal_code
 from ballot.election.envelopes import info, open_envelopes
 from ballot.election.messages import (
@@ -19,6 +18,7 @@ from ballot.report.stages import STAGES
 from ballot.web.secret.key_file import load_key
 from ballot.web.voting import voter_texts as texts
 from otp.testing import eventually
+from tests.ballot.log_events import decode_events
 from tests.browser import PHONE, check_page, expect
 from tests.system.elections.clusters import (
     IN_MEMORY,
