@@ -211,12 +211,11 @@ def unlocked(file: bytes, passphrase: str) -> Saved:
         raise OfficeError(say("The passphrase is wrong, or the file is damaged.")) from None
     try:
         saved = msgspec.json.decode(content, type=Saved)
+        for member in saved.members:
+            if any(not hash_text(code) for code in (member.code, *member.offers) if code):
+                raise msgspec.ValidationError(f"the code of member {member.number} is not one")
     except (msgspec.MsgspecError, RecursionError) as error:
         raise OfficeError(say("This backup cannot be read: {reason}", reason=error)) from None
-    for member in saved.members:
-        if any(not hash_text(code) for code in (member.code, *member.offers) if code):
-            reason = f"the code of member {member.number} is not one"
-            raise OfficeError(say("This backup cannot be read: {reason}", reason=reason))
     return saved
 
 

@@ -11,7 +11,9 @@ from datetime import datetime
 from itertools import groupby
 
 import msgspec
+from msgspec.structs import astuple
 
+from ballot.cluster.topology import parse_node
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import number
 from ballot.report.html import Site, safe
@@ -120,21 +122,15 @@ def clock(at: int) -> str:
 
 
 def _communities(state: MapState) -> tuple[DataCentre, ...]:
-    nodes = sorted(state.nodes, key=lambda node: _parts(node.name))
+    nodes = sorted(state.nodes, key=lambda node: astuple(parse_node(node.name)))
     found = []
-    for centre, inside in groupby(nodes, key=lambda node: _parts(node.name)[0]):
+    for centre, inside in groupby(nodes, key=lambda node: parse_node(node.name).data_centre):
         zones = []
-        for zone, members in groupby(inside, key=lambda node: _parts(node.name)[1]):
+        for zone, members in groupby(inside, key=lambda node: parse_node(node.name).zone):
             places = tuple(_place(state, node) for node in members)
             zones.append(Zone(zone, min(len(places), 2), places))
         found.append(DataCentre(centre, tuple(zones)))
     return tuple(found)
-
-
-def _parts(name: str) -> tuple[str, str, int]:
-    """Returns the data centre, the zone and the number of a node such as MI-B-2."""
-    centre, zone, number = name.rsplit("-", 2)
-    return centre, zone, int(number)
 
 
 def _place(state: MapState, node: MapNode) -> Place:

@@ -246,13 +246,10 @@ async def _can_record(office: Office, view: VoteState, *, needed: bool) -> bool:
     """
     if view.mailings:
         return True
+    if not needed:
+        return await office.can_read(MailsSent.kind)
     async with office.elections(office.token) as cluster:
-        try:
-            await check_versions(cluster, MailsSent.kind)
-        except OfficeError:
-            if needed:
-                raise
-            return False
+        await check_versions(cluster, MailsSent.kind)
     return True
 
 

@@ -332,11 +332,9 @@ async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm])
     ]
     try:
         if not vote.sealed:
-            problem = say("Links exist when the vote is sealed.")
-            return _list_page(visit, problem)
+            return _list_page(visit, say("Links exist when the vote is sealed."))
         if not members:
-            problem = say("Everybody has a mail address. Choose all members instead.")
-            raise OfficeError(problem)
+            raise OfficeError(say("Everybody has a mail address. Choose all members instead."))
         await visit.report_download(len(members))
     except OfficeError as error:
         return await _members_page(visit, problem=str(error))
