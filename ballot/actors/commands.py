@@ -127,10 +127,7 @@ class ReplyQueue(Generic[Item]):
 
     def drain(self) -> list[Item]:
         """Removes and returns all items, because the writer stops."""
-        items = [item for _, item, _ in self._waiting]
-        self._waiting.clear()
-        self._answers = 0
-        return items
+        return self.release(sys.maxsize)
 
 
 class BatchQueue:

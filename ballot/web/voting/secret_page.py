@@ -156,7 +156,8 @@ class SecretBallotPage(BallotPage):
             (f"replaces{each.number}", ballot.hex())
             for each, ballot in zip(asked, present, strict=True)
         ]
-        return self._ask(asked, hidden, replaces=any(present))
+        shown = self.shown(asked)
+        return self._page("confirm", shown=shown, hidden=hidden, replaces=any(present), again=False)
 
     def shown(self, asked: Sequence[BallotQuestion]) -> list[ReviewedQuestion]:
         """Returns the questions, for a browser that fills in the marks."""
@@ -183,17 +184,6 @@ class SecretBallotPage(BallotPage):
         )
         return html(page, headers=NO_CACHE)
 
-    def _ask(
-        self,
-        asked: Sequence[BallotQuestion],
-        hidden: Sequence[tuple[str, str]],
-        *,
-        replaces: bool = False,
-        again: bool = False,
-    ) -> Response[str]:
-        shown = self.shown(asked)
-        return self._page("confirm", shown=shown, hidden=hidden, replaces=replaces, again=again)
-
     async def _cast(self) -> Response[str]:
         """The third step. A repetition of the request has the same envelopes, and no effect."""
         voter = self._valid_code()
@@ -208,7 +198,8 @@ class SecretBallotPage(BallotPage):
             names = ("replaces", "id", "envelope", "signature")
             sent = [f"{name}{each.number}" for each in asked for name in names]
             hidden = [("voter", voter), *((name, self._form[name][0]) for name in sent)]
-            return self._ask(asked, hidden, again=True)
+            shown = self.shown(asked)
+            return self._page("confirm", shown=shown, hidden=hidden, replaces=False, again=True)
         self._numbers = [
             Number(each.number, each.sealed.title)
             for each, fate in zip(asked, fates, strict=True)
