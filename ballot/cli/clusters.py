@@ -17,10 +17,7 @@ import msgspec
 from ballot.cli.command_line import positive_number
 from ballot.cluster import embedded, sites
 from ballot.cluster.embedded import Cluster, running_clusters
-from ballot.cluster.node import (
-    CONFIG,
-    ClusterError,
-)
+from ballot.cluster.node import CONFIG, ClusterError
 from ballot.cluster.topology import EMBEDDED_MAX, EMBEDDED_MIN
 from ballot.demo.demo import KILLS, DemoOptions, run_demo
 from ballot.election.counting.tally import METHODS
