@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import secrets
 import signal
 import socket
 import tempfile
@@ -110,7 +109,7 @@ def make_run_dir(options: NodeOptions, *, unique_name: bool = False, dashboard: 
 
     An interrupt waits until the directory is complete. The next command then removes it.
     """
-    name = f"{options.name}.{os.getpid()}.{secrets.token_hex(3)}"
+    name = f"{options.name}.{os.getpid()}.{os.urandom(3).hex()}"
     path = os.path.abspath(options.run_dir or os.path.join(runs_home(), name))
     for node in exited():
         if node.name == options.name:

@@ -8,7 +8,6 @@ tree and exits.
 from __future__ import annotations
 
 import os
-import secrets
 import signal
 import socket
 import stat
@@ -460,7 +459,7 @@ def make_config(
         fixed=fixed_options(chosen),
     )
     # The directory is created last, so that a failed start leaves nothing behind.
-    dashboard = f"http://{chosen.web}/?token={secrets.token_urlsafe()}" if chosen.web else ""
+    dashboard = _dashboard_url(chosen.web) if chosen.web else ""
     run_dir = make_run_dir(chosen, unique_name=unique_name, dashboard=dashboard)
     uses = chosen.isolation == "none"  # else the node reports pids of another namespace
     return msgspec.structs.replace(
@@ -470,6 +469,12 @@ def make_config(
         dashboard=DashboardConfig(run_dir, dashboard, uses) if dashboard else None,
         logs=encode.logs(chosen.logs, log_folder(chosen.logs, run_dir)),
     )
+
+
+def _dashboard_url(address: str) -> str:
+    import secrets  # only here, since it loads OpenSSL
+
+    return f"http://{address}/?token={secrets.token_urlsafe()}"
 
 
 _FIXED = (
@@ -539,7 +544,7 @@ def read_authkey(options: NodeOptions) -> bytes:
             raise StartError(
                 who=f"node {options.name}", reason="listen: needs authkey_file: or tls:"
             )
-        return secrets.token_bytes(AUTHKEY_BYTES)
+        return os.urandom(AUTHKEY_BYTES)
     key = _read(options.authkey_file, secret=True).strip()
     if not key:
         raise StartError(who=options.authkey_file, reason="it is empty")
