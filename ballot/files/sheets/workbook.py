@@ -8,6 +8,7 @@ whoever needs the list goes on.
 from __future__ import annotations
 
 import csv
+import gc
 import os
 import resource
 import signal
@@ -150,6 +151,7 @@ def main() -> None:
     """Writes the tables, or what is wrong, to standard output."""
     signal.alarm(SECONDS_MAX)  # also if nobody waits any more
     os.nice(PRIORITY)
+    gc.freeze()  # or the garbage collector would search all modules at the exit
     tables = _tables(Path(sys.argv[1]), with_hidden=HIDDEN in sys.argv[2:])
     sys.stdout.buffer.write(msgspec.msgpack.encode(tables))
 
