@@ -53,7 +53,13 @@ CUT = """[...document.querySelectorAll("main *")].flatMap(each => [...each.child
 
 CHROMIUMS = ("chromium-headless-shell", "chromium", "google-chrome")
 """The first has no windows, and opens a page with a third of the CPU time."""
-CHROMIUM_OPTIONS = ("--no-sandbox", "--disable-gpu", "--disable-software-rasterizer")
+CHROMIUM_OPTIONS = (
+    "--no-sandbox",
+    "--disable-gpu",
+    "--disable-software-rasterizer",
+    "--in-process-gpu",
+    "--js-flags=--no-opt",  # pages are closed before the optimising compiler has paid off
+)
 
 
 class SharedChromium:

@@ -103,15 +103,15 @@ def test_members_read_one_language_and_officers_texts():
     with speaking(MadeUp()):
         shown = [*pages()]
     with chromium() as browser:
+        page = browser.new_page()
         for width in (PHONE, DESKTOP):
-            page = browser.new_page(viewport={"width": width, "height": 800})
+            page.set_viewport_size({"width": width, "height": 800})
             for content in shown:
                 page.set_content(re.sub(r"<script.*?</script>", "", content, flags=re.DOTALL))
                 check_page(page)
                 texts = map(outside, page.evaluate(OUTSIDE))
                 left = {each.strip(" .:") for each in texts if re.search("[A-Za-z]{2}", each)}
                 assert left <= known | OFFICERS, left
-            page.close()
 
 
 def result_pages():
