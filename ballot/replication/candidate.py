@@ -16,15 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ballot.replication.events import (
-    RECORD_SECONDS,
-    Effect,
-    GetRecord,
-    LostQuorum,
-    Send,
-    TakeOverNow,
-    Watch,
-)
+from ballot.replication import events as r
 from ballot.replication.local_copy import LocalCopy
 from ballot.replication.messages import NoCopy, PreVote, PreVoteGranted, Record
 
@@ -71,7 +63,7 @@ class WriterCandidate:
         key: str,
         node: str,
         copy: LocalCopy,
-        effects: list[Effect],
+        effects: list[r.Effect],
     ) -> None:
         self.writer = ""  # the node whose copy is monitored, "" if it is unknown
         self._epoch = 0  # of this writer
@@ -88,7 +80,7 @@ class WriterCandidate:
         self._ask_at = 0.0
         self._asking = False  # its turn has come: votes count
         self._again_at = 0.0  # the next attempt, if this one leads to nothing
-        self._pause = RECORD_SECONDS  # before the next attempt
+        self._pause = r.RECORD_SECONDS  # before the next attempt
         self._pre_vote_epoch = 0  # that of the last `PreVote`
         self._granted: set[str] = set()
         self._without: set[str] = set()  # nodes without a log
@@ -115,7 +107,7 @@ class WriterCandidate:
         self.writer, self._epoch = writer, epoch
         self.lost = False
         self._start_again()
-        self._effects.append(Watch(writer))
+        self._effects.append(r.Watch(writer))
         self._checked = False  # perhaps the record names a newer writer
         self._read_record(now)
 
@@ -135,13 +127,13 @@ class WriterCandidate:
 
     def _start_again(self) -> None:
         self._record, self._in_line, self._asking = None, False, False
-        self._pause = RECORD_SECONDS
+        self._pause = r.RECORD_SECONDS
         self._granted.clear()
         self._without.clear()
 
     def _read_record(self, now: float) -> None:
-        self._again_at = now + RECORD_SECONDS
-        self._effects.append(GetRecord())
+        self._again_at = now + r.RECORD_SECONDS
+        self._effects.append(r.GetRecord())
 
     # --- the election of a new writer ----------------------------------------------------------
 
@@ -176,7 +168,7 @@ class WriterCandidate:
             self._ask_at = now + turn * TURN_SECONDS
             if first_start:
                 self._ask_at = now if record.writer == self._node else now + FIRST_START_SECONDS
-            self._again_at = self._ask_at + RECORD_SECONDS
+            self._again_at = self._ask_at + r.RECORD_SECONDS
         self._record = record
         self.tick(now)
 
@@ -194,14 +186,14 @@ class WriterCandidate:
 
     def _ask(self, record: Record) -> None:
         if len(record.authoritative or ()) <= 1:  # no other copy has a log: none needs to agree
-            self._effects.append(TakeOverNow(record))
+            self._effects.append(r.TakeOverNow(record))
         else:
             self._send_pre_vote(record)
 
     def _send_pre_vote(self, record: Record) -> None:
         self._pre_vote_epoch = record.epoch
         others = tuple(node for node in record.authoritative or () if node != self._node)
-        self._effects.append(Send(others, PreVote(self._key, record.epoch, self._node)))
+        self._effects.append(r.Send(others, PreVote(self._key, record.epoch, self._node)))
 
     def _try_again(self, now: float) -> None:
         """Asks again, or monitors the writer again: it may be reachable.
@@ -218,7 +210,7 @@ class WriterCandidate:
             self._pause = min(2 * self._pause, ASK_SECONDS_MAX)
             if self.writer != self._node:  # it replies if it serves, also without a record store
                 question = PreVote(self._key, self._epoch, self._node)
-                self._effects.append(Send((self.writer,), question))
+                self._effects.append(r.Send((self.writer,), question))
         elif self.lost and self.writer != self._node:
             self.follow(self.writer, self._epoch, now)
         else:
@@ -234,7 +226,7 @@ class WriterCandidate:
         if message.node in (record.authoritative or ()):
             self._granted.add(message.node)
         if len(self._granted) + 1 >= VOTES_NEEDED:
-            self._effects.append(TakeOverNow(record))
+            self._effects.append(r.TakeOverNow(record))
             self._start_again()
 
     def no_copy(self, message: NoCopy) -> None:
@@ -246,7 +238,7 @@ class WriterCandidate:
             self._without.add(self._node)
         if len(self._without) >= COPIES_LOST and not self._without <= self._reported:
             self._reported = set(self._without)
-            self._effects.append(LostQuorum(tuple(sorted(self._without))))
+            self._effects.append(r.LostQuorum(tuple(sorted(self._without))))
 
     # --- votes for others ----------------------------------------------------------------------
 
@@ -263,4 +255,4 @@ class WriterCandidate:
 
     def _grant(self, node: str) -> None:
         vote = PreVoteGranted(self._key, self._epoch, self._node, self._copy.incarnation)
-        self._effects.append(Send((node,), vote))
+        self._effects.append(r.Send((node,), vote))

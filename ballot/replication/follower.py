@@ -4,28 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ballot.replication import events as r
 from ballot.replication.candidate import WriterCandidate
-from ballot.replication.events import (
-    GAP_SECONDS,
-    RECORD_SECONDS,
-    RESEND_SECONDS,
-    Alarm,
-    ChangeMembers,
-    Committed,
-    CopyDown,
-    Dismissed,
-    Effect,
-    FollowerInput,
-    HandOverTo,
-    ReadJournal,
-    RecordRead,
-    Registered,
-    Replaced,
-    Send,
-    Stopped,
-    TakeOverNow,
-    Tick,
-)
 from ballot.replication.local_copy import InvariantViolated, LocalCopy, LogReader, chunk
 from ballot.replication.messages import (
     RECOVERY_EPOCHS,
@@ -68,8 +48,8 @@ class FollowerMachine:
         self._asked_at = self._joined_at = float("-inf")  # the last `GetRecord` and `Join`
         self._writer: str | None = None  # the node that gets `Join`
         # One reply of each type to each writer and epoch: the last one includes the others.
-        self._replies: dict[tuple[str, int, type], Send] = {}
-        self._last_effects: list[Effect] = []  # performed after the replies
+        self._replies: dict[tuple[str, int, type], r.Send] = {}
+        self._last_effects: list[r.Effect] = []  # performed after the replies
         self.candidate = WriterCandidate(
             key=key, node=node, copy=self.copy, effects=self._last_effects
         )
@@ -89,7 +69,7 @@ class FollowerMachine:
         """The last position that readers may see: it is committed (R11)."""
         return min(self.copy.commit, self.copy.last.position) if self.copy.voter else 0
 
-    def step(self, inputs: Sequence[FollowerInput], now: float) -> list[Effect]:
+    def step(self, inputs: Sequence[r.FollowerInput], now: float) -> list[r.Effect]:
         """Handles inputs in order; returns the effects to perform, in order.
 
         All inputs together cause at most one `Save` and one `Ack`.
@@ -105,23 +85,23 @@ class FollowerMachine:
         except InvariantViolated as problem:
             # No `Save` and no reply: the copy stays as it was, for people to examine.
             self.stopped = True
-            return [Alarm(f"{self.key} on {self.node}: {problem}")]
+            return [r.Alarm(f"{self.key} on {self.node}: {problem}")]
         return self._effects()
 
-    def _handle(self, item: FollowerInput, now: float) -> None:
+    def _handle(self, item: r.FollowerInput, now: float) -> None:
         match item:
-            case Tick():
+            case r.Tick():
                 settled = self.copy.voter and self.candidate.writer
-                if not settled and now - self._asked_at >= RECORD_SECONDS:
+                if not settled and now - self._asked_at >= r.RECORD_SECONDS:
                     self._get_record(now)
                 self.candidate.tick(now)
-            case CopyDown(node):
+            case r.CopyDown(node):
                 self.candidate.copy_down(node, now)
-            case ChangeMembers() | HandOverTo():
+            case r.ChangeMembers() | r.HandOverTo():
                 return  # for a writer: this copy was one when the message was sent
-            case RecordRead(record):
+            case r.RecordRead(record):
                 self._record_read(record, now)
-            case Registered():
+            case r.Registered():
                 self.copy.registered(item)
                 self._record_read(item.record, now)
             case _ if item.key == self.key and not damaged(item):
@@ -151,28 +131,28 @@ class FollowerMachine:
                 self._take_over(message)
             case Leave() if message.epoch >= self.copy.promised:
                 if message.incarnation == self.copy.incarnation:
-                    self._stop(Dismissed())
+                    self._stop(r.Dismissed())
 
-    def _effects(self) -> list[Effect]:
+    def _effects(self) -> list[r.Effect]:
         save = self.copy.save()
-        effects: list[Effect] = [] if save is None else [save]
+        effects: list[r.Effect] = [] if save is None else [save]
         effects += self._replies.values()
         effects += self._last_effects
         self._replies = {}
         self._last_effects.clear()
         if self.visible > self._reported:
             self._reported = self.visible
-            effects.append(Committed(self._reported))
+            effects.append(r.Committed(self._reported))
         return effects
 
     def _reply(self, to: str, message: AnyCopyMessage) -> None:
-        self._replies[to, message.epoch, type(message)] = Send((to,), message)
+        self._replies[to, message.epoch, type(message)] = r.Send((to,), message)
 
     def _header(self, to: AnyCopyMessage) -> tuple[str, int, str, int]:
         """Returns the fields of a `FollowerMessage` that answers this message."""
         return self.key, to.epoch, self.node, self.copy.incarnation
 
-    def _stop(self, effect: Effect) -> None:
+    def _stop(self, effect: r.Effect) -> None:
         self.stopped = True
         self._last_effects.append(effect)
 
@@ -181,7 +161,7 @@ class FollowerMachine:
         copy, record = self.copy, message.record
         same_copy = copy.incarnation == record.incarnations.get(self.node, 0)
         if copy.voter and same_copy and (copy.promised, copy.last) == (message.epoch, message.last):
-            self._last_effects.append(TakeOverNow(record, handed_over=True))
+            self._last_effects.append(r.TakeOverNow(record, handed_over=True))
 
     # --- promises ------------------------------------------------------------------------------
 
@@ -200,7 +180,7 @@ class FollowerMachine:
             return False
         if message.epoch >= self.copy.promised + RECOVERY_EPOCHS:
             # R16: a person has continued the election, perhaps without what this copy has.
-            if now - self._asked_at >= GAP_SECONDS:
+            if now - self._asked_at >= r.GAP_SECONDS:
                 self._get_record(now)
             return False
         self._promise(message.epoch)
@@ -278,13 +258,13 @@ class FollowerMachine:
 
     def _record_read(self, record: Record | None, now: float) -> None:
         if record is None:
-            self._stop(Stopped(f"there is no election {self.key}"))
+            self._stop(r.Stopped(f"there is no election {self.key}"))
         elif self.copy.voter:
             if self._is_former_member(record):
-                self._stop(Dismissed())
+                self._stop(r.Dismissed())
                 return
             if self.copy.incarnation < record.incarnations.get(self.node, 0):
-                self._stop(Replaced())
+                self._stop(r.Replaced())
                 return
             if record.epoch >= self.copy.promised + RECOVERY_EPOCHS:
                 self._promise(record.epoch)
@@ -299,7 +279,7 @@ class FollowerMachine:
             self._promise(record.epoch)
             self.candidate.record_read(record, now)
             has_source = record.writer != self.node or record.recovered
-            if has_source and now - self._joined_at >= RESEND_SECONDS:
+            if has_source and now - self._joined_at >= r.RESEND_SECONDS:
                 self._writer = record.writer
                 self._join(now, self.copy.last)
 
@@ -314,9 +294,9 @@ class FollowerMachine:
     def _join_early(self, message: AnyCopyMessage, now: float) -> None:
         """Joins without waiting for the next timer, since a writer has sent a message."""
         if message.epoch > self.copy.promised:
-            if self._writer is not None or now - self._asked_at >= GAP_SECONDS:
+            if self._writer is not None or now - self._asked_at >= r.GAP_SECONDS:
                 self._get_record(now)
-        elif self._writer == message.node and now - self._joined_at >= GAP_SECONDS:
+        elif self._writer == message.node and now - self._joined_at >= r.GAP_SECONDS:
             self._join(now, self.copy.last)
 
     def _join(self, now: float, after: EntryId) -> None:
@@ -324,7 +304,7 @@ class FollowerMachine:
         self._joined_at = now
         join = Join(self.key, self.copy.promised, self.node, self.copy.incarnation, after)
         if self._writer == self.node:
-            self._last_effects.append(ReadJournal(join))  # R16: it has the only log
+            self._last_effects.append(r.ReadJournal(join))  # R16: it has the only log
         else:
             self._reply(self._writer, join)
 

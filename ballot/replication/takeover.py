@@ -11,15 +11,7 @@ from typing import Literal
 
 import msgspec
 
-from ballot.replication.events import (
-    RECORD_SECONDS,
-    RESEND_SECONDS,
-    Effect,
-    GetRecord,
-    LostQuorum,
-    Serving,
-    SwapRecord,
-)
+from ballot.replication import events as r
 from ballot.replication.local_copy import InvariantViolated, LocalCopy
 from ballot.replication.messages import (
     START,
@@ -104,7 +96,7 @@ class TakeOver:
         key: str,
         node: str,
         copy: LocalCopy,
-        effects: list[Effect],
+        effects: list[r.Effect],
         current: Record,
         wanted: Record,
         has_log: bool = False,
@@ -136,10 +128,10 @@ class TakeOver:
                 self._claim(self.record, now)
             elif self._swapped_at < 0:
                 self._swap_record(now)
-            elif now - self._record_asked_at >= RECORD_SECONDS:
+            elif now - self._record_asked_at >= r.RECORD_SECONDS:
                 self._record_asked_at = now
-                self._effects.append(GetRecord())
-        elif now - self._sent_at < RESEND_SECONDS:
+                self._effects.append(r.GetRecord())
+        elif now - self._sent_at < r.RESEND_SECONDS:
             return
         elif self.phase == "seal":
             self._send_prepare(now)
@@ -199,18 +191,18 @@ class TakeOver:
 
     def _serve(self) -> None:
         self.phase = "serve"
-        self._effects.append(Serving(self.epoch))
+        self._effects.append(r.Serving(self.epoch))
 
     def _swap_record(self, now: float) -> None:
         self._record_asked_at = self._swapped_at = now
-        self._effects.append(SwapRecord(self._current, self.record))
+        self._effects.append(r.SwapRecord(self._current, self.record))
 
     def _swap_again(self, record: Record, now: float) -> None:
         """Repeats a compare-and-swap that failed, because a copy has registered, or was lost."""
         if record.incarnations != self._current.incarnations:
             self._current = record
             self.record = msgspec.structs.replace(self.record, incarnations=record.incarnations)
-        elif now - self._swapped_at < RECORD_SECONDS:
+        elif now - self._swapped_at < r.RECORD_SECONDS:
             return
         self._swap_record(now)
 
@@ -264,7 +256,7 @@ class TakeOver:
         self._discard_promise(message.node, now)
         lost_quorum = len(self._old_members) - len(self._lost) < self._promises_needed
         if lost_quorum and not self._lost_quorum:
-            self._effects.append(LostQuorum(tuple(sorted(self._lost))))
+            self._effects.append(r.LostQuorum(tuple(sorted(self._lost))))
         self._lost_quorum = lost_quorum
 
     def _discard_promise(self, node: str, now: float) -> None:

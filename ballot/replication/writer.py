@@ -9,24 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from ballot.replication.events import (
-    RECORD_SECONDS,
-    RESEND_SECONDS,
-    Alarm,
-    ChangeMembers,
-    Committed,
-    ConfirmRead,
-    Effect,
-    Follow,
-    HandOverTo,
-    Propose,
-    ReadConfirmed,
-    RecordRead,
-    StartCopies,
-    Stopped,
-    Tick,
-    WriterInput,
-)
+from ballot.replication import events as r
 from ballot.replication.local_copy import InvariantViolated, LocalCopy, LogReader
 from ballot.replication.messages import (
     Ack,
@@ -108,14 +91,14 @@ class WriterMachine:
         self.key, self.node = key, node
         self.copy = LocalCopy(log)
         self.stopped = False
-        self._effects: list[Effect] = []  # of the current step; the other objects add theirs
+        self._effects: list[r.Effect] = []  # of the current step; the other objects add theirs
         self.followers = Followers(key=key, node=node, copy=self.copy, effects=self._effects)
         self.incarnations = dict(record.incarnations)  # the highest number seen of each node's copy
         self._owner = owner
         wanted = record if handed_over else next_epoch(record, writer=node, owner=owner)
         self.takeover = self._take_over(record, wanted, has_log=handed_over)
         self._next: TakeOver | None = None  # claims an epoch with other members, while this serves
-        self._wanted: ChangeMembers | None = None
+        self._wanted: r.ChangeMembers | None = None
         self.successor = ""  # the follower that shall take over
         self._successor_until = self._successor_asked_at = 0.0
         self._handed_over: Record | None = None  # the record with the successor as the writer
@@ -181,7 +164,7 @@ class WriterMachine:
         changing = self._wanted or self._next or self.successor or self._reads
         return self.phase == "serve" and not changing
 
-    def step(self, inputs: Sequence[WriterInput], now: float) -> list[Effect]:
+    def step(self, inputs: Sequence[r.WriterInput], now: float) -> list[r.Effect]:
         """Handles inputs in order; returns the effects to perform, in order.
 
         Raises OverflowError for a batch beyond `capacity`, and for too many reads.
@@ -199,28 +182,28 @@ class WriterMachine:
             self.stopped = True
             rest = tuple(item for item in inputs[handled:] if isinstance(item, CopyMessage))
             nothing_lost = self.handed_to or not self.epoch
-            self._effects.append(Follow(rest) if nothing_lost else Stopped(str(reason)))
+            self._effects.append(r.Follow(rest) if nothing_lost else r.Stopped(str(reason)))
         except InvariantViolated as problem:
             self.stopped = True
-            self._effects.append(Alarm(f"{self.key} on {self.node}: {problem}"))
+            self._effects.append(r.Alarm(f"{self.key} on {self.node}: {problem}"))
         effects = self._effects[:]
         self._effects.clear()
         return effects
 
-    def _handle(self, item: WriterInput, now: float) -> None:
+    def _handle(self, item: r.WriterInput, now: float) -> None:
         if isinstance(item, CopyMessage):
             self._receive(item, now)
-        elif isinstance(item, Propose):
+        elif isinstance(item, r.Propose):
             self._propose(item.batch)
-        elif isinstance(item, Tick):
+        elif isinstance(item, r.Tick):
             self._tick(now)
-        elif isinstance(item, ConfirmRead):
+        elif isinstance(item, r.ConfirmRead):
             self._request_read(item)
-        elif isinstance(item, RecordRead):
+        elif isinstance(item, r.RecordRead):
             self._record_read(item.record, now)
-        elif isinstance(item, ChangeMembers):
+        elif isinstance(item, r.ChangeMembers):
             self._fill_new_members(item, now)
-        elif isinstance(item, HandOverTo):
+        elif isinstance(item, r.HandOverTo):
             self._start_hand_over(item, now)
         if not self._barrier and self.takeover.phase == "adopt":
             self._start_epoch(now)
@@ -340,7 +323,7 @@ class WriterMachine:
         if self.takeover.phase == "serve":
             if held >= self._barrier and held > self.commit:
                 self.followers.commit = self.copy.commit = held  # saved with the next entry
-                self._effects.append(Committed(held))
+                self._effects.append(r.Committed(held))
             self._dismiss_former_members()
             self._confirm_reads()
             self._change_members(now)
@@ -372,7 +355,7 @@ class WriterMachine:
 
     # --- fresh reads ---------------------------------------------------------------------------
 
-    def _request_read(self, request: ConfirmRead) -> None:
+    def _request_read(self, request: r.ConfirmRead) -> None:
         """R12: two followers must confirm that no newer writer exists."""
         if self.phase != "serve" or len(self._reads) >= READS_MAX:
             raise OverflowError(
@@ -384,11 +367,11 @@ class WriterMachine:
     def _confirm_reads(self) -> None:
         confirmed = self.followers.confirmed_by(FOLLOWERS_NEEDED) if self._reads else 0
         while self._reads and self._reads[0][0] <= confirmed:
-            self._effects.append(ReadConfirmed(*self._reads.popleft()))
+            self._effects.append(r.ReadConfirmed(*self._reads.popleft()))
 
     # --- other followers (R9), another writer --------------------------------------------------
 
-    def _fill_new_members(self, wanted: ChangeMembers, now: float) -> None:
+    def _fill_new_members(self, wanted: r.ChangeMembers, now: float) -> None:
         """Starts to send the log to new followers, while the old ones still make the quorum."""
         late = wanted.ring_version < self.takeover.record.ring_version
         if self.phase != "serve" or self._next is not None or late:
@@ -412,8 +395,8 @@ class WriterMachine:
         progress = self.followers.progress
         missing = tuple(node for node in self._new_members() if not progress[node].match)
         if missing and now >= self._start_copies_at:
-            self._start_copies_at = now + RECORD_SECONDS
-            self._effects.append(StartCopies(missing))
+            self._start_copies_at = now + r.RECORD_SECONDS
+            self._effects.append(r.StartCopies(missing))
 
     def _change_members(self, now: float) -> None:
         """Takes an epoch with the new members as soon as they have the log."""
@@ -438,7 +421,7 @@ class WriterMachine:
         for node in sorted({*former} - {*self.takeover.record.members}):
             self._dismiss(node)
 
-    def _start_hand_over(self, to: HandOverTo, now: float) -> None:
+    def _start_hand_over(self, to: r.HandOverTo, now: float) -> None:
         idle = self.phase == "serve" and self._next is None and not self.successor
         if idle and to.node in self.followers.members:
             self.successor, self._successor_until = to.node, now + HAND_OVER_SECONDS
@@ -454,7 +437,7 @@ class WriterMachine:
         if now >= self._successor_until:
             self._end_hand_over(now)
         elif self._handed_over is not None:
-            if now - self._successor_asked_at >= RESEND_SECONDS:
+            if now - self._successor_asked_at >= r.RESEND_SECONDS:
                 self._successor_asked_at = now
                 record, last = self._handed_over, self.copy.last
                 hand_over = HandOver(self.key, self.epoch, self.node, record, last)
