@@ -36,12 +36,10 @@ from otp.core.messages import SYSTEM_REQUESTS, Request
 from otp.core.requests import NodeInfo
 from otp.core.text import shown
 from otp.worker.handles import CALL_SECONDS, Caller, StreamReader
-from otp.worker.methods import END, Stream
+from otp.worker.methods import END, TYPE_ARGUMENT, Stream
 
 _SYSTEM = {str(cls.__struct_config__.tag): cls for cls in SYSTEM_REQUESTS}
 """Requests that every server answers, by the name that `type` gives."""
-_TYPE_ARGUMENT = "otp.type"
-"""The key of a method's argument with the name "type", since that key has the method's name."""
 _TYPE = re.compile(r"[^\W\d][\w.]*")
 
 
@@ -92,7 +90,7 @@ def _struct(tag: Any, fields: dict[str, Any]) -> Any:
             bases=(Request,),
             tag=tag,
             frozen=True,
-            rename={"type": _TYPE_ARGUMENT},
+            rename={"type": TYPE_ARGUMENT},
         )
         return request_class(**fields)
     system_class = _SYSTEM[tag]

@@ -198,6 +198,7 @@ class Node(TaskMixin, RegistryMixin):
         rule for ids: text without spaces, /, @, :, < and >.
         """
         request = StartDynamic(label, pickling.dumps(args))
+        encode.check_size(label, request.args)
         return cast(ChildInfo, self.control.ask(request, to=supervisor))
 
     def terminate_child(self, supervisor: str, id: str) -> None:

@@ -37,7 +37,7 @@ END: Any = type("End", (), {})()
 """Follows the last item of a stream. It travels as a reply without a body."""
 NEXT, CLOSE = "otp.Next", "otp.Close"
 """The types of the call for the next item of a stream, and of the cast that closes it."""
-_TYPE = "otp.type"
+TYPE_ARGUMENT = "otp.type"
 """Stands for an argument with the name "type"."""
 _ITERATOR = re.compile(r"""['"]?[\w.]*?\b(Async)?(Iterator|Generator)\b""")
 _decode = msgspec.msgpack.Decoder().decode
@@ -134,7 +134,7 @@ class Method:
         """
         fields = {**arguments, **self._head}
         if "type" in arguments:
-            fields[_TYPE] = arguments["type"]
+            fields[TYPE_ARGUMENT] = arguments["type"]
         if is_local:
             are_scalars = SCALARS.issuperset(map(type, arguments.values()))
             if are_scalars and (body := values.encoded(fields)) is not None:
@@ -158,7 +158,7 @@ class Method:
         except OSError:  # no memory for a large message
             raise
         except Exception as error:  # pickling runs code of the user
-            names = ", ".join(_unpicklable(fields.items())).replace(_TYPE, "type") or "an argument"
+            names = ", ".join(_unpicklable(fields.items())).replace(TYPE_ARGUMENT, "type") or "an argument"
             raise TypeError(f"{self.title}(): {names} cannot be pickled: {error}") from error
 
     def load_result(self, encoding: int, body: bytes) -> Any:
@@ -176,8 +176,8 @@ class Method:
     def load_arguments(self, fields: dict[str, Any], encoding: int) -> dict[str, Any]:
         """Returns the arguments in a decoded call. Raises ValidationError."""
         fields.pop(DEFAULTS, None)
-        if _TYPE in fields:
-            fields["type"] = fields.pop(_TYPE)
+        if TYPE_ARGUMENT in fields:
+            fields["type"] = fields.pop(TYPE_ARGUMENT)
         if (given := fields.keys()) != self._known and not self.required <= given <= self._known:
             takes = ", ".join(self._names) or "no arguments"
             got = ", ".join(map(str, fields)) or "none"
