@@ -158,7 +158,10 @@ class Method:
         except OSError:  # no memory for a large message
             raise
         except Exception as error:  # pickling runs code of the user
-            names = ", ".join(_unpicklable(fields.items())).replace(TYPE_ARGUMENT, "type") or "an argument"
+            names = (
+                ", ".join(_unpicklable(fields.items())).replace(TYPE_ARGUMENT, "type")
+                or "an argument"
+            )
             raise TypeError(f"{self.title}(): {names} cannot be pickled: {error}") from error
 
     def load_result(self, encoding: int, body: bytes) -> Any:

@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import otp
+from otp.core.reports import MessagesDropped
 from otp.testing import eventually
 from tests.otp.actor.actors import Discounted, NoEntry, Order
 from tests.otp.actor.far_workers import Book, Booked, BookOverLane, Branch, ByNode, Till
@@ -77,6 +78,9 @@ def test_a_key_takes_any_value_only_on_the_own_node(pair):
     assert there.price(Order(9)) == Order(9)
     with pytest.raises(otp.Undecodable, match="the argument order would not reach"):
         there.price(Discounted(9, 3))
+    with pair[0].expect(MessagesDropped) as dropped:  # only the mailroom knows where the key is
+        there.price.cast(Discounted(9, 3))
+    assert "pickled messages are refused" in str(dropped.report)
 
 
 def test_a_result_that_would_change_is_an_error_that_says_that_the_method_ran(far):
