@@ -258,7 +258,8 @@ class Scheduler:
             traceback.print_exception(error)
         elif isinstance(error, OtpError) and not isinstance(error, RemoteError):
             # Such errors make promises about the caller's own call, as NoProcess does.
-            remote = RemoteError(what=job.method.title, error=error)
+            remote = RemoteError(what=job.method.title, problem=f"{type(error).__name__}: {error}")
+            remote.__cause__ = error
             self._refuse(job, remote.with_traceback(error.__traceback__))
         else:
             self._refuse(job, error)

@@ -85,7 +85,7 @@ class NoProcess(OtpError, LookupError):
         super().__init__(text)
 
 
-class NotRestarted(NoProcess, CallTimeout):
+class NotRestarted(CallTimeout, NoProcess):
     """The child at this address was being restarted during the whole timeout of a call."""
 
     def __init__(self, *, what: str, to: str, seconds: float) -> None:
@@ -165,9 +165,9 @@ class RemoteError(OtpError):
     promise: `NoProcess` says that nothing has run.
     """
 
-    def __init__(self, *, what: str, error: Exception) -> None:
-        self.what, self.__cause__ = what, error
-        super().__init__(f"{what} raised {type(error).__name__}: {error}")
+    def __init__(self, *, what: str, problem: str) -> None:
+        self.what, self.problem = what, problem
+        super().__init__(f"{what} raised {problem}")
 
 
 class StreamClosed(OtpError):

@@ -83,6 +83,25 @@ CASES: list[tuple[type[OtpError], dict[str, Any], type[BaseException], str]] = [
         "call Add to counter: it takes no Add; the message was not processed",
     ),
     (
+        errors.NotRestarted,
+        CALL | {"seconds": 5.0},
+        TimeoutError,
+        "call Add to counter: it was not restarted within 5 s; the request was not processed",
+    ),
+    (
+        errors.RemoteError,
+        {"what": "Shop.pay", "problem": "NoProcess: no bank"},
+        OtpError,
+        "Shop.pay raised NoProcess: no bank",
+    ),
+    (
+        errors.StreamClosed,
+        {"to": "model", "seconds": 60.0},
+        OtpError,
+        "model has closed the stream: nobody read it for 60 s; "
+        "read faster, or raise `stream_timeout`",
+    ),
+    (
         errors.StartError,
         {"who": "root/counter", "reason": "no memory"},
         RuntimeError,

@@ -12,6 +12,7 @@ import pytest
 
 import otp
 from otp.core import codec, raised
+from otp.core.errors import NotRestarted
 from otp.core.frames import Failure
 
 CREATED: list[str] = []
@@ -76,6 +77,7 @@ EXAMPLES = {
     "frozen": (lambda: Frozen(3), ["code"]),
     "slots": (slotted, ["code"]),
     "a field that cannot travel": (Locked, ["owner"]),
+    "two bases": (lambda: NotRestarted(what="call", to="a", seconds=2), ["seconds"]),
     "of otp": (lambda: otp.CallTimeout(what="call", to="a", seconds=2), ["seconds"]),
 }
 
