@@ -18,7 +18,7 @@ from otp.core import codec
 from otp.core.frames import CALL, CAST, INFO, Envelope, Failure
 from otp.core.messages import Down, Exit, GroupChanged, NodeLost, NodeUp, Timeout
 from otp.worker.loop import REFUSED, ServerLoop
-from otp.worker.methods import CLOSE, NEXT, Hints, Method, hints_of, load_call, methods_of
+from otp.worker.methods import CLOSE, NEXT, Hints, Method, hints_of, is_async, load_call, methods_of
 
 GRACE_SHARE = 0.5
 """At a shutdown, running calls and open streams get this share of `shutdown`."""
@@ -38,6 +38,8 @@ class ActorLoop(ServerLoop):
         """Returns the server for an actor, and its decoders. Raises TypeError for a wrong class."""
         if actor.otp is not Actor.otp:
             raise TypeError(f"{actor.__name__}.otp is the server of an actor; use another name")
+        if is_async(actor.__init__):
+            raise TypeError(f"{actor.__name__}.__init__ cannot be an `async def`; use `on_start`")
         fields = {"_otp_class": actor, "_otp_loop": cls, "trap_exit": actor.trap_exit}
         decode = partial(load_call, methods_of(actor, hints))
         hook = hints["on_message"] if hints else hints_of(actor.on_message)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
@@ -115,4 +116,6 @@ class ActorServer(GenServer):
 def _timer(name: str, method: Callable[..., object], args: tuple[Any, ...]) -> _Timer:
     if not callable(method):
         raise TypeError(f"self.otp.{name}: {method!r} is no method; pass it without parentheses")
+    if inspect.isgeneratorfunction(method) or inspect.isasyncgenfunction(method):
+        raise TypeError(f"self.otp.{name}: {method!r} is a generator, which nobody would read")
     return _Timer(partial(method, *args) if args else method)

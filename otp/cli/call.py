@@ -35,8 +35,9 @@ from otp.core.errors import NoProcess, OtpError
 from otp.core.messages import SYSTEM_REQUESTS, Request
 from otp.core.requests import NodeInfo
 from otp.core.text import shown
-from otp.worker.handles import CALL_SECONDS, Caller, StreamReader
+from otp.worker.handles import CALL_SECONDS
 from otp.worker.methods import END, TYPE_ARGUMENT, Stream
+from otp.worker.streams import StreamReader
 
 _SYSTEM = {str(cls.__struct_config__.tag): cls for cls in SYSTEM_REQUESTS}
 """Requests that every server answers, by the name that `type` gives."""
@@ -132,9 +133,10 @@ def _replies(
     try:
         reply = _reply(client, arguments, request)
         if isinstance(reply, dict) and reply.get("type") == Stream.__struct_config__.tag:
-            caller = Caller(client.call, client.cast, time.sleep, client.cast)
             stream, name = msgspec.convert(reply, Stream), codec.describe(request)
-            yield from StreamReader(caller, stream, name, load).items(arguments.timeout)
+            yield from StreamReader(client.call, client.cast, stream, name, load).items(
+                arguments.timeout
+            )
         else:
             yield reply
     except OtpError:

@@ -99,11 +99,11 @@ class Lifecycle:
         self._control.ask(KeepStopped(target.address), timeout=ANSWER_SECONDS_MAX)
         self.stop(target)
 
-    def stop(self, target: Selection) -> None:
+    def stop(self, target: Selection, *, for_restart: bool = False) -> None:
         """Shuts down a child, with all below it. It stays stopped. Raises OtpError."""
         supervisor = _supervisor_of(target)
         try:
-            self._ask(TerminateChild(target.id), supervisor, target.row.path)
+            self._ask(TerminateChild(target.id, for_restart), supervisor, target.row.path)
         except SupervisorError as error:
             if error.reason != "simple_one_for_one" or not target.row.process:
                 raise _refused(error, target) from error
@@ -148,7 +148,7 @@ class Lifecycle:
             if row.path.startswith(below) and row.autostart and state_name(row) == "stopped"
         }
         for child in reversed(children):
-            self.stop(child)
+            self.stop(child, for_restart=True)
         for child in children:
             self.start(child)
         for row in self.rows() if stopped else ():  # a supervisor starts all its children

@@ -7,6 +7,7 @@ import itertools
 import math
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, TypeVar, cast, overload
 
 from otp.client.client import (
@@ -19,7 +20,7 @@ from otp.client.client import (
 )
 from otp.core import codec
 from otp.core.codec import decode_frame, encode
-from otp.core.errors import CallTimeout, Disconnected, NotRunning, Overloaded
+from otp.core.errors import CallTimeout, Disconnected, NotRunning, OtpError, Overloaded
 from otp.core.frames import CALL, CAST, HELLO, INFO, LANE, NEEDS_TRUST, Envelope, OpenLane
 from otp.core.large import LargeFrame
 from otp.core.messages import (
@@ -137,6 +138,7 @@ class AsyncClient:
         self._connecting = asyncio.Lock()
         self._pid = ""
         self._waiting: dict[int, tuple[asyncio.Future[Envelope], Any, Address]] = {}
+        self._casts: set[asyncio.Task[None]] = set()
         self._writing = False  # a message of this iteration of the event loop was written
 
     def check_loop(self) -> asyncio.AbstractEventLoop:
@@ -210,9 +212,19 @@ class AsyncClient:
         return cast("type[R]", Handle(caller, cls, to, timeout))
 
     def _cast_now(self, to: Address, message: Any) -> None:
-        """Casts without waiting, and only if the connection is open."""
-        if self._connection is not None and asyncio._get_running_loop() is self._loop:
+        """Casts without waiting. After a restart of the mailroom, a task connects first."""
+        if self._loop is None or asyncio._get_running_loop() is not self._loop:
+            return
+        if self._connection is not None:
             self._write(envelope(CAST, to, self._pid, 0, message))
+            return
+
+        async def cast_later() -> None:
+            with suppress(OtpError):
+                await self.cast(to, message)
+
+        self._casts.add(task := self._loop.create_task(cast_later()))
+        task.add_done_callback(self._casts.discard)
 
     def _cancel(self, to: Address, ref: int) -> None:
         """Says that nobody waits for a call any more, so that it leaves the queue of a pool."""
@@ -250,6 +262,9 @@ class AsyncClient:
     def close(self) -> None:
         """Closes the connection after writing all messages. Pending calls raise Disconnected."""
         loop, self._loop = self._loop, None
+        if loop is not None and not loop.is_closed():
+            for task in list(self._casts):  # or it would connect again
+                loop.call_soon_threadsafe(task.cancel)
         if (connection := self._connection) is None:
             return
         if loop is not None and loop.is_running() and asyncio._get_running_loop() is not loop:

@@ -320,7 +320,8 @@ def handler_types(cls: type) -> dict[str, Any]:
     that cannot be resolved.
     """
     handlers = ("handle_call", "handle_cast", "handle_info")
-    for name in ("handle_continue", "handle_drained", "handle_forward", "terminate", *handlers):
+    others = ("__init__", "handle_continue", "handle_drained", "handle_forward", "terminate")
+    for name in (*handlers, *others):
         _refuse_coroutine(cls, name)
     try:
         inspect.signature(cls.handle_call).bind(None, None, None)  # type: ignore[attr-defined]

@@ -171,11 +171,16 @@ class RemoteError(OtpError):
 
 
 class StreamClosed(OtpError):
-    """The actor `to` has closed the stream, since nobody read it for `seconds`."""
+    """The actor `to` has closed the stream, since nobody read it for `seconds`.
 
-    def __init__(self, *, to: str, seconds: float) -> None:
+    If `seconds` is None, the reason is that the caller has cancelled a read.
+    """
+
+    def __init__(self, *, to: str, seconds: float | None) -> None:
         self.to, self.seconds = to, seconds
-        text = f"nobody read it for {seconds:g} s; read faster, or raise `stream_timeout`"
+        text = "a read was cancelled; to wait without that, use asyncio.wait or asyncio.shield"
+        if seconds is not None:
+            text = f"nobody read it for {seconds:g} s; read faster, or raise `stream_timeout`"
         super().__init__(f"{to} has closed the stream: {text}")
 
 

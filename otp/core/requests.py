@@ -52,9 +52,13 @@ class StartDynamic(Request[ChildInfo], frozen=True, tag="otp.StartDynamic"):
 
 
 class TerminateChild(Request[None], frozen=True, tag="otp.TerminateChild"):
-    """Stops a child. Its spec remains, unless it is temporary."""
+    """Stops a child. Its spec remains, unless it is temporary.
+
+    `for_restart` says that a `RestartChild` follows. Calls by handle then wait for the new process.
+    """
 
     id: str
+    for_restart: bool = False
 
 
 class RestartChild(Request[ChildInfo], frozen=True, tag="otp.RestartChild"):

@@ -7,6 +7,7 @@ then becomes one of the declared class, and a `datetime` loses its time zone.
 from __future__ import annotations
 
 import datetime
+import numbers
 import typing
 from collections.abc import Callable, Iterable, Iterator, Sized
 from typing import Any
@@ -44,13 +45,17 @@ def is_plain(value: Any) -> bool:
 
 
 def short_fields(fields: Iterable[tuple[str, Any]]) -> bytes:
-    """Returns those fields as msgpack that can be the key for `hash_by`."""
-    short = {}
-    for name, value in fields:
-        is_long = type(value).__module__ == "builtins" and _length(value) > KEY_BYTES_MAX
-        if not is_long and (data := encoded(value)) is not None and len(data) <= KEY_BYTES_MAX:
-            short[name] = msgspec.Raw(data)
-    return _encode(short)
+    """Returns fields as msgpack, for `hash_by`. Those that cannot be a key are None."""
+    return _encode({name: _as_key(value) for name, value in fields})
+
+
+def _as_key(value: Any) -> msgspec.Raw | None:
+    if type(value).__module__ == "builtins" and _length(value) > KEY_BYTES_MAX:
+        return None
+    data = encoded(value)
+    if data is None and isinstance(value, numbers.Integral | str):  # such as those of numpy
+        data = encoded(str.__str__(value) if isinstance(value, str) else int(value))
+    return None if data is None or len(data) > KEY_BYTES_MAX else msgspec.Raw(data)
 
 
 def _length(value: Any) -> int:

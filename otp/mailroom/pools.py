@@ -112,7 +112,8 @@ class WorkerPool:
             value = self._key(call.envelope)
             if value is None:
                 text = f"the pool chooses a worker by the field {self.options.hash_by!r}"
-                return Failure("undecodable", f"{text}, which the request does not have")
+                advice = "or whose value is no key; use a text or a whole number"
+                return Failure("undecodable", f"{text}, which the request does not have, {advice}")
             number = replica_number(value, self.options.size)
         queue = self._queues.setdefault(number, OrderedDict())
         self._remove(queue, call.key)  # its caller has used the number twice

@@ -359,6 +359,12 @@ def _pool(spec: ChildSpec, where: Where, imports: bool) -> Iterator[Fault]:
     if spec.command is not None or is_server(spec, imports) is False:
         text = "only an Actor or a GenServer can be the worker of a pool: use `replicas`"
         yield (*where, "pool"), text
+    start, key = _start_of(spec, imports), getattr(spec.pool, "hash_by", None)
+    if isinstance(key, str) and key and hasattr(start, "_otp_methods"):
+        names = sorted({name for one in start._otp_methods().values() for name in one.names})
+        if key not in names:
+            text = f"no method of {start.__name__} has an argument {shown(key)}"
+            yield (*where, "pool", "hash_by"), text + did_you_mean(key, names)
 
 
 def _replicas(spec: ChildSpec, where: Where, is_template: bool) -> Iterator[Fault]:

@@ -94,7 +94,7 @@ class Reloading:
                     yield from self._declare(path, after)  # it starts when one before it is ready
                     return
                 was_running = entry is not None and entry.state != "undefined"
-                yield from self._stop(path, spec.id)
+                yield from self._stop(path, spec.id, for_restart=was_running)
                 if not (spec.autostart or was_running):
                     yield from self._declare(path, after, fresh=spec.id)
                     return
@@ -102,8 +102,8 @@ class Reloading:
             case _:
                 yield from self._declare(change.supervisor, after)
 
-    def _stop(self, path: Path, id: str) -> Steps:
-        answer = yield path, TerminateChild(id)
+    def _stop(self, path: Path, id: str, *, for_restart: bool = False) -> Steps:
+        answer = yield path, TerminateChild(id, for_restart)
         if isinstance(answer, Failure) and _word(answer) not in ("not_found", "noproc"):
             raise _Failed(f"cannot stop {self._shown(path, id)}: {answer.text}")
 

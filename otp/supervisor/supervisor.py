@@ -62,6 +62,8 @@ Respond = Callable[[Any], None]
 """Sends the reply to a request. A `Failure` is sent as an error."""
 EXIT_FAILURE = 1
 """The exit code for a crashed worker or a supervisor that gave up: they have none of their own."""
+RETURN_SECONDS_MAX = 60.0
+"""How long a child that was stopped for a restart is expected back. The command may have died."""
 REMOVED_CHILDREN_MAX = 100
 """For how many removed children a supervisor keeps restart counts and exit reasons."""
 
@@ -88,6 +90,7 @@ class RunningSupervisor:
         self.last_exit: dict[str, str] = {}
         self.exit_codes: dict[int, int] = {}
         self.paused: set[str] = set()  # stopped by request: their schedules start nothing
+        self.returns_by: dict[str, float] = {}  # of those, the ones that a request starts again
         self.essential_failure: EssentialEnded | None = None  # of a child that did not start
         self.next_start: dict[int, float] = {}
         self.killed = False
@@ -128,6 +131,10 @@ class RunningSupervisor:
                 self.paused.add(id)
             case RestartChild(id):
                 self.paused.discard(id)
+        if isinstance(request, TerminateChild) and request.for_restart:
+            self.returns_by[request.id] = time.monotonic() + RETURN_SECONDS_MAX
+        elif isinstance(request, DeleteChild | TerminateChild | RestartChild):
+            self.returns_by.pop(request.id, None)
 
     def forget_removed_children(self) -> None:
         """Drop data of removed children, since a pool may give each new child a new id."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 from otp.core.tree import WireChild, WireSupervisor
@@ -26,8 +27,10 @@ def will_run(supervisors: SupervisorRunner, address: str) -> bool:
 
 def _will_run(supervisor: RunningSupervisor, path: list[str]) -> bool:
     id, *below = path
+    if time.monotonic() < supervisor.returns_by.get(id, 0.0):
+        return any(spec.id == id and _declares(spec, below) for spec in supervisor.machine.specs)
     slot = supervisor.machine.upcoming(id)
-    if slot is None or id in supervisor.paused:
+    if slot is None or (id in supervisor.paused and slot.resume_pause is None and not slot.running):
         return False
     inner = supervisor.supervisors.get(slot.key)
     if below and inner is not None and not inner.machine.stopping:

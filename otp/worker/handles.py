@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncGenerator, Callable, Generator
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -22,10 +21,10 @@ from otp.core.errors import (
     ServerDown,
     Undecodable,
 )
-from otp.core.frames import MSGPACK
-from otp.core.messages import NOPROC, Address, Reason, node_of, wire_address
+from otp.core.messages import Address, node_of, wire_address
 from otp.core.requests import WillRun, whereis
-from otp.worker.methods import CLOSE, END, NEXT, Method, Stream, methods_of, would_change
+from otp.worker.methods import END, Method, Stream, methods_of, would_change
+from otp.worker.streams import AwaitedItems, BlockingItems, StreamReader
 from otp.worker.task import run
 
 CALL_SECONDS = 5.0
@@ -69,6 +68,13 @@ class Handle:
         kind = AwaitedMethod if self.__caller.awaits else BlockingMethod
         method = vars(self)[name] = kind(self.__caller, methods[name], self.__to, self.__timeout)
         return method
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if not name.startswith("_Handle__") and name not in methods_of(self.__cls):
+            raise AttributeError(
+                f"{self!r} cannot set {name!r} in the actor; call a method for that"
+            )
+        vars(self)[name] = value  # a test may replace a method
 
     def __dir__(self) -> list[str]:
         return list(methods_of(self.__cls))
@@ -123,62 +129,6 @@ class Invocation(codec.Prepared):
         )
 
 
-class StreamStep(codec.Prepared):
-    """Asks for the next item of a stream (NEXT), or closes it (CLOSE). `load` decodes an item."""
-
-    def __init__(
-        self, kind: str, stream: Stream, name: str, load: Callable[[int, bytes], Any]
-    ) -> None:
-        self._body = codec.encode({"type": kind, "stream": stream.stream})
-        self._name, self._load = name, load
-
-    @property
-    def name(self) -> str:
-        return self._name
-
-    def dump(self, node: str) -> tuple[int, bytes]:
-        return MSGPACK, self._body
-
-    def load(self, codec: int, body: bytes) -> Any:
-        return self._load(codec, body)
-
-
-class StreamReader:
-    """Reads the items of an open stream, and closes it unless it has read them all."""
-
-    def __init__(
-        self, caller: Caller, stream: Stream, name: str, load: Callable[[int, bytes], Any]
-    ) -> None:
-        self._caller, self._pid = caller, stream.pid
-        self._next, self._close = (StreamStep(kind, stream, name, load) for kind in (NEXT, CLOSE))
-
-    def items(self, timeout: float) -> Generator[Any, None, None]:
-        """Yields the items for a caller that blocks."""
-        call, item = self._caller.call, None
-        try:
-            while (item := call(self._pid, self._next, timeout=timeout)) is not END:
-                yield item
-        except NoProcess:
-            raise self.cut() from None
-        finally:
-            self.leave(item)
-
-    def ask(self, timeout: float) -> Any:
-        """Returns what an asyncio task awaits for the next item, or for END."""
-        return self._caller.call(self._pid, self._next, timeout=timeout)
-
-    def cut(self) -> ServerDown:
-        """Returns the error for a stream whose process has exited between two items."""
-        reason = Reason(NOPROC.kind, "it exited in the middle of the stream")
-        return ServerDown(what=f"call {self._next.name}", to=self._pid, reason=reason)
-
-    def leave(self, last: Any) -> None:
-        """Closes the stream, unless the last item was END."""
-        if last is not END:
-            with suppress(OtpError):  # the actor closes it after `stream_timeout` then
-                self._caller.cast_now(self._pid, self._close)
-
-
 # ---------------------------------------------------------------- the methods of a handle
 
 
@@ -198,7 +148,13 @@ class _RemoteMethod:
         return Invocation(self._method, self._to, self._method.bind(args, kwargs))
 
     def _reader(self, stream: Stream) -> StreamReader:
-        return StreamReader(self._caller, stream, self._method.title, self._method.load_result)
+        return StreamReader(
+            self._caller.call,
+            self._caller.cast_now,
+            stream,
+            self._method.title,
+            self._method.load_result,
+        )
 
     async def _done(self, result: Any) -> Any:
         return await result if self._caller.awaits else result
@@ -246,7 +202,9 @@ class BlockingMethod(_RemoteMethod):
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         request = Invocation(self._method, self._to, self._method.bind(args, kwargs))
-        return self._stream(request) if self._method.streams else self._call(request)
+        if self._method.streams:
+            return BlockingItems(self._stream(request), self._to)
+        return self._call(request)
 
     wait = __call__
 
@@ -271,7 +229,9 @@ class AwaitedMethod(_RemoteMethod):
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         request = Invocation(self._method, self._to, self._method.bind(args, kwargs))
-        return self._stream(request) if self._method.streams else self._call(request)
+        if self._method.streams:
+            return AwaitedItems(self._stream(request), self._to)
+        return self._call(request)
 
     def cast(self, /, *args: Any, **kwargs: Any) -> Any:
         """Sends the call when it is awaited, and does not wait for its result."""

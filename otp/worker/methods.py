@@ -59,7 +59,7 @@ class Stream(Message, frozen=True, tag="otp.Stream"):
 
 
 class Method:
-    """One public method. `title` is its name with that of its class."""
+    """One public method. `title` is its name with that of its class, `names` has its arguments."""
 
     def __init__(self, cls: type, name: str, hints: Hints | None) -> None:
         member = inspect.getattr_static(cls, name)
@@ -80,10 +80,10 @@ class Method:
         if parameters and not isinstance(member, staticmethod) and not _is_open(parameters[0]):
             del parameters[0]
         self._signature = inspect.Signature(parameters)
-        self._names = tuple(one.name for one in parameters)
+        self.names = tuple(one.name for one in parameters)
         self._is_simple = all(one.kind == one.POSITIONAL_OR_KEYWORD for one in parameters)
         self._positional = len(parameters) if self._is_simple else -1
-        self._known = frozenset(self._names)
+        self._known = frozenset(self.names)
         self.required = frozenset(
             one.name for one in parameters if one.default is one.empty and not _is_open(one)
         )
@@ -100,7 +100,7 @@ class Method:
     @cached_property
     def _types(self) -> Hints:
         """The type of each argument, and as "return" that of the result or of an item."""
-        found = {name: self.hints.get(name, Any) for name in (*self._names, "return")}
+        found = {name: self.hints.get(name, Any) for name in (*self.names, "return")}
         for one in self._signature.parameters.values():
             item: Any = found[one.name]
             if _is_open(one):
@@ -116,9 +116,9 @@ class Method:
     def bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         """Returns the arguments by name. Raises TypeError if the method does not take them."""
         if len(args) == self._positional and not kwargs:
-            return dict(zip(self._names, args, strict=False))
-        if self._is_simple and len(args) <= len(self._names):
-            given = dict(zip(self._names, args, strict=False), **kwargs)
+            return dict(zip(self.names, args, strict=False))
+        if self._is_simple and len(args) <= len(self.names):
+            given = dict(zip(self.names, args, strict=False), **kwargs)
             is_once = len(given) == len(args) + len(kwargs)
             if is_once and self.required <= given.keys() <= self._known:
                 return given
@@ -182,7 +182,7 @@ class Method:
         if TYPE_ARGUMENT in fields:
             fields["type"] = fields.pop(TYPE_ARGUMENT)
         if (given := fields.keys()) != self._known and not self.required <= given <= self._known:
-            takes = ", ".join(self._names) or "no arguments"
+            takes = ", ".join(self.names) or "no arguments"
             got = ", ".join(map(str, fields)) or "none"
             raise msgspec.ValidationError(f"{self.name} takes {takes}; it got {got}")
         if encoding == MSGPACK:
@@ -217,7 +217,7 @@ class Method:
         elif values.survives(value, self._types["return"], exactly=is_local):
             return MSGPACK, codec.sized(codec.encode(value))
         elif is_local:
-            plain = values.encoded(value)  # for `otp call`, which does not have the class
+            plain = _for_people(value)  # for `otp call`, which does not have the class
         else:
             problem = would_change("the result")
             raise Undecodable(
@@ -227,6 +227,18 @@ class Method:
             return codec.dump_pickled(value, plain or b"", pickled.WHOLE)
         except Exception as error:  # pickling runs code of the user
             raise TypeError(f"{self.title}(): its result cannot be pickled: {error}") from error
+
+
+def _for_people(value: Any) -> bytes | None:
+    """Returns a value as msgpack, with a description of each part that has no such form."""
+
+    def describe(part: Any) -> Any:
+        return part.model_dump() if hasattr(type(part), "model_dump") else repr(part)
+
+    try:
+        return msgspec.msgpack.encode(value, enc_hook=describe)
+    except Exception:  # both run code of the user
+        return None
 
 
 def would_change(name: str) -> str:

@@ -167,6 +167,15 @@ class NamedOtp(otp.Actor):
         pass
 
 
+class AsyncInit(otp.Actor):
+    async def __init__(self) -> None:
+        pass
+
+
+class Number(int):
+    """msgpack refuses it, as it does the numbers of numpy."""
+
+
 class Unwilling(Shop):
     """Starts only while the file `gate.open` of its gate does not exist."""
 

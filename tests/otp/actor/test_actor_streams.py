@@ -59,8 +59,44 @@ def test_a_cut_stream_never_looks_complete(one, cls, name):
     next(stream)
     with node.expect(otp.ChildStarted, "root/shop"):
         node.kill("shop")
-    with pytest.raises(otp.ServerDown):
-        next(stream)
+    for _ in range(2):
+        with pytest.raises(otp.ServerDown):
+            next(stream)
+
+
+def test_a_stream_whose_read_was_cancelled_does_not_look_complete(one, in_asyncio):
+    node, _ = one(Model)
+
+    async def main(client):
+        stream = client.ref(Model, "shop", timeout=60).stalls()
+        await anext(stream)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(anext(stream), 0.01)
+        await anext(stream)
+
+    with pytest.raises(otp.StreamClosed, match="a read was cancelled"):
+        in_asyncio(node, main)
+
+
+@pytest.mark.long
+def test_a_stream_is_closed_when_the_mailroom_dies_during_a_read(otp_start, in_asyncio):
+    node = otp_start(otp.Supervisor("root", children=[otp.ChildSpec("shop", Model)]))
+
+    def log():
+        return node.get_state("shop")["log"]
+
+    async def main(client):
+        stream = client.ref(Model, "shop", timeout=600).stalls()
+        await anext(stream)
+        read = asyncio.ensure_future(anext(stream))
+        await asyncio.to_thread(eventually, log)
+        node.kill("mailroom")
+        with pytest.raises(otp.Disconnected):
+            await read
+        closed = lambda: "item cancelled" in log()  # noqa: E731
+        await asyncio.to_thread(eventually, closed, ignoring=(otp.Disconnected,))
+
+    in_asyncio(node, main)
 
 
 @kinds

@@ -16,7 +16,7 @@ import pytest
 import otp
 from otp.testing import eventually
 from tests.otp.actor import actors
-from tests.otp.actor.actors import Discounted, Hello, NoEntry, Order, Shop
+from tests.otp.actor.actors import Discounted, Hello, NoEntry, Number, Order, Shop
 from tests.otp.actor.async_actors import Model
 
 both = pytest.mark.parametrize("cls", [Shop, Model])
@@ -81,6 +81,8 @@ def test_no_wrong_call_ends_the_actor(one, cls):
         with pytest.raises(otp.Undecodable, match=r"its methods are .*echo|echo takes value"):
             node.call("shop", request)
         node.cast("shop", request)
+    with pytest.raises(AttributeError, match="cannot set 'log' in the actor"):
+        shop.log = []
     with pytest.raises(TypeError, match="send its address"):
         pickle.dumps(shop)
     with pytest.raises(TypeError, match=r"no subclass of otp\.Actor"):
@@ -95,6 +97,7 @@ def test_no_wrong_call_ends_the_actor(one, cls):
         (Shop, {"concurrency": 2}, "only an `async def` can run beside others"),
         (Shop, {"call_timeout": "5s"}, "call_timeout is '5s'"),
         (Shop, {"otp": 1}, "Shop.otp is the server of an actor"),
+        (actors.AsyncInit, {}, "__init__ cannot be an `async def`; use `on_start`"),
         (actors.NamedOtp, {}, "NamedOtp.otp is the server of an actor"),
     ],
 )
@@ -208,6 +211,11 @@ def test_hash_by_names_an_argument(start):
         assert shops.pid(customer=name, payload=Order(1)) == pid
         shops.note_for.cast(name)
         assert name in shops.notes_for(name)
+    assert [shops.pid(Number(n)) for n in range(8)] == [shops.pid(n) for n in range(8)]
+    with pytest.raises(otp.Undecodable, match="whose value is no key"):
+        shops.pid(range(3))
+    with pytest.raises(otp.SpecError, match="no method of Shop has an argument 'costumer'"):
+        start(otp.Pool("others", Shop, size=1, hash_by="costumer"))
 
 
 def test_a_probe_names_a_method(start):
@@ -262,6 +270,18 @@ def test_the_wait_ends_with_the_timeout_and_says_that_nothing_ran(start, gate):
     with pytest.raises(otp.NoProcess, match=r"not restarted within 0\.5 s") as caught:
         node.ref(Shop, "shop", timeout=0.5).pid()
     assert isinstance(caught.value, otp.CallTimeout)
+
+
+@pytest.mark.parametrize("child", [otp.ChildSpec("shop", Shop), otp.Pool("shop", Shop, size=1)])
+def test_a_call_waits_between_the_stop_and_the_start_of_otp_restart(start, child):
+    node = start(child)
+    node.control.ask(otp.TerminateChild("shop", for_restart=True), to="/")
+    with pytest.raises(otp.NoProcess, match="not restarted within"):
+        node.ref(Shop, "shop", timeout=0.3).pid()
+    node.restart_child("/", "shop")
+    node.terminate_child("/", "shop")
+    with pytest.raises(otp.NoProcess, match="no such process"):
+        node.ref(Shop, "shop", timeout=3600).pid()
 
 
 def test_nobody_waits_for_a_child_that_is_not_coming(one):
