@@ -57,7 +57,7 @@ class AsyncScheduler(Scheduler):
             job.wakeup.set_result(None)
 
     def _interrupt(self, job: Job) -> None:
-        if job.has_begun:  # else the task finds the mark at its first step
+        if job.has_begun and job.task is not None:  # else its first step finds the mark
             job.task.cancel()
 
     def is_cancelled(self) -> bool:

@@ -242,7 +242,7 @@ class Scheduler:
         is_local = process.is_trusted_by(key[0]) if asked_as == MSGPACK else not process.is_confined
         try:
             encoding, body = method.dump_result(value, asked_as, is_local)
-        except (TypeError, OtpError) as error:
+        except (TypeError, OtpError, OSError) as error:  # the last: no memory for a large one
             process.refuse(*key, error)
             return False
         process.post(REPLY, key[0], key[1], body, codec=encoding)
@@ -370,12 +370,13 @@ class Scheduler:
         that they have not begun, so that handles can wait for the next process.
         """
         self._is_closed, self._limit = True, 0
+        is_orderly = self.is_draining and reason.kind == "shutdown"
         begun = list(self._running | dict.fromkeys(self._streams.values()))
         for job in begun:
             job.is_cancelled = True
-            if (key := self._take_call(job)) is not None and self.is_draining and job.has_begun:
+            if (key := self._take_call(job)) is not None and is_orderly and job.has_begun:
                 self._process.fail(*key, Failure("serverdown", str(reason), reason))
-        if self.is_draining:
+        if is_orderly:
             self._process.set_capacity(0, 0)
         return begun
 
