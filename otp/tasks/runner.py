@@ -248,7 +248,7 @@ class PoolRunner(Runner):
         if claims is None:
             return reply
         sender.reply(reply)
-        self._process.flush_lanes()  # a crash in the next call must not lose a long reply
+        self._process.outgoing.flush_lanes()  # a crash in the next call must not lose a long reply
         return NoReply
 
     def handle_cast(self, message: ReleaseTask | UseClaims) -> None:

@@ -369,9 +369,9 @@ class GenServer(TaskMixin, RegistryMixin):
         """Casts one message to several processes, also over lanes. It is encoded once."""
         encoding, body = codec.dump(message)
         if lanes := [each for each in to if isinstance(each, Lane)]:
-            self._process.sending(self._process.lanes.abcast, lanes, encoding, body)
+            self._process.outgoing.sending(self._process.lanes.abcast, lanes, encoding, body)
         if len(lanes) < len(to):
-            with self._process.batch():
+            with self._process.outgoing.batch():
                 for address in to:
                     if not isinstance(address, Lane):
                         self._process.post(CAST, wire_address(address), 0, body, codec=encoding)
@@ -382,7 +382,7 @@ class GenServer(TaskMixin, RegistryMixin):
         For many casts, this needs much less CPU time. They leave earlier at a blocking call, and
         after each MiB.
         """
-        return self._process.batch()
+        return self._process.outgoing.batch()
 
     def send(self, to: Address, message: Any) -> None:
         """Sends a message to `handle_info`. There is no error if it does not arrive."""

@@ -93,12 +93,12 @@ class Lane:
 
     def close(self) -> None:
         """Closes the lane after writing what was sent. Pending calls raise Disconnected."""
-        self._lanes.process.sending(self._lanes.close, self)
+        self._lanes.sending(self._lanes.close, self)
 
     def _send(self, kind: int, message: Any) -> None:
         encoding, body = codec.dump(message)
         envelope = Envelope(kind, "", "", 0, 0, 0, encoding, "", body)
-        self._lanes.process.sending(self._lanes.post, self, envelope, message)
+        self._lanes.sending(self._lanes.post, self, envelope, message)
 
     def fileno(self) -> int:
         return self._sock.fileno()
@@ -112,7 +112,6 @@ class LaneOwner(Protocol):
     @property
     def refs(self) -> Iterator[int]: ...
     def in_main_thread(self) -> bool: ...
-    def sending(self, queue: Callable[..., object], *arguments: Any) -> None: ...
     def wait_for(self, call: PendingCall) -> Any: ...
     def report(self, message: Control) -> None: ...
     def receive(self, envelope: Envelope) -> None: ...
@@ -121,11 +120,13 @@ class LaneOwner(Protocol):
 class Lanes:
     """All lanes of one process, including those that other processes opened to it.
 
-    Methods that queue or write frames are called through `process.sending`.
+    Methods that queue or write frames are called through `sending`: see `Outgoing`.
     """
 
-    def __init__(self, process: LaneOwner, poller: select.poll) -> None:
-        self.process, self._poller = process, poller
+    def __init__(
+        self, process: LaneOwner, poller: select.poll, sending: Callable[..., None]
+    ) -> None:
+        self.process, self._poller, self.sending = process, poller, sending
         self._lanes: dict[int, Lane] = {}
         self.unwritten: dict[Lane, None] = {}
         """Lanes with queued frames, in order."""
@@ -221,7 +222,7 @@ class Lanes:
         calls.add(call)
         envelope = Envelope(CALL, "", "", call.ref, ttl, 0, encoding, "", body)
         try:
-            self.process.sending(self.post, lane, envelope, request)
+            self.sending(self.post, lane, envelope, request)
         except BaseException:
             calls.pop(call.ref)
             raise

@@ -84,7 +84,7 @@ class ServerLoop:
         self._server = server = self._cls.__new__(self._cls)
         server._process = process  # `__init__` may make calls
         saves_later = self._cls.handle_drained is not GenServer.handle_drained
-        process.holds_messages = (
+        process.outgoing.holds_messages = (
             saves_later if server.holds_messages is None else server.holds_messages
         )
         self._start(args)

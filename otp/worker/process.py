@@ -4,15 +4,13 @@ A worker runs plain synchronous code in an OS process of its own. It has two soc
 mailroom, which routes messages, and one to the node, which supervises it. Between two handlers, it
 waits for both sockets and for its timers.
 
-A message is written when it is sent, from any thread. A batch, or a server that `holds_messages`,
-delays that until its end or until the next wait. Only the main thread reads.
+`outgoing` decides when a message is written. Any thread can send, but only the main thread reads.
 
 Links and monitors go to the node, which holds them all. So a restart of the mailroom loses none.
 """
 
 from __future__ import annotations
 
-import _thread
 import contextlib
 import itertools
 import os
@@ -20,7 +18,7 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable
 from math import inf
 from typing import TYPE_CHECKING, Any
 
@@ -73,6 +71,7 @@ from otp.worker.mailbox import (
     Timers,
     flush,
 )
+from otp.worker.outgoing import Outgoing
 from otp.worker.socket_guard import FORKED, SocketGuard
 
 if TYPE_CHECKING:
@@ -117,7 +116,6 @@ class Process:
         self.pid, self.path, self.node = pid, path, node
         self.is_confined = confined
         self._trusted_at = "" if confined else node
-        self.holds_messages = False
         self.shutdown_seconds = shutdown_seconds
         self.grace_seconds = 0.0
         """How long a blocking call may go on after a shutdown has begun."""
@@ -148,8 +146,7 @@ class Process:
         self._limits: CallLimits | None = None
         self._guard = SocketGuard()
         self.in_main_thread = self._guard.in_main_thread
-        self._batches: dict[int, int] = {}  # by thread: how many blocks it is in
-        self._has_held = self._is_polling = False
+        self.outgoing = Outgoing(pid, self._mailroom, self._guard, self._mailroom_lost)
         self._capacity = b""
         self._other_fd, self._other_is_ready = -1, False
 
@@ -203,7 +200,7 @@ class Process:
             if self._limits is not None:
                 self._limits.end((to, ref))
             if self._lanes is not None and (to, ref) in self._lanes.unanswered:
-                return self.sending(self._lanes.reply, kind, to, ref, body, codec)
+                return self.outgoing.sending(self._lanes.reply, kind, to, ref, body, codec)
         envelope = Envelope(kind, to, self.pid, ref, ttl, 0, codec, "", body)
         self.forward(encode_frame(envelope), to, until)
 
@@ -217,7 +214,7 @@ class Process:
     def lanes(self) -> Lanes:
         """The lanes of this process. Most processes never use any."""
         if self._lanes is None:
-            self._lanes = Lanes(self, self._poller)
+            self._lanes = self.outgoing.lanes = Lanes(self, self._poller, self.outgoing.sending)
         return self._lanes
 
     @property
@@ -237,7 +234,7 @@ class Process:
     def set_capacity(self, calls: int, streams: int) -> None:
         """Tells this mailroom, and each later one, how many calls an actor takes: see CAPACITY."""
         self._capacity = encode(Envelope(CAPACITY, "", self.pid, calls, streams))
-        self.sending(self._mailroom.send, self._capacity, "")
+        self.outgoing.send(self._capacity, "")
 
     def came_over_lane(self, caller: str, ref: int) -> bool:
         """Returns whether the reply to this call has to leave over a lane."""
@@ -253,73 +250,11 @@ class Process:
         self.sent += 1
         if self.trace is not None:
             self.trace(frame)
-        self._guard.run(self._forward, frame, to, until)
-
-    def _forward(self, frame: bytes, to: str, until: float | None) -> None:
-        try:
-            if (self.holds_messages or self._batches) and self._holds():
-                self._mailroom.send(frame, to, until)
-            else:
-                self._mailroom.send_now(frame, to, until)
-        except EOFError:
-            self._write_failed()
-
-    def sending(self, queue: Callable[..., object], *arguments: Any) -> None:
-        """Calls a function that queues frames, and writes them unless they are held."""
-        self._guard.run(self._send, queue, arguments)
-
-    def _send(self, queue: Callable[..., object], arguments: tuple[Any, ...]) -> None:
-        try:
-            queue(*arguments)
-            if (self.holds_messages or self._batches) and self._holds():
-                return
-            lanes = self._lanes
-            if lanes is not None and lanes.unwritten and lanes.write() and self._is_polling:
-                # The wait has to begin again, to learn when the lane takes the rest.
-                self._mailroom.send(codec.cancellation(self.pid, self.pid, 0), self.pid)
-            self._mailroom.write_now(None)
-        except EOFError:
-            self._write_failed()
-
-    def _write_failed(self) -> None:
-        if self.in_main_thread():  # else the main thread notices it when it reads
-            self._mailroom_lost()
-
-    def _holds(self) -> bool:
-        """Whether the frames that this thread has just queued must wait."""
-        if self.holds_messages and not self._is_polling and self.in_main_thread():
-            self._has_held = True
-        return self._has_held or _thread.get_ident() in self._batches
-
-    @contextlib.contextmanager
-    def batch(self) -> Iterator[None]:
-        """Holds the messages of this thread until the end of the block."""
-        thread = _thread.get_ident()
-        self._batches[thread] = self._batches.get(thread, 0) + 1
-        try:
-            yield
-        finally:
-            self._batches[thread] -= 1
-            if not self._batches[thread]:
-                del self._batches[thread]
-                self.sending(lambda: None)
+        self.outgoing.send(frame, to, until)
 
     def flush(self) -> None:
         """Writes all queued messages. Blocks while the mailroom is slow."""
-        self._guard.run(self._flush)
-
-    def _flush(self) -> None:
-        if self._lanes is not None:
-            self._lanes.flush()
-        try:
-            self._mailroom.flush()
-        except EOFError:
-            self._mailroom_lost()
-
-    def flush_lanes(self) -> None:
-        """Waits until the other ends of the lanes have taken everything, or have closed them."""
-        while self._lanes is not None and self._lanes.is_blocked:
-            self._guard.run(self._lanes.flush)
+        self.outgoing.flush()
 
     def report(self, message: Control) -> None:
         """Sends a control message to the node. Nothing holds it."""
@@ -463,32 +398,19 @@ class Process:
             else:
                 self._poller.register(other_fd, select.POLLIN)
             self._other_fd = other_fd
-        lanes, mailroom = self._lanes, self._mailroom
+        if not self.outgoing.write():
+            return True  # a blocking call has failed by now: do not wait
         pause = int(min(POLL_MS_MAX, seconds * 1000 + 1)) if seconds > 0 else 0
-        if self._has_held or mailroom.unwritten or (lanes is not None and lanes.unwritten):
-            was_connected = mailroom.connected
-            self._guard.run(self._write)
-            if was_connected and not mailroom.connected:
-                return True  # a blocking call has failed by now: do not wait
         try:
-            self._is_polling = True
+            self.outgoing.is_waiting = True
             ready = self._poller.poll(pause)
         finally:
-            self._is_polling = False
+            self.outgoing.is_waiting = False
         if ready:
             self._guard.run(self._read, ready)
         if self._interruptible and self._exit_reason is not None:
             raise ExitSignalReceived(self._exit_reason)
         return bool(ready)
-
-    def _write(self) -> None:
-        self._has_held = False
-        if self._lanes is not None and self._lanes.unwritten:
-            self._lanes.write()
-        try:
-            self._mailroom.write()
-        except EOFError:
-            self._mailroom_lost()
 
     def _read(self, ready: list[tuple[int, int]]) -> None:
         for fd, events in ready:
