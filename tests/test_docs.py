@@ -438,7 +438,7 @@ def real_messages(shell: Shell) -> Iterator[str]:
     yield str(otp.Undecodable(what="call Get", to="counter", problem=problem))
     yield str(NotRestarted(what="call Counter.add", to="counter", seconds=5))
     nested = otp.NoProcess(what="call Stock.take", to="stock")
-    yield str(otp.RemoteError(what="Shop.order", error=nested))
+    yield str(otp.RemoteError(what="Shop.order", problem=f"NoProcess: {nested}"))
     problem = would_change("the argument order")
     yield str(otp.Undecodable(what="call Shop.price", to="shop@b", problem=problem))
     yield str(otp.StreamClosed(to="model", seconds=60))

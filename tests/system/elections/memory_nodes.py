@@ -29,7 +29,7 @@ from ballot.election.messages import EVENT_KINDS, Refused, Roll
 from ballot.replication.messages import Record
 from otp.client.client import Channel
 from otp.core import codec
-from otp.core.frames import ERROR, HELLO, LANE, REPLY, Envelope, Failure
+from otp.core.frames import CAST, ERROR, HELLO, LANE, REPLY, Envelope, Failure
 from otp.core.requests import Nodes
 from tests.ballot.actors.memory_writer import MemoryWriter
 
@@ -114,7 +114,9 @@ class MemoryNodes:
         with closing(Channel(connection)) as channel, suppress(EOFError):
             channel.send(codec.encode(Envelope(HELLO, "<client>", "")))
             while frame := channel.receive(None):
-                channel.send(codec.encode_frame(self._response(codec.decode_frame(frame))))
+                message = codec.decode_frame(frame)
+                if message.kind != CAST:  # a cancellation: its call has its answer already
+                    channel.send(codec.encode_frame(self._response(message)))
         self._connections.discard(connection)
 
     def _response(self, call: Envelope) -> Envelope:
