@@ -109,6 +109,7 @@ class OfficeProcess:
                 "ballot.web.office_server:OfficeServer",
                 args={"settings": self._settings, "run_dir": node.run_dir},
                 heartbeat=SILENT_SECONDS_MAX,
+                start_timeout=ANSWER_SECONDS_MAX,
                 shutdown=STOP_SECONDS_MAX,
                 **limits(5, 500, {"data": OFFICE_BYTES_MAX}),  # ballots come first
             )

@@ -12,6 +12,8 @@ import psutil
 import pytest
 from msgspec.structs import replace
 
+import otp
+
 pytest.importorskip("litestar")
 
 from ballot.office.mail import link_again
@@ -247,8 +249,10 @@ def test_a_request_that_the_process_drops_is_answered():
 def test_the_node_replaces_an_officers_process_that_hangs(tmp_path, monkeypatch):
     monkeypatch.setattr(office_process, "SILENT_SECONDS_MAX", 3.0)
     monkeypatch.setattr(office_process, "NODE", site_node := SiteNode())
+    (sockets := tmp_path / "sockets").mkdir()
     folder = str(tmp_path)
-    office = OfficeProcess(replace(SETTINGS, sockets=folder, disk_dir=folder, token_file=folder))
+    settings = replace(SETTINGS, sockets=str(sockets), disk_dir=folder, token_file=folder)
+    office = OfficeProcess(settings)
 
     def running():
         rows = site_node.running().processes()
@@ -257,7 +261,9 @@ def test_the_node_replaces_an_officers_process_that_hangs(tmp_path, monkeypatch)
     try:
         office._start()
         frozen = eventually(running, within=60)
-        psutil.Process(frozen).suspend()
+        with site_node.running().expect(otp.ChildExited, timeout=60) as exited:
+            psutil.Process(frozen).suspend()
+        assert exited.report.pid == frozen and "no heartbeat" in exited.report.reason.text
         eventually(lambda: running() not in (0, frozen), within=60)
         assert_gone([frozen])
     finally:
