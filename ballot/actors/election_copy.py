@@ -309,6 +309,8 @@ class ElectionCopy:
 
     def _perform(self, effect: r.Effect, now: float) -> None:
         match effect:
+            case r.Send():  # the most frequent one
+                self._outside.perform(effect)
             case r.Save():
                 self.store.apply(effect)
                 self._unfolded_bytes += sum(len(entry.events) for entry in effect.entries)

@@ -153,7 +153,8 @@ class ServerLoop:
             server.handle_info(Timeout())
             self._handle_continues()
         server.handle_drained()
-        self._handle_continues()
+        if server._otp_continues:
+            self._handle_continues()
 
     def _hibernate(self) -> None:
         self._server._otp_hibernates = False

@@ -241,6 +241,8 @@ class Timers:
     def __init__(self) -> None:
         self._items: dict[int, tuple[float, Any, float]] = {}
         self._heap: list[tuple[float, int]] = []
+        self.not_before = math.inf
+        """No timer is due before this time."""
 
     def __len__(self) -> int:
         return len(self._items)
@@ -249,6 +251,7 @@ class Timers:
         """Sets a timer. With `every`, it repeats with this interval in seconds."""
         self._items[ref] = (at, item, every)
         heapq.heappush(self._heap, (at, ref))
+        self.not_before = self._heap[0][0]
 
     def remove(self, ref: int) -> float | None:
         """Removes a timer. Returns the time when it was due, or None if there is no such timer."""
@@ -264,9 +267,14 @@ class Timers:
 
     def next(self) -> float | None:
         """Returns the time when the next timer is due, or None if there are no timers."""
-        while self._heap and self._heap[0][1] not in self._items:
-            heapq.heappop(self._heap)
-        return self._heap[0][0] if self._heap else None
+        heap = self._heap
+        while heap:
+            self.not_before, ref = heap[0]
+            if ref in self._items:
+                return self.not_before
+            heapq.heappop(heap)
+        self.not_before = math.inf
+        return None
 
     def due(self, now: float) -> list[tuple[int, Any]]:
         """Returns (reference, item) of each timer that is due, in order, and removes it.

@@ -67,9 +67,11 @@ class Outgoing:
 
     def _holds(self) -> bool:
         """Whether the frames that this thread has just queued must wait."""
-        if self.holds_messages and not self.is_waiting and self._guard.in_main_thread():
-            self._has_held = True
-        return self._has_held or _thread.get_ident() in self._batches
+        if self._has_held:
+            return True
+        thread = _thread.get_ident()
+        self._has_held = self.holds_messages and thread == self._guard.main and not self.is_waiting
+        return self._has_held or thread in self._batches
 
     @contextlib.contextmanager
     def batch(self) -> Iterator[None]:
@@ -89,9 +91,9 @@ class Outgoing:
         lanes, mailroom = self.lanes, self._mailroom
         if not (self._has_held or mailroom.unwritten or (lanes is not None and lanes.unwritten)):
             return True
-        was_connected = mailroom.connected
+        before = mailroom.fd
         self._guard.run(self._write)
-        return mailroom.connected or not was_connected
+        return mailroom.fd == before
 
     def _write(self) -> None:
         self._has_held = False

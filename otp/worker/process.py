@@ -324,11 +324,12 @@ class Process:
 
         Also runs the callbacks of calls that have finished without a reply, or have timed out.
         """
-        self.calls.settle_finished()
+        if self.calls.finished:
+            self.calls.settle_finished()
         messages: list[Any] = []
-        if not self.timers:
+        if (now := time.monotonic()) < self.timers.not_before:
             return messages
-        for _, item in self.timers.due(time.monotonic()):
+        for _, item in self.timers.due(now):
             if isinstance(item, PendingCall):
                 self.calls.time_out(item)
             else:
@@ -338,12 +339,13 @@ class Process:
     def next_work(self, until: float | None) -> float:
         """Returns when the server loop has something to do, or `until` (monotonic) if earlier."""
         mailbox, finished = self.mailbox, self.calls.finished
-        if mailbox.has_next or self.shutting_down or (finished and not mailbox.suspended):
+        if mailbox.suspended:
+            at = 0.0 if mailbox.system_queue or self.shutting_down else inf
+        elif mailbox.queue or finished or self.shutting_down:
             return 0.0
-        at = None if mailbox.suspended else self.timers.next()
-        if at is None or (until is not None and until < at):
-            at = until
-        return inf if at is None else at
+        else:
+            at = inf if self.timers.next() is None else self.timers.not_before
+        return at if until is None or at < until else until
 
     def wait(self, until: float | None = None) -> None:
         """Waits between two handlers for a message, a timer, or this time (monotonic)."""

@@ -20,13 +20,13 @@ class SocketGuard:
 
     def __init__(self) -> None:
         self._lock = _thread.RLock()
-        self._main = _thread.get_ident()
+        self.main = _thread.get_ident()
         self._is_busy = self._has_warned = False
         self._deferred: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
 
     def in_main_thread(self) -> bool:
         """Whether this is the thread that runs the handlers."""
-        return _thread.get_ident() == self._main
+        return _thread.get_ident() == self.main
 
     def run(self, action: Callable[..., object], *arguments: Any) -> None:
         """Calls an action that reads or writes the sockets."""
