@@ -51,7 +51,7 @@ class StartDynamic(Request[ChildInfo], frozen=True, tag="otp.StartDynamic"):
     args: bytes
 
 
-class TerminateChild(Request[None], frozen=True, tag="otp.TerminateChild"):
+class TerminateChild(Request[None], frozen=True, tag="otp.TerminateChild", omit_defaults=True):
     """Stops a child. Its spec remains, unless it is temporary.
 
     `for_restart` says that a `RestartChild` follows. Calls by handle then wait for the new process.
