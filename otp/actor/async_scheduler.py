@@ -10,11 +10,11 @@ from contextvars import ContextVar
 from types import CoroutineType
 from typing import Any
 
-from otp.actor.scheduler import Job, Scheduler, close_iterator
+from otp.actor.scheduler import ActorJob, Scheduler, close_iterator
 from otp.core.errors import CallTimeout
 from otp.core.messages import Address, Reason
 from otp.worker import process_end
-from otp.worker.handles import Caller
+from otp.worker.handles import HandleOwner
 from otp.worker.mailbox import PendingCall
 from otp.worker.methods import END
 from otp.worker.process import Process
@@ -22,7 +22,7 @@ from otp.worker.process import Process
 CANCELLED_SHARE, CANCELLED_SECONDS_MAX = 0.25, 5.0
 """Before `on_stop`, cancelled tasks get this share of `shutdown` to end, and at most so long."""
 
-_job: ContextVar[Job | None] = ContextVar("job", default=None)
+_job: ContextVar[ActorJob | None] = ContextVar("job", default=None)
 
 
 class _CallTimeoutOver(Exception):
@@ -49,14 +49,14 @@ class AsyncScheduler(Scheduler):
         self._has_crashed = False
         self.unbegun = 0
 
-    def _start(self, job: Job) -> None:
+    def _start(self, job: ActorJob) -> None:
         if job.task is None:
             self.unbegun += 1
             job.task = self._loop.create_task(self._run(job))
         elif job.wakeup is not None and not job.wakeup.done():
             job.wakeup.set_result(None)
 
-    def _interrupt(self, job: Job) -> None:
+    def _interrupt(self, job: ActorJob) -> None:
         if job.has_begun and job.task is not None:  # else its first step finds the mark
             job.task.cancel()
 
@@ -70,7 +70,7 @@ class AsyncScheduler(Scheduler):
             self._has_crashed, self._limit = True, 0
             self._crash(error)
 
-    async def _run(self, job: Job) -> None:
+    async def _run(self, job: ActorJob) -> None:
         self.unbegun -= 1
         _job.set(job)
         try:
@@ -97,7 +97,7 @@ class AsyncScheduler(Scheduler):
             if self._waiting:
                 self.advance()
 
-    def _was_cancelled(self, job: Job, error: asyncio.CancelledError) -> None:
+    def _was_cancelled(self, job: ActorJob, error: asyncio.CancelledError) -> None:
         if job.is_cancelled:
             self._end(job)
             return
@@ -107,7 +107,7 @@ class AsyncScheduler(Scheduler):
         problem.__cause__ = error
         self._failed(job, problem)
 
-    def _timed_out(self, job: Job) -> None:
+    def _timed_out(self, job: ActorJob) -> None:
         assert job.method is not None
         what, seconds = f"call {job.method.title}", self._actor.call_timeout
         error = CallTimeout(what=what, to=self._process.path, seconds=seconds)
@@ -115,13 +115,13 @@ class AsyncScheduler(Scheduler):
         self._refuse(job, error)
         self._end(job)
 
-    def _limited(self, job: Job, step: Awaitable[Any]) -> Awaitable[Any]:
+    def _limited(self, job: ActorJob, step: Awaitable[Any]) -> Awaitable[Any]:
         seconds = self._actor.call_timeout
         return step if seconds is None or job.method is None else _within(seconds, step)
 
     # ------------------------------------------------------------ streams
 
-    async def _stream(self, job: Job) -> Any:
+    async def _stream(self, job: ActorJob) -> Any:
         """Sends the items, and returns END. All steps run in this task, as `async with` needs.
 
         The generator is closed by CancelledError, since a TaskGroup fails at GeneratorExit.
@@ -144,7 +144,7 @@ class AsyncScheduler(Scheduler):
                 cancelled = cancelled or await _cancellation(job.task)
             step = items.__anext__() if cancelled is None else items.athrow(cancelled)
 
-    async def _next_turn(self, job: Job) -> asyncio.CancelledError | None:
+    async def _next_turn(self, job: ActorJob) -> asyncio.CancelledError | None:
         """Waits until the stream may run again. Returns a cancellation that came meanwhile.
 
         That can also be one of the generator's own, by a TaskGroup or by `asyncio.timeout`.
@@ -189,8 +189,8 @@ class AsyncScheduler(Scheduler):
 
     # ------------------------------------------------------------ awaited handles
 
-    def awaiting(self) -> Caller:
-        return Caller(self._call, self._cast, asyncio.sleep, self._process.cast, awaits=True)
+    def awaiting(self) -> HandleOwner:
+        return HandleOwner(self._call, self._cast, asyncio.sleep, self._process.cast, awaits=True)
 
     def _check_thread(self, what: str) -> None:
         if not self._process.in_main_thread():

@@ -7,18 +7,18 @@ import traceback
 from collections.abc import Callable, Coroutine
 from typing import Any, NoReturn
 
-from otp.actor.scheduler import LOOK_SECONDS, Job, Scheduler, close_iterator
+from otp.actor.scheduler import LOOK_SECONDS, ActorJob, Scheduler, close_iterator
 from otp.core.frames import Envelope
 from otp.core.messages import Reason
 from otp.worker import process_end
-from otp.worker.handles import Caller
+from otp.worker.handles import HandleOwner
 from otp.worker.methods import END, Method
 
 
 class BlockingScheduler(Scheduler):
     """An ordinary call needs no job here: it has waited in the mailbox, and runs at once."""
 
-    _job: Job | None = None
+    _job: ActorJob | None = None
     _at_once: Envelope | None = None
     _began_at = 0.0
 
@@ -42,10 +42,10 @@ class BlockingScheduler(Scheduler):
         finally:
             self._at_once = None
 
-    def _job_for(self, envelope: Envelope, method: Method | None = None) -> Job:
+    def _job_for(self, envelope: Envelope, method: Method | None = None) -> ActorJob:
         """Returns a job that stands for the call that runs without one."""
         self._look()
-        job = Job(lambda: None)
+        job = ActorJob(lambda: None)
         job.method, job.call = method, (envelope.frm, envelope.ref)
         job.is_cancelled = job.call in self._early
         if envelope.ttl:
@@ -55,7 +55,7 @@ class BlockingScheduler(Scheduler):
     def is_cancelled(self) -> bool:
         return self._has_gone(self._job if self._at_once is None else self._job_for(self._at_once))
 
-    def _start(self, job: Job) -> None:
+    def _start(self, job: ActorJob) -> None:
         if not self._begin(job):
             return
         self._job = job
@@ -78,7 +78,7 @@ class BlockingScheduler(Scheduler):
                 traceback.print_exception(error)
         on_stop()
 
-    def awaiting(self) -> Caller:
+    def awaiting(self) -> HandleOwner:
         self._no_loop("aio_ref")
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
@@ -90,7 +90,7 @@ class BlockingScheduler(Scheduler):
         raise RuntimeError(f"self.otp.{name} needs an event loop: give {actor} an `async def`")
 
 
-def _next_item(job: Job) -> Any:
+def _next_item(job: ActorJob) -> Any:
     if job.items is None:
         job.items = iter(job.work())
     elif job.is_cancelled:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
 
-from otp.actor.scheduler import Job, Scheduler
+from otp.actor.scheduler import ActorJob, Scheduler
 from otp.core.messages import Address, Reason
 from otp.worker.gen_server import GenServer
 from otp.worker.handles import Handle
@@ -23,7 +23,7 @@ class _Timer:
 
     def __init__(self, work: Callable[[], object]) -> None:
         self.work = work
-        self.job: Job | None = None
+        self.job: ActorJob | None = None
 
     def __repr__(self) -> str:
         return f"timer of {self.work!r}"
@@ -72,7 +72,7 @@ class ActorServer(GenServer):
 
     @property
     def idle_timeout(self) -> float | None:
-        """That of the actor."""
+        """The `idle_timeout` of the actor."""
         seconds: float | None = self._otp_actor.idle_timeout
         return seconds
 
@@ -83,9 +83,9 @@ class ActorServer(GenServer):
     def handle_info(self, message: Any, /) -> None:
         """Queues the method of a timer, or `on_message`."""
         if not isinstance(message, _Timer):
-            self._otp_scheduler.add(Job(partial(self._otp_actor.on_message, message)))
+            self._otp_scheduler.add(ActorJob(partial(self._otp_actor.on_message, message)))
         elif message.job is None or not self._otp_scheduler.has(message.job):
-            message.job = Job(message.work)
+            message.job = ActorJob(message.work)
             self._otp_scheduler.add(message.job)
 
     handle_continue = handle_info

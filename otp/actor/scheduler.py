@@ -1,8 +1,8 @@
 """Decides when the methods of an actor run, and answers their callers.
 
-Each piece of work is a `Job`. It waits until fewer than `concurrency` jobs run. A stream is one job
-that takes a turn for each item, and one more if it is closed early, since its `finally` is code of
-the actor, too. Between two turns, it neither waits nor runs.
+Each piece of work is an `ActorJob`. It waits until fewer than `concurrency` jobs run. A stream is
+one job that takes a turn for each item, and one more if it is closed early, since its `finally` is
+code of the actor, too. Between two turns, it neither waits nor runs.
 
 `blocking_scheduler` runs each turn to its end before the next one, `async_scheduler` runs tasks.
 """
@@ -22,7 +22,7 @@ from otp.core import codec
 from otp.core.errors import OtpError, RemoteError, StreamClosed
 from otp.core.frames import MSGPACK, REPLY, Envelope, Failure
 from otp.core.messages import Reason
-from otp.worker.handles import Caller
+from otp.worker.handles import HandleOwner
 from otp.worker.loop import is_refusal
 from otp.worker.mailbox import ENVELOPE_BYTES
 from otp.worker.methods import END, Method, Stream
@@ -43,7 +43,7 @@ CallKey = tuple[str, int]
 """The pid of a caller, and its number for the call."""
 
 
-class Job:
+class ActorJob:
     """A call, a cast, a timer, a message or a whole stream. Most keep the values of the class."""
 
     method: Method | None = None
@@ -72,10 +72,10 @@ class Scheduler:
     def __init__(self, process: Process, actor: Any) -> None:
         self._process, self._mailbox, self._actor = process, process.mailbox, actor
         self._limit = 0  # until `open`
-        self._waiting: OrderedDict[Job, None] = OrderedDict()
-        self._running: dict[Job, None] = {}
-        self._streams: dict[int, Job] = {}
-        self._by_call: dict[CallKey, Job] = {}
+        self._waiting: OrderedDict[ActorJob, None] = OrderedDict()
+        self._running: dict[ActorJob, None] = {}
+        self._streams: dict[int, ActorJob] = {}
+        self._by_call: dict[CallKey, ActorJob] = {}
         self._early: OrderedDict[CallKey, None] = OrderedDict()
         self._pool_streams = 0
         self._looked_at, self._sweep_at = 0.0, inf
@@ -102,7 +102,7 @@ class Scheduler:
         """Whether there is any job."""
         return bool(self._running or self._waiting or self._streams)
 
-    def has(self, job: Job) -> bool:
+    def has(self, job: ActorJob) -> bool:
         """Whether a job waits or runs."""
         return job in self._waiting or job in self._running
 
@@ -111,7 +111,7 @@ class Scheduler:
     def call(self, envelope: Envelope, method: Method, arguments: dict[str, Any]) -> None:
         """Takes the call of a method."""
         process = self._process
-        job = Job(partial(method.run, self._actor, arguments))
+        job = ActorJob(partial(method.run, self._actor, arguments))
         job.method, job.asked_as = method, envelope.codec
         job.is_from_pool = envelope.to != process.path and process.came_through_pool(envelope)
         if self.is_draining and not job.is_from_pool:
@@ -123,11 +123,11 @@ class Scheduler:
 
     def cast(self, envelope: Envelope, method: Method, arguments: dict[str, Any]) -> None:
         """Takes the cast of a method."""
-        job = Job(partial(method.run, self._actor, arguments))
+        job = ActorJob(partial(method.run, self._actor, arguments))
         job.size = len(envelope.body) + ENVELOPE_BYTES
         self.add(job)
 
-    def add(self, job: Job) -> None:
+    def add(self, job: ActorJob) -> None:
         """Takes a job without a caller, unless the actor is shutting down."""
         if not self.is_draining:
             job.size = job.size or ENVELOPE_BYTES
@@ -149,7 +149,7 @@ class Scheduler:
             self._abort(job)
             self.advance()
 
-    def _queue_call(self, job: Job, envelope: Envelope) -> None:
+    def _queue_call(self, job: ActorJob, envelope: Envelope) -> None:
         job.call = key = envelope.frm, envelope.ref
         self._by_call[key] = job
         self._set_deadline(job, envelope.ttl / 1000 + CHECK_SECONDS_MIN if envelope.ttl else inf)
@@ -163,7 +163,7 @@ class Scheduler:
             self._abort(job)
         self.advance()
 
-    def _open_stream(self, job: Job, envelope: Envelope) -> None:
+    def _open_stream(self, job: ActorJob, envelope: Envelope) -> None:
         job.opened_by = key = envelope.frm, envelope.ref
         if key in self._early:
             self._process.fail(*key, _CANCELLED)
@@ -174,22 +174,22 @@ class Scheduler:
         self._count_stream(job, 1)  # before the reply makes this worker free
         self._process.post(REPLY, *key, codec.encode(Stream(self._process.pid, job.stream)))
 
-    def _count_stream(self, job: Job, change: int) -> None:
+    def _count_stream(self, job: ActorJob, change: int) -> None:
         if job.is_from_pool and not self._is_closed:
             self._pool_streams += change
             self._process.set_capacity(self._limit, self._pool_streams)
 
-    def _set_deadline(self, job: Job, seconds: float) -> None:
+    def _set_deadline(self, job: ActorJob, seconds: float) -> None:
         job.deadline = deadline = time.monotonic() + seconds
         if deadline < self._sweep_at:
             self._sweep_at, self.check_at = deadline, min(deadline, self.check_at)
 
-    def _queue(self, job: Job) -> None:
+    def _queue(self, job: ActorJob) -> None:
         self._waiting[job] = None
         self._mailbox.bytes += job.size
         self._mailbox.taken += 1
 
-    def _unqueue(self, job: Job) -> None:
+    def _unqueue(self, job: ActorJob) -> None:
         del self._waiting[job]
         self._mailbox.bytes -= job.size
         self._mailbox.taken -= 1
@@ -205,11 +205,11 @@ class Scheduler:
             running[job] = None
             self._start(job)
 
-    def _start(self, job: Job) -> None:
+    def _start(self, job: ActorJob) -> None:
         """Runs a turn of a job, now or soon."""
         raise NotImplementedError
 
-    def _begin(self, job: Job) -> bool:
+    def _begin(self, job: ActorJob) -> bool:
         """Begins a turn. Returns False, and ends the job, if it was cancelled before its first."""
         self._look()
         if job.is_cancelled and not job.has_begun:
@@ -220,7 +220,7 @@ class Scheduler:
             self._process.limits.begin(seconds + KILL_SECONDS * job.method.is_async, job)
         return True
 
-    def _returned(self, job: Job, value: Any) -> None:
+    def _returned(self, job: ActorJob, value: Any) -> None:
         """Sends the result of a job, or the next item of a stream."""
         if (key := job.call) is not None and job.method is not None and not job.is_cancelled:
             job.call = None
@@ -248,7 +248,7 @@ class Scheduler:
         process.post(REPLY, key[0], key[1], body, codec=encoding)
         return True
 
-    def _failed(self, job: Job, error: Exception) -> None:
+    def _failed(self, job: ActorJob, error: Exception) -> None:
         """Sends the exception of a job to its caller. Raises it if it is a crash."""
         if job.method is None or not is_refusal(error, self._actor.refuses):
             raise error
@@ -265,22 +265,22 @@ class Scheduler:
             self._refuse(job, error)
         self._end(job)
 
-    def _take_call(self, job: Job) -> CallKey | None:
+    def _take_call(self, job: ActorJob) -> CallKey | None:
         key, job.call = job.call, None
         if key is not None:
             self._by_call.pop(key, None)
         return key
 
-    def _refuse(self, job: Job, error: Exception) -> None:
+    def _refuse(self, job: ActorJob, error: Exception) -> None:
         if (key := self._take_call(job)) is not None:
             self._process.refuse(*key, error)
 
-    def _release(self, job: Job) -> None:
+    def _release(self, job: ActorJob) -> None:
         self._running.pop(job, None)
         self._process.end_limit(job)
         self.has_worked = True
 
-    def _end(self, job: Job) -> None:
+    def _end(self, job: ActorJob) -> None:
         if job.call is not None and (key := self._take_call(job)) is not None:
             self._process.fail(*key, _CANCELLED)
         self._release(job)
@@ -294,7 +294,7 @@ class Scheduler:
         """Whether the caller of the running method has gone."""
         raise NotImplementedError
 
-    def _has_gone(self, job: Job | None) -> bool:
+    def _has_gone(self, job: ActorJob | None) -> bool:
         if job is None:
             return False
         self._look()
@@ -316,7 +316,7 @@ class Scheduler:
         if len(self._early) > EARLY_MAX:
             self._early.popitem(last=False)
 
-    def _abort(self, job: Job) -> None:
+    def _abort(self, job: ActorJob) -> None:
         if job.is_cancelled:
             return
         job.is_cancelled = True
@@ -330,7 +330,7 @@ class Scheduler:
             self._queue(job)
             self.check_at = 0.0
 
-    def _interrupt(self, job: Job) -> None:
+    def _interrupt(self, job: ActorJob) -> None:
         """Tells a running job that it is cancelled. A `def` has to ask."""
 
     def check(self, read_at: float) -> None:
@@ -363,7 +363,7 @@ class Scheduler:
         """Ends all jobs, then calls the hook."""
         raise NotImplementedError
 
-    def _close(self, reason: Reason) -> list[Job]:
+    def _close(self, reason: Reason) -> list[ActorJob]:
         """Lets no job begin or answer any more. Returns those that have begun.
 
         After a crash, the mailroom fails all calls. At a shutdown, it says of those that are left
@@ -382,7 +382,7 @@ class Scheduler:
 
     # ------------------------------------------------------------ what needs an event loop
 
-    def awaiting(self) -> Caller:
+    def awaiting(self) -> HandleOwner:
         """Returns the caller for handles that are awaited."""
         raise NotImplementedError
 

@@ -64,7 +64,7 @@ class Awaited(Protocol[P, R_co]):
     async def cast(self, /, *args: P.args, **kwargs: P.kwargs) -> None: ...
 
 
-class Declared(Generic[P, R_co]):
+class MarkedMethod(Generic[P, R_co]):
     """A marked method, with its parameters and its own result.
 
     `__get__` tells the kinds of methods apart. With overloads of the decorator, mypy would check
@@ -74,16 +74,18 @@ class Declared(Generic[P, R_co]):
     if TYPE_CHECKING:
         # On the class: a handle for asyncio.
         @overload
-        def __get__(self: Declared[P, _Unknown], on: None, cls: Any, /) -> Awaited[P, Any]: ...
-        @overload
-        def __get__(self: Declared[P, _Coroutine[R]], on: None, cls: Any, /) -> Awaited[P, R]: ...
+        def __get__(self: MarkedMethod[P, _Unknown], on: None, cls: Any, /) -> Awaited[P, Any]: ...
         @overload
         def __get__(
-            self: Declared[P, AsyncIterator[R]], on: None, cls: Any, /
+            self: MarkedMethod[P, _Coroutine[R]], on: None, cls: Any, /
+        ) -> Awaited[P, R]: ...
+        @overload
+        def __get__(
+            self: MarkedMethod[P, AsyncIterator[R]], on: None, cls: Any, /
         ) -> Callable[P, _AsyncItems[R]]: ...
         @overload
         def __get__(
-            self: Declared[P, Iterator[R]], on: None, cls: Any, /
+            self: MarkedMethod[P, Iterator[R]], on: None, cls: Any, /
         ) -> Callable[P, _AsyncItems[R]]: ...
         @overload
         def __get__(self, on: None, cls: Any, /) -> Awaited[P, R_co]: ...
@@ -91,19 +93,19 @@ class Declared(Generic[P, R_co]):
         # On an instance: the actor itself, or a handle that blocks.
         @overload
         def __get__(
-            self: Declared[P, _Unknown], on: object, cls: Any, /
+            self: MarkedMethod[P, _Unknown], on: object, cls: Any, /
         ) -> Blocking[P, Any, Any]: ...
         @overload
         def __get__(
-            self: Declared[P, _Coroutine[R]], on: object, cls: Any, /
+            self: MarkedMethod[P, _Coroutine[R]], on: object, cls: Any, /
         ) -> Blocking[P, _Coroutine[R], R]: ...
         @overload
         def __get__(
-            self: Declared[P, AsyncIterator[R]], on: object, cls: Any, /
+            self: MarkedMethod[P, AsyncIterator[R]], on: object, cls: Any, /
         ) -> BlockingStream[P, _AsyncItems[R], _Items[R]]: ...
         @overload
         def __get__(
-            self: Declared[P, Iterator[R]], on: object, cls: Any, /
+            self: MarkedMethod[P, Iterator[R]], on: object, cls: Any, /
         ) -> BlockingStream[P, _Items[R], _Items[R]]: ...
         @overload
         def __get__(self, on: object, cls: Any, /) -> Blocking[P, R_co, R_co]: ...
@@ -118,9 +120,9 @@ class _WithKeywords(Protocol[P, R_co]):
 
 class _Decorator(Protocol):
     @overload
-    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> Declared[P, R]: ...
+    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> MarkedMethod[P, R]: ...
     @overload
-    def __call__(self, function: _WithKeywords[P, R], /) -> Declared[P, R]: ...
+    def __call__(self, function: _WithKeywords[P, R], /) -> MarkedMethod[P, R]: ...
     @overload
     def __call__(self, *, timeout: float | None = None) -> _Decorator: ...
 

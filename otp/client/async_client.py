@@ -206,9 +206,9 @@ class AsyncClient:
 
     def ref(self, cls: type[R], to: Address, *, timeout: float | None = None) -> type[R]:
         """Returns a handle of an actor, whose methods and casts are awaited. See `Client.ref`."""
-        from otp.worker.handles import Caller, Handle
+        from otp.worker.handles import Handle, HandleOwner
 
-        caller = Caller(self.call, self.cast, asyncio.sleep, self._cast_now, awaits=True)
+        caller = HandleOwner(self.call, self.cast, asyncio.sleep, self._cast_now, awaits=True)
         return cast("type[R]", Handle(caller, cls, to, timeout))
 
     def _cast_now(self, to: Address, message: Any) -> None:

@@ -68,7 +68,7 @@ def envelope(kind: int, to: Address, frm: str, ref: int, message: Any, ttl: int 
     """Returns the encoded frame of a message."""
     if kind == CALL:
         codec.check_reply_type(message, to)
-    encoding, body = codec.dump(message, frm[frm.rfind("@") + 1 : -1])
+    encoding, body = codec.dump(message, node_of(frm))
     return codec.encode_frame(
         Envelope(kind, wire_address(to), frm, ref, ttl, 0, encoding, "", body)
     )
@@ -354,10 +354,10 @@ class Client:
         child is being restarted, a call waits for the new process. It raises the exception of the
         method, or an error as `call` does.
         """
-        from otp.worker.handles import Caller, Handle
+        from otp.worker.handles import Handle, HandleOwner
 
         return cast(
-            R, Handle(Caller(self.call, self.cast, time.sleep, self.cast), cls, to, timeout)
+            R, Handle(HandleOwner(self.call, self.cast, time.sleep, self.cast), cls, to, timeout)
         )
 
     def cast(self, to: Address, message: Any) -> None:

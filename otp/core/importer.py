@@ -90,6 +90,11 @@ def missing_module(name: str) -> str | None:
     return None if spec else _no_module(name)
 
 
+def is_actor(start: object) -> bool:
+    """Returns whether this is a subclass of `otp.Actor`, which most processes never import."""
+    return isinstance(start, type) and hasattr(start, "_otp_methods")
+
+
 def accepts(target: Callable[..., Any], name: str) -> bool:
     """Whether `target` has a parameter of this name."""
     try:

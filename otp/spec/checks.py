@@ -360,7 +360,7 @@ def _pool(spec: ChildSpec, where: Where, imports: bool) -> Iterator[Fault]:
         text = "only an Actor or a GenServer can be the worker of a pool: use `replicas`"
         yield (*where, "pool"), text
     start, key = _start_of(spec, imports), getattr(spec.pool, "hash_by", None)
-    if isinstance(key, str) and key and hasattr(start, "_otp_methods"):
+    if isinstance(key, str) and key and importer.is_actor(start):
         names = sorted({name for one in start._otp_methods().values() for name in one.names})
         if key not in names:
             text = f"no method of {start.__name__} has an argument {shown(key)}"
@@ -491,7 +491,7 @@ def _check_method(start: Any, name: str) -> None:
     """Raises LookupError or TypeError unless a probe can call this method."""
     if start is None:
         return
-    if not hasattr(start, "_otp_methods"):
+    if not importer.is_actor(start):
         raise TypeError(f"{shown(name)} is a method only in an otp.Actor: write 'module:Class'")
     methods = start._otp_methods()
     if name not in methods:
@@ -533,8 +533,7 @@ def is_server(spec: ChildSpec, imports: bool) -> bool | None:
 
 def is_server_class(start: Any) -> bool:
     """Returns whether this is a subclass of Actor or GenServer."""
-    marks = ("handle_call", "_otp_methods")
-    return isinstance(start, type) and any(hasattr(start, name) for name in marks)
+    return importer.is_actor(start) or (isinstance(start, type) and hasattr(start, "handle_call"))
 
 
 def _start_of(spec: ChildSpec, imports: bool) -> Any:

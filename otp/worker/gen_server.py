@@ -337,7 +337,7 @@ class GenServer(TaskMixin, RegistryMixin):
 
         Other threads can only cast with it.
         """
-        from otp.worker.handles import Caller, Handle  # most servers need none
+        from otp.worker.handles import Handle, HandleOwner  # most servers need none
 
         process = self._process
 
@@ -348,7 +348,7 @@ class GenServer(TaskMixin, RegistryMixin):
             return process.call(to, request, timeout)
 
         handle: Any = Handle(
-            Caller(call, process.cast, process.pause, process.cast), cls, to, timeout
+            HandleOwner(call, process.cast, process.pause, process.cast), cls, to, timeout
         )
         return handle  # type: ignore[no-any-return]
 

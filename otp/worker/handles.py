@@ -1,7 +1,7 @@
 """Handles of actors: `node.ref(Counter, "counter").add(1)`.
 
 A handle makes ordinary calls and casts. So programs, asyncio tasks and servers have the same ones,
-and only their `Caller` differs.
+and only their `HandleOwner` differs.
 """
 
 from __future__ import annotations
@@ -21,11 +21,12 @@ from otp.core.errors import (
     ServerDown,
     Undecodable,
 )
+from otp.core.importer import is_actor
 from otp.core.messages import Address, node_of, wire_address
 from otp.core.requests import WillRun, whereis
 from otp.worker.methods import END, Method, Stream, methods_of, would_change
 from otp.worker.streams import AwaitedItems, BlockingItems, StreamReader
-from otp.worker.task import run
+from otp.worker.task import result_of, run
 
 CALL_SECONDS = 5.0
 """The timeout of a call, unless the handle or the method has another one."""
@@ -34,8 +35,8 @@ PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.001, 0.1
 _decode_stream = msgspec.msgpack.Decoder(Stream).decode
 
 
-class Caller(NamedTuple):
-    """What a handle needs of its owner. With `awaits`, the first three are coroutine functions.
+class HandleOwner(NamedTuple):
+    """Sends the messages of a handle. With `awaits`, the first three are coroutine functions.
 
     `cast_now` never waits, and may drop the message.
     """
@@ -50,7 +51,7 @@ class Caller(NamedTuple):
 class Handle:
     """Has the public methods of an actor, and no other public name."""
 
-    def __init__(self, caller: Caller, cls: type, to: Address, timeout: float | None) -> None:
+    def __init__(self, caller: HandleOwner, cls: type, to: Address, timeout: float | None) -> None:
         if not is_actor(cls):
             raise TypeError(f"ref: {cls!r} is no subclass of otp.Actor; write ref(Class, address)")
         if not isinstance(wire_address(to), str):
@@ -86,11 +87,6 @@ class Handle:
         return f"<handle of {self.__cls.__name__} at {wire_address(self.__to)}>"
 
 
-def is_actor(cls: object) -> bool:
-    """Whether this is a subclass of `otp.Actor`, which most processes never import."""
-    return isinstance(cls, type) and hasattr(cls, "_otp_methods")
-
-
 # ---------------------------------------------------------------- messages
 
 
@@ -108,8 +104,6 @@ class Invocation(codec.Prepared):
 
     def dump(self, node: str) -> tuple[int, bytes]:
         to = self._to
-        if node and ":" not in to and "@" not in to:
-            return self._method.dump_call(self._arguments, is_local=True)
         if node and to.startswith("via:"):
             return self._method.dump_call(self._arguments, is_local=None)
         is_local = bool(node) and node_of(to) in ("", node)
@@ -133,13 +127,30 @@ class Invocation(codec.Prepared):
 
 
 class _RemoteMethod:
-    def __init__(self, caller: Caller, method: Method, to: Address, timeout: float | None) -> None:
+    _items: Any
+    """The class of its streams."""
+
+    def __init__(
+        self, caller: HandleOwner, method: Method, to: Address, timeout: float | None
+    ) -> None:
         self._caller, self._method, self._to = caller, method, wire_address(to)
         own = CALL_SECONDS if method.timeout is None else method.timeout
         self._timeout = own if timeout is None else timeout
 
     def __repr__(self) -> str:
         return f"<method {self._method.title} at {self._to}>"
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        request = Invocation(self._method, self._to, self._method.bind(args, kwargs))
+        if self._method.streams:
+            return self._items(self._stream(request), self._to)
+        return self._call(request)
+
+    def _call(self, request: Invocation) -> Any:
+        raise NotImplementedError
+
+    def _stream(self, request: Invocation) -> Any:
+        raise NotImplementedError
 
     def _cast_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Invocation:
         if self._method.streams:
@@ -156,9 +167,6 @@ class _RemoteMethod:
             self._method.load_result,
         )
 
-    async def _done(self, result: Any) -> Any:
-        return await result if self._caller.awaits else result
-
     async def _after_failure(self, request: Invocation, error: OtpError, began: float) -> Any:
         """Sends a call that has not run again, if its child is being restarted. Else it raises."""
         deadline, pause = began + self._timeout, PAUSE_SECONDS
@@ -169,14 +177,14 @@ class _RemoteMethod:
             if not has_not_run or not await self._will_run(deadline):
                 raise error
             if time.monotonic() + pause >= deadline:
-                await self._done(self._caller.pause(max(0.0, deadline - time.monotonic())))
+                await result_of(self._caller.pause(max(0.0, deadline - time.monotonic())))
                 what = f"call {request.name}"
                 raise NotRestarted(what=what, to=self._to, seconds=self._timeout)
-            await self._done(self._caller.pause(pause))
+            await result_of(self._caller.pause(pause))
             pause = min(2 * pause, PAUSE_SECONDS_MAX)
             try:
                 seconds = deadline - time.monotonic()
-                return await self._done(self._caller.call(self._to, request, timeout=seconds))
+                return await result_of(self._caller.call(self._to, request, timeout=seconds))
             except (NoProcess, ServerDown, Undecodable) as again:
                 error = again
             except CallTimeout as late:
@@ -191,7 +199,7 @@ class _RemoteMethod:
         node, seconds = whereis(self._to)[0], max(deadline - time.monotonic(), PAUSE_SECONDS_MAX)
         try:
             return bool(
-                await self._done(self._caller.call(node, WillRun(self._to), timeout=seconds))
+                await result_of(self._caller.call(node, WillRun(self._to), timeout=seconds))
             )
         except OtpError:  # an earlier version, or a node that is stopping
             return False
@@ -200,13 +208,8 @@ class _RemoteMethod:
 class BlockingMethod(_RemoteMethod):
     """A method of a handle that blocks."""
 
-    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
-        request = Invocation(self._method, self._to, self._method.bind(args, kwargs))
-        if self._method.streams:
-            return BlockingItems(self._stream(request), self._to)
-        return self._call(request)
-
-    wait = __call__
+    _items = BlockingItems
+    wait = _RemoteMethod.__call__
 
     def cast(self, /, *args: Any, **kwargs: Any) -> None:
         """Sends the call, and does not wait for it."""
@@ -227,11 +230,7 @@ class BlockingMethod(_RemoteMethod):
 class AwaitedMethod(_RemoteMethod):
     """A method of a handle for asyncio."""
 
-    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
-        request = Invocation(self._method, self._to, self._method.bind(args, kwargs))
-        if self._method.streams:
-            return AwaitedItems(self._stream(request), self._to)
-        return self._call(request)
+    _items = AwaitedItems
 
     def cast(self, /, *args: Any, **kwargs: Any) -> Any:
         """Sends the call when it is awaited, and does not wait for its result."""

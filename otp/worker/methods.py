@@ -258,9 +258,7 @@ def load_call(
     """
     fields = pickling.loads(body) if encoding == PICKLE else _decode(codec.contents(body))
     if type(fields) is not dict:
-        is_struct = isinstance(fields, Request | Message)
-        tag = {"type": fields.__struct_config__.tag} if is_struct else {}
-        fields = msgspec.structs.asdict(fields) | tag if is_struct else {}
+        fields = _fields_of(fields)
     name = fields.pop("type", None)
     if type(name) is str and (method := methods.get(name)) is not None:
         return method, method.load_arguments(fields, encoding)
@@ -268,6 +266,13 @@ def load_call(
         return str(name), {"stream": msgspec.convert(fields.get("stream"), int)}
     problem = "the message names no method" if name is None else f"it has no method {name!r}"
     raise msgspec.ValidationError(f"{problem}; its methods are {', '.join(methods) or 'none'}")
+
+
+def _fields_of(message: Any) -> dict[str, Any]:
+    """Returns a pickled request as a map like that of a call. Other values have no fields."""
+    if not isinstance(message, Request | Message):
+        return {}
+    return {**msgspec.structs.asdict(message), "type": message.__struct_config__.tag}
 
 
 def _unpicklable(fields: Iterable[tuple[str, Any]]) -> Iterable[str]:

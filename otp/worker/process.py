@@ -302,7 +302,7 @@ class Process:
         self.calls.pop(call.ref)
         is_open = not call.settled or isinstance(call.error, CallTimeout)
         if is_open and isinstance(call.request, codec.Prepared):
-            self.post(CAST, wire_address(call.to), call.ref, b"", codec=SYSTEM)
+            self.forward(codec.cancellation(call.to, self.pid, call.ref), wire_address(call.to))
 
     def wait_for(self, call: PendingCall) -> Any:
         """Returns the reply to a call, or raises its error."""

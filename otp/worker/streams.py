@@ -36,7 +36,7 @@ class StreamStep(codec.Prepared):
 class StreamReader:
     """Reads the items of an open stream, and closes it unless it has read them all.
 
-    `call` and `cast_now` are those of a `Caller`.
+    `call` and `cast_now` are those of a `HandleOwner`.
     """
 
     def __init__(

@@ -385,7 +385,7 @@ def _create_payload(
 ) -> Payload:
     script.enter()  # the types of messages are found by their names
     start = find(start) if isinstance(start, str) else start
-    if isinstance(start, type) and hasattr(start, "_otp_loop_module"):
+    if importer.is_actor(start):
         server, decoders = importlib.import_module(start._otp_loop_module()).LOOP.host(start, types)
         return Payload(server, args, decoders, number, script.all_known())
     is_server = isinstance(start, type) and issubclass(start, GenServer)
