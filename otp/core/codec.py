@@ -11,6 +11,7 @@ from __future__ import annotations
 import functools
 import inspect
 import operator
+import sys
 import types
 import typing
 import warnings
@@ -320,9 +321,11 @@ def handler_types(cls: type) -> dict[str, Any]:
     that cannot be resolved.
     """
     handlers = ("handle_call", "handle_cast", "handle_info")
-    others = ("__init__", "handle_continue", "handle_drained", "handle_forward", "terminate")
+    others = ("__init__", "handle_continue", "handle_drained", "handle_forward")
     for name in (*handlers, *others):
         _refuse_coroutine(cls, name)
+    if _is_async(cls, "terminate"):  # such a server still answers every message
+        _warn_once(_never_runs(cls, "terminate"))
     try:
         inspect.signature(cls.handle_call).bind(None, None, None)  # type: ignore[attr-defined]
     except TypeError:
@@ -332,12 +335,26 @@ def handler_types(cls: type) -> dict[str, Any]:
 
 
 def _refuse_coroutine(cls: type, name: str) -> None:
+    if _is_async(cls, name):
+        raise TypeError(_never_runs(cls, name))
+
+
+def _is_async(cls: type, name: str) -> bool:
     function = getattr(cls, name, None)
-    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError(
-            f"{cls.__qualname__}.{name} is an `async def`, which a GenServer never runs; "
-            "remove `async`, or write an otp.Actor"
-        )
+    return inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+
+
+def _never_runs(cls: type, name: str) -> str:
+    return (
+        f"{cls.__qualname__}.{name} is an `async def`, which a GenServer never runs; "
+        "remove `async`, or write an otp.Actor"
+    )
+
+
+@functools.cache
+def _warn_once(text: str) -> None:
+    # With `-W error`, a Python warning would keep the server from starting.
+    print(f"otp: warning: {text}", file=sys.stderr)
 
 
 def _states_of(cls: type, name: str) -> tuple[str, ...]:
