@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import secrets
-import select
 import signal
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from multiprocessing.connection import wait
 from pathlib import Path
 from typing import Final
 
@@ -82,7 +82,7 @@ class Group:
 
         def kill() -> None:
             os.kill(node.pid, signal.SIGKILL)
-            if not select.select([copy], [], [], EXIT_S_MAX)[0]:
+            if not wait([copy], EXIT_S_MAX):
                 raise RuntimeError(f"durable: {path} runs {EXIT_S_MAX:g} s after its node's end")
 
         try:

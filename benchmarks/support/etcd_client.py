@@ -7,13 +7,13 @@ raw socket, so that it takes little CPU from the members.
 from __future__ import annotations
 
 import json
-import select
 import socket
 import struct
 from collections.abc import Sequence
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from itertools import count
+from multiprocessing.connection import wait
 from time import monotonic, sleep
 from typing import Final
 from urllib.parse import urlsplit
@@ -95,7 +95,7 @@ class EtcdClient:
     def _is_answered(self, first: int, seconds: float) -> bool:
         """Waits for data in the stream `first` or a later one. An error has only headers."""
         deadline = monotonic() + seconds
-        while select.select([self._sock], [], [], max(0.0, deadline - monotonic()))[0]:
+        while wait([self._sock], max(0.0, deadline - monotonic())):
             if not (more := self._sock.recv(READ_BYTES)):
                 raise RuntimeError("etcd: the member has closed the connection")
             self._received += more

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import re
-import select
 import shutil
 import socket
 import subprocess
@@ -17,6 +16,7 @@ import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import count
+from multiprocessing.connection import wait
 from pathlib import Path
 from time import monotonic, sleep
 from typing import Any, Final
@@ -89,7 +89,7 @@ class Nats:
         acknowledged = re.compile(re.escape(inbox) + rb' [\d ]+\r\n\{"stream":"\w+", ?"seq":[1-9]')
         received, deadline = b"", monotonic() + START_S_MAX
         while (sent := self._send(sock, inbox)) < deadline:
-            while select.select([sock], [], [], max(0.0, sent + REPEAT_S - monotonic()))[0]:
+            while wait([sock], max(0.0, sent + REPEAT_S - monotonic())):
                 if not (more := sock.recv(READ_BYTES)):
                     raise ConnectionResetError("NATS has closed the connection")
                 if b"PING\r\n" in more:

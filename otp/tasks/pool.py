@@ -348,7 +348,9 @@ class OwnPoolThread(PoolThread):
         self._records.close()
 
     def _read_records(self) -> None:
-        if select.select([self._records], [], [], 0)[0]:
+        records = select.poll()
+        records.register(self._records, select.POLLIN)
+        if records.poll(0):
             from otp.tasks import program_logging  # only now, since it imports logging
 
             with printing_errors():  # it runs the handlers of the program

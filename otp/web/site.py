@@ -265,8 +265,12 @@ def run(config: DashboardConfig, listener: socket.socket, node: socket.socket) -
     server = uvicorn.Server(server_config(application(config), **limits))
 
     def wait_for_exit() -> None:
-        select.select([node], [], [])  # the node sends nothing
-        server.should_exit = True
+        try:
+            closed = select.poll()
+            closed.register(node, select.POLLIN)  # the node sends nothing
+            closed.poll()
+        finally:  # without this thread, the site would outlive its node
+            server.should_exit = True
 
     threading.Thread(target=wait_for_exit, daemon=True).start()
     server.run(sockets=[listener])

@@ -71,7 +71,9 @@ def threads_remain() -> bool:
     if pid == 0:
         os._exit(0)
     pidfd = open_pidfd(pid)
-    if not select.select([pidfd], [], [], FORK_SECONDS_MAX)[0]:
+    exited = select.poll()
+    exited.register(pidfd, select.POLLIN)
+    if not exited.poll(FORK_SECONDS_MAX * 1000):
         kill_quietly(pid)  # a deadlock
     os.close(pidfd)
     status = os.waitpid(pid, 0)[1]

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import os
 import pty
-import select
 import subprocess
 import sys
+from multiprocessing.connection import wait
 from pathlib import Path
 
 import pytest
@@ -34,7 +34,7 @@ def on_terminal(folder: Path, keys: bytes, *options: str) -> tuple[int, str]:
     with subprocess.Popen(command, cwd=folder, stdin=theirs, stdout=theirs, stderr=theirs) as run:
         os.close(theirs)
         shown = b""
-        while select.select([ours], [], [], DEADLINE_S)[0]:
+        while wait([ours], DEADLINE_S):
             try:
                 shown += os.read(ours, 4096)
             except OSError:  # the command has ended

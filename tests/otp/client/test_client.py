@@ -9,6 +9,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
+from multiprocessing.connection import wait
 from pathlib import Path
 
 import pytest
@@ -67,7 +68,7 @@ class FakeMailroom:
     def _serve(self, frames: FrameSocket) -> None:
         self._send(frames, Envelope(HELLO, PID, "fake", 0, 0, 0, MSGPACK, "", b""))
         while True:
-            select.select([frames], [], [])
+            wait([frames])
             try:
                 arrived = frames.receive()
             except (EOFError, OSError, ValueError):
@@ -87,7 +88,9 @@ class FakeMailroom:
         frames.send(encode(envelope))
         with contextlib.suppress(EOFError):  # the client has closed the connection
             while not frames.flush():
-                select.select([], [frames], [])
+                writable = select.poll()
+                writable.register(frames, select.POLLOUT)
+                writable.poll()
 
     def close(self) -> None:
         self._listener.shutdown(socket.SHUT_RDWR)

@@ -140,7 +140,7 @@ def test_release_can_run_before_the_others() -> None:
     assert [child.id for child in others] == ["web", "worker"]
 
 
-STDIN_ENDS = "import select; print(bool(select.select([0], [], [], 0.2)[0]))"
+STDIN_ENDS = "from multiprocessing.connection import wait; print(bool(wait([0], 0.2)))"
 
 
 @pytest.mark.parametrize(

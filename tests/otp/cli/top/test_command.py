@@ -3,7 +3,6 @@ from __future__ import annotations
 import json
 import os
 import pty
-import select
 import signal
 import struct
 import subprocess
@@ -11,6 +10,7 @@ import termios
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from fcntl import ioctl
+from multiprocessing.connection import wait
 
 import pytest
 
@@ -49,7 +49,7 @@ class Terminal:
     def _redrawn(self) -> str:
         """It draws only what changes, unless asked by Ctrl-L."""
         self.type("\x0c")
-        while select.select([self.ours], [], [], QUIET_SECONDS)[0]:
+        while wait([self.ours], QUIET_SECONDS):
             self._read()
         return self.drawn
 

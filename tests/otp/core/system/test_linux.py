@@ -6,9 +6,9 @@ What Linux tells of processes, beside what psutil makes of the same.
 from __future__ import annotations
 
 import os
-import select
 import subprocess
 import sys
+from multiprocessing.connection import wait
 from pathlib import Path
 
 import psutil
@@ -146,9 +146,9 @@ def test_a_pidfd_is_readable_when_the_process_has_exited() -> None:
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
         pidfd = linux.open_pidfd(process.pid)
         assert not os.get_inheritable(pidfd)
-        assert select.select([pidfd], [], [], 0)[0] == []
+        assert wait([pidfd], 0) == []
         process.kill()
-        assert select.select([pidfd], [], [], 10)[0] == [pidfd]
+        assert wait([pidfd], 10) == [pidfd]
     os.close(pidfd)
     with pytest.raises(ProcessLookupError):
         linux.open_pidfd(NOBODY)
