@@ -1,4 +1,4 @@
-"""Scenarios on real OS processes: our own always, the recorded ones where they are at hand."""
+"""Scenarios on real OS processes: our own, and those recorded from Erlang."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.conformance.__main__ import main
+from tests.conformance.__main__ import JOBS, main
 from tests.conformance.compare import run
 from tests.conformance.invent import as_line, invented
 from tests.conformance.judge import judge, side_by_side
@@ -21,10 +21,8 @@ from tests.conformance.scenario import Scenario, load
 from tests.conformance.virtual import Virtual
 
 OURS = list(load([Path(__file__).parent / "scenarios"]))
-CORPUS = Path(__file__).resolve().parents[3] / "shared" / "conformance"
-# Those with random trees and those that wait for seconds run in .ci/run.
-LEFT_OUT = {"random", "window"}
-AT_LEAST = 150
+RECORDINGS = Path(__file__).parent / "erlang"
+AT_LEAST = 250
 INVENTED, INVENTED_QUICK = 20, 5
 FIRST: dict[str, Any] = {
     "id": "first",
@@ -65,17 +63,13 @@ def test_our_scenarios_without_processes_and_with(scenario: Scenario, world: Pro
 
 @pytest.mark.long
 def test_recorded_scenarios_on_processes() -> None:
-    if not CORPUS.is_dir():
-        pytest.skip("no recorded scenarios beside the repository (../shared/conformance)")
     scenarios = [
         scenario
-        for scenario in load([CORPUS])
-        if not scenario.is_quirk
-        and not scenario.kills_supervisors
-        and scenario.class_ not in LEFT_OUT
+        for scenario in load([RECORDINGS])
+        if not scenario.is_quirk and not scenario.kills_supervisors
     ]
     assert len(scenarios) > AT_LEAST
-    assert [v.failure for v in side_by_side(scenarios, jobs=3) if v.failure] == []
+    assert [v.failure for v in side_by_side(scenarios, JOBS) if v.failure] == []
 
 
 @pytest.mark.parametrize(

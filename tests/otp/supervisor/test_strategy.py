@@ -245,7 +245,7 @@ def test_any_order_from_any_other(before: list[str], after: list[str]) -> None:
 
 
 CRASH = Reason("crash", "boom")
-CORPUS = Path(__file__).resolve().parents[4] / "shared" / "conformance"
+RECORDINGS = Path(__file__).resolve().parents[2] / "conformance" / "erlang"
 
 
 # ---------------------------------------------------------------- a supervisor and its shell
@@ -564,9 +564,7 @@ def test_nothing_is_left_of_a_dynamic_child_that_is_not_restarted() -> None:
 
 
 def test_it_behaves_like_the_recorded_supervisors(capsys: pytest.CaptureFixture[str]) -> None:
-    if not CORPUS.is_dir():
-        pytest.skip("no recorded scenarios beside the repository (../shared/conformance)")
-    failed = main([str(CORPUS)])
+    failed = main([str(RECORDINGS)])
     printed = capsys.readouterr().out
     assert failed == 0, printed
-    assert int(printed.splitlines()[-1].split()[0]) > 0
+    assert printed.splitlines()[-1] == "323 passed, 0 failed"
