@@ -39,7 +39,7 @@ class Output(msgspec.Struct, frozen=True):
 
 def run_benchmarks(names: Sequence[str], options: list[str]) -> Iterator[bytes]:
     """Yields the JSON line of each benchmark that runs to its end, and names those that do not."""
-    seconds = BENCHMARK_S_MAX_QUICK if "--quick" in options else BENCHMARK_S_MAX
+    seconds = BENCHMARK_S_MAX_QUICK if {"--quick", "--once"} & {*options} else BENCHMARK_S_MAX
     for number, name in enumerate(names, 1):
         _show_progress(f"measuring {name} ({number} of {len(names)})")
         command = [sys.executable, "-m", f"benchmarks.{name}", "--json", *options]
@@ -112,8 +112,9 @@ def main() -> int:
         print(text(saved_lines(options.show)))
         return 0
     names = SOURCES if options.recovery else BENCHMARKS
+    flags = [f"--{name}" for name in ("quick", "once", "logs") if getattr(options, name)]
     lines = []
-    for line in run_benchmarks(names, ["--quick"] * options.quick + ["--logs"] * options.logs):
+    for line in run_benchmarks(names, flags):
         lines.append(line)
         if options.json:
             print(line.decode(), flush=True)

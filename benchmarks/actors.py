@@ -15,7 +15,7 @@ from typing import Final
 
 import otp
 from benchmarks.call import Echo, Sink
-from benchmarks.report import Results, at_most_times, percentile, run
+from benchmarks.report import Results, at_most_times, percentile, repeats, run
 from benchmarks.support.cpu import own_seconds
 from benchmarks.support.floors import one_core, pipe_ping_pong
 
@@ -66,7 +66,7 @@ def measure(quick: bool) -> Results:
             "async": lambda number: awaiting.echo.wait(number),  # noqa: PLW0108
             "item": lambda _: next(stream),
         }
-        for _ in range(ROUNDS):
+        for _ in range(repeats(ROUNDS)):
             rounds.setdefault("pipe_us", []).append(pipe_ping_pong(times))
             for name, call in calls.items():
                 cpu, wall = cost(call, times, pids)

@@ -19,7 +19,16 @@ from time import perf_counter
 from typing import Final
 
 import otp
-from benchmarks.report import Results, Row, at_least, at_most_times, percentile, run, spread
+from benchmarks.report import (
+    Results,
+    Row,
+    at_least,
+    at_most_times,
+    percentile,
+    repeats,
+    run,
+    spread,
+)
 from benchmarks.support.floors import one_core, pipe_ping_pong
 
 TARGET_RATIO: Final = 2.5
@@ -222,7 +231,7 @@ def measure_calls(quick: bool) -> Results:
     """Calls and their floors in turn."""
     floor, routed, client, worker, lane = [list[float]() for _ in range(5)]
     with one_core(), otp.start(otp.Supervisor("root", children=CHILDREN)) as node:
-        for _ in range(ROUNDS_QUICK if quick else ROUNDS):
+        for _ in range(repeats(ROUNDS_QUICK) if quick else ROUNDS):
             floor.append(pipe_ping_pong(CALLS) / 1e6)
             routed.append(routed_ping_pong())
             client += client_calls(node)
@@ -259,7 +268,8 @@ def measure_casts(quick: bool) -> Results:
     """Casts and their floor in turn."""
     with otp.start(otp.Supervisor("root", children=CHILDREN)) as node:
         rates = [
-            (pipe_one_way_s(), casts_s(node)) for _ in range(ROUNDS_QUICK if quick else ROUNDS)
+            (pipe_one_way_s(), casts_s(node))
+            for _ in range(repeats(ROUNDS_QUICK) if quick else ROUNDS)
         ]
     pipe_rate, cast_rate = (percentile(each, 0.5) for each in zip(*rates, strict=True))
     return {"floor_pipe_one_way_s": round(pipe_rate), "casts_s": round(cast_rate)}, [

@@ -27,7 +27,15 @@ from pathlib import Path
 from time import perf_counter
 from typing import Final
 
-from benchmarks.report import Results, at_most, at_most_times, not_installed, percentile, run
+from benchmarks.report import (
+    Results,
+    at_most,
+    at_most_times,
+    not_installed,
+    percentile,
+    repeats,
+    run,
+)
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 REAL: Final = ROOT.parent / "shared" / "data" / "elections" / "minneapolis-2017-mayor"
@@ -97,7 +105,9 @@ def measure(quick: bool) -> Results:
         where = REAL if REAL.is_dir() else random_election(Path(folder))
         count = [sys.executable, "-m", "ballot", "count", str(where)]
         decode = [sys.executable, "-c", DECODE, str(where / "ballots.jsonl.gz")]
-        pairs = [(seconds(count), seconds(decode)) for _ in range(RUNS_QUICK if quick else RUNS)]
+        pairs = [
+            (seconds(count), seconds(decode)) for _ in range(repeats(RUNS_QUICK) if quick else RUNS)
+        ]
     ours, floor = (percentile(times, 0.5) * 1000 for times in zip(*pairs, strict=True))
     question = f"count {BALLOTS:,} ballots from files, and decode them with json"
     figures = {"count_ms": round(ours, 1), "decode_ms": round(floor, 1), "election": where.name}
@@ -164,7 +174,8 @@ def measure_large(quick: bool) -> Results:
                 commands[part] = [sys.executable, "-m", "ballot", "count", *words]
             add_up = [sys.executable, "-c", ADD_UP, str(Path(folder) / f"{name}-1.csv")]
             runs = [
-                (usage(commands[1]), usage(commands[10]), usage(add_up)) for _ in range(RUNS_QUICK)
+                (usage(commands[1]), usage(commands[10]), usage(add_up))
+                for _ in range(repeats(RUNS_QUICK))
             ]
             (large, memory), (small, less), (floor, _) = (
                 tuple(percentile(values, 0.5) for values in zip(*of, strict=True))
@@ -213,7 +224,7 @@ def measure_pyrcv(quick: bool) -> Results:
         file = Path(folder) / "form.csv"
         form_lines(file)
         commands = [sys.executable, "-m", "ballot", "count", str(file)], [peer, str(file)]
-        runs = RUNS_QUICK if quick else FORM_RUNS
+        runs = repeats(RUNS_QUICK) if quick else FORM_RUNS
         pairs = [[usage(command)[0] for command in commands] for _ in range(runs)]
     ours, theirs = (percentile(times, 0.5) for times in zip(*pairs, strict=True))
     question = f"count {FORM_LINES:,} different rankings by IRV, and pyrcv"

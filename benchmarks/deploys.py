@@ -24,6 +24,7 @@ from benchmarks.report import (
     at_most_times,
     medians_ms,
     not_installed,
+    repeats,
     run,
     spreads_ms,
 )
@@ -163,7 +164,9 @@ def web_server(quick: bool) -> Results:
         not_installed("gunicorn")
         return {}, []
     restarts, broken, crashes = (
-        (RESTARTS_QUICK, BROKEN_QUICK, CRASHES_QUICK) if quick else (RESTARTS, BROKEN, CRASHES)
+        (repeats(RESTARTS_QUICK), BROKEN_QUICK, CRASHES_QUICK)
+        if quick
+        else (RESTARTS, BROKEN, CRASHES)
     )
     found: dict[str, Requests] = {}
     with served_by_otp() as (node, port, file):

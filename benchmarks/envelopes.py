@@ -59,7 +59,7 @@ from ballot.election.messages import (
 from ballot.election.opening import BallotBox, contents_of, signed_text
 from ballot.election.rules import decide, evolve
 from ballot.election.state import Election
-from benchmarks.report import Results, at_most_times, percentile, run
+from benchmarks.report import Results, at_most_times, percentile, repeats, run
 
 KEY: Final = "lake/1"
 CANDIDATES: Final = ("a", "b", "c")
@@ -144,7 +144,7 @@ def alternate(pairs: int, *ways: Callable[[], object]) -> list[float]:
 
 def measure(quick: bool) -> Results:
     """Runs all measurements."""
-    voters, pairs = (VOTERS_QUICK, PAIRS_QUICK) if quick else (VOTERS, PAIRS)
+    voters, pairs = (VOTERS_QUICK, repeats(PAIRS_QUICK)) if quick else (VOTERS, PAIRS)
     private = generate_private_key(SECP256R1())
     codes = [new_code(os.urandom(10)) for _ in range(voters)]
     named: list[CastBallot] = []

@@ -14,7 +14,7 @@ from time import perf_counter
 from typing import Any, Final
 
 import otp
-from benchmarks.report import Results, at_most_times, percentile, run, spread
+from benchmarks.report import Results, at_most_times, percentile, repeats, run, spread
 
 TARGET_RATIO: Final = 1.5
 BYTES: Final = 100_000_000
@@ -54,7 +54,7 @@ def measure(quick: bool) -> Results:
     floor: list[float] = []
     calls: list[float] = []
     with otp.start(otp.Supervisor("root", [otp.ChildSpec("echo", Echo)])) as node:
-        for _ in range(ROUNDS_QUICK if quick else ROUNDS):
+        for _ in range(repeats(ROUNDS_QUICK) if quick else ROUNDS):
             start = perf_counter()
             _send(here, data)
             assert len(_receive(here)) == BYTES

@@ -20,7 +20,16 @@ from typing import Final, Literal
 import psutil
 
 import otp
-from benchmarks.report import Results, Row, at_most_times, not_installed, percentile, run, spread
+from benchmarks.report import (
+    Results,
+    Row,
+    at_most_times,
+    not_installed,
+    percentile,
+    repeats,
+    run,
+    spread,
+)
 from benchmarks.support.cpu import own_seconds
 from benchmarks.support.programs import SHUTDOWN_S_MAX, installed
 
@@ -136,7 +145,7 @@ def measure(quick: bool) -> Results:
         not_installed("supervisord")
     for letters, line in LINES.items():
         times: dict[str, list[float]] = {"text": [], "json": [], "supervisord": []}
-        for _ in range(ROUNDS_QUICK if quick else ROUNDS):
+        for _ in range(repeats(ROUNDS_QUICK) if quick else ROUNDS):
             times["text"].append(otp_s(line, "text"))
             times["json"].append(otp_s(line, "json"))
             if installed("supervisord"):

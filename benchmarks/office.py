@@ -23,7 +23,7 @@ from ballot.cluster.embedded import Cluster
 from ballot.cluster.node import ClusterError
 from ballot.election.messages import Officer, credential_hash
 from ballot.office.database import OfficeStore, office_file
-from benchmarks.report import Results, at_most, at_most_times, percentile, run
+from benchmarks.report import Results, at_most, at_most_times, percentile, repeats, run
 from benchmarks.support.clusters import BASE_PORT, FREE_BYTES_MIN
 from otp.testing import eventually
 
@@ -137,7 +137,7 @@ def measure(quick: bool) -> Results:
             desk = Desk(url, token)
             votes[members] = desk, url, desk.open_vote(members)
             eventually(partial(has_ballot, *votes[members][1:]), within=WAIT_SECONDS_MAX)
-        for _ in range(TURNS_QUICK if quick else TURNS):
+        for _ in range(repeats(TURNS_QUICK) if quick else TURNS):
             for members, (desk, url, key) in votes.items():
                 with looking(desk, key, looks[members]):
                     pages[members] += ballot_pages(url, key, SECONDS)

@@ -22,7 +22,7 @@ from typing import Final
 
 import psutil
 
-from benchmarks.report import Results, at_most_times, percentile, run
+from benchmarks.report import Results, at_most_times, percentile, repeats, run
 
 READERS: Final = 1_000
 EVENTS, EVENTS_QUICK = 200, 20
@@ -115,7 +115,7 @@ def measure_kept(quick: bool) -> Results:
     server = Server("site")
     times: dict[int, list[float]] = {1: [], REQUESTS: []}
     try:
-        for _ in range(ROUNDS_QUICK if quick else ROUNDS):
+        for _ in range(repeats(ROUNDS_QUICK) if quick else ROUNDS):
             for count, found in times.items():
                 found.append(_request_seconds(server.port, connections=count) * 1000)
     finally:

@@ -24,6 +24,7 @@ LOG_BYTES_MAX = 20_000
 
 _missing: list[str] = []
 _notes: list[str] = []
+_once = False
 
 
 class Machine(msgspec.Struct, frozen=True):
@@ -69,6 +70,11 @@ class Row(msgspec.Struct, frozen=True):
 
 Results = tuple[Mapping[str, object], Sequence[Row]]
 """All figures of a benchmark for its JSON line, and the rows of its table."""
+
+
+def repeats(usual: int) -> int:
+    """Returns how often to repeat a measurement: `usual` times, or once with `--once`."""
+    return 1 if _once else usual
 
 
 def not_installed(program: str) -> None:
@@ -204,6 +210,9 @@ def parser(program: str, description: str | None) -> argparse.ArgumentParser:
         "--quick", action="store_true", help="shorter run with less precise figures"
     )
     options.add_argument(
+        "--once", action="store_true", help="as --quick, but one round: only shows that it runs"
+    )
+    options.add_argument(
         "--json", action="store_true", help="print one line of JSON instead of a table"
     )
     options.add_argument(
@@ -239,18 +248,22 @@ def run(
     `measure(quick)` returns its results. A benchmark of several parts has a name for each of them;
     `--part NAME` runs one alone, and `--skip NAME` all others.
     """
+    global _once  # noqa: PLW0603 - a process runs one benchmark
     arguments = parser(f"benchmarks.{question}", description)
     parts = measure if isinstance(measure, Mapping) else {question: measure}
     if len(parts) > 1:
         arguments.add_argument("--part", choices=parts, help="measure only this (default: all)")
         arguments.add_argument("--skip", choices=parts, help="measure all but this")
     options = arguments.parse_args(namespace=argparse.Namespace(part=None, skip=None))
+    _once = options.once
+    if options.once:
+        note("With --once, the figures are mostly noise.")
     figures: dict[str, object] = {}
     rows: list[Row] = []
     with nullcontext() if options.logs else hidden_logs():
         for name, part in parts.items():
             if options.part in (None, name) and name != options.skip:
-                more_figures, more_rows = part(options.quick)
+                more_figures, more_rows = part(options.quick or options.once)
                 figures |= more_figures
                 rows += more_rows
     if options.json:

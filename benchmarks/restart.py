@@ -26,6 +26,7 @@ from benchmarks.report import (
     medians_ms,
     not_installed,
     note,
+    repeats,
     run,
     spreads_ms,
 )
@@ -124,7 +125,7 @@ def kill_fork_and_byte() -> float:
 
 def measure_in_turn(times: Times, measurements: dict[str, Callable[[], float]], kills: int) -> None:
     """Calls all functions one after the other, `kills` times, and adds their results to `times`."""
-    for _ in range(kills):
+    for _ in range(repeats(kills)):
         for name, measure in measurements.items():
             times.setdefault(name, []).append(measure())
             time.sleep(CALM_S)
@@ -165,7 +166,7 @@ def measure_programs(times: Times, kills: int, siblings: int) -> None:
             "program": small.restart_s,
             "program_with_siblings": large.restart_s,
         }
-        for number in range(BENCH_RUNS):
+        for number in range(repeats(BENCH_RUNS)):
             measure_in_turn(times, measurements, kills // BENCH_RUNS)
             own = programs(make(f"bench{number}"), others, 1)
             result = Benchmark(

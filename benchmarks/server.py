@@ -29,7 +29,7 @@ from ballot.cluster.embedded import default_run_dir
 from ballot.cluster.node import SERVER_FILE, load_node
 from ballot.election.messages import CastBallot, CloseElection, OpenElection, ValidateElection
 from ballot.requests import GROUP
-from benchmarks.report import Results, at_most, run
+from benchmarks.report import Results, at_most, repeats, run
 from benchmarks.support.clusters import BASE_PORT, ballots, carry_out, create_election
 from otp.testing import eventually
 
@@ -127,10 +127,10 @@ def measure(quick: bool) -> Results:
             with_final = server.idle_mib(OPEN)
             asyncio.run(server.hold([f"club/more{number}" for number in range(FURTHER)]))
             further = (server.idle_mib(OPEN + FURTHER) - with_final) / FURTHER
-        for _ in range(STARTS):
+        for _ in range(repeats(STARTS)):
             with server.running():
                 pass
-    first, later = server.start_seconds[0], median(server.start_seconds[-STARTS:])
+    first, later = server.start_seconds[0], median(server.start_seconds[-repeats(STARTS) :])
     rows = [
         at_most(f"server: memory with officers and {OPEN} open questions", "MiB", idle, 250),
         at_most(f"server: the same with {final} final ones", "MiB", with_final, 250),

@@ -15,7 +15,7 @@ from time import perf_counter
 from typing import Final
 
 import otp
-from benchmarks.report import Results, Row, at_most, at_most_times, run
+from benchmarks.report import Results, Row, at_most, at_most_times, repeats, run
 from benchmarks.support.workers import GetPid, Worker, affordable
 
 IN_ORDER_RATIO: Final = 2.5
@@ -80,7 +80,7 @@ def measure_count(count: int) -> dict[str, float]:
     private: list[float] = []
     first = otp.ChildSpec("first", Worker)  # loads the module of the workers before the forks
     with otp.start(otp.Supervisor("root", children=[first])) as node:
-        for _ in range(ROUNDS):
+        for _ in range(repeats(ROUNDS)):
             durations["floor_forks"].append(forks_alive(count))
             for name, spec in (("in_order", in_order(count)), ("replicas", at_once(count))):
                 seconds, pids = started_s(node, spec, count)

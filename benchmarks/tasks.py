@@ -12,7 +12,7 @@ from time import perf_counter
 from typing import Final
 
 import otp
-from benchmarks.report import Results, at_most_times, percentile, run, spread
+from benchmarks.report import Results, at_most_times, percentile, repeats, run, spread
 
 PROCESSES: Final = 2
 ITEMS, ITEMS_QUICK = 5_000, 500
@@ -127,7 +127,7 @@ def measure(quick: bool) -> Results:
         }
         for results in pools.values():
             list(results())  # the first run starts the processes
-        for _ in range(PAIRS):
+        for _ in range(repeats(PAIRS)):
             for name, results in pools.items():
                 times[name].append(seconds(results, items))
     scripts: dict[str, list[float]] = {"script": [], "script_floor": []}
@@ -186,7 +186,7 @@ def small_calls(quick: bool) -> dict[str, list[float]]:
         pools: dict[str, Executor] = {"": executor, "_floor": floor}
         for pool in pools.values():
             tiny_seconds(pool, TINY_QUICK)  # starts the processes, and loads their modules
-        for _ in range(PAIRS):
+        for _ in range(repeats(PAIRS)):
             for suffix, pool in pools.items():
                 times[f"tiny{suffix}"].append(tiny_seconds(pool, TINY_QUICK if quick else TINY))
         for _ in range(PAIRS_QUICK if quick else PAIRS):

@@ -41,7 +41,16 @@ from ballot.election.messages import (
     Rules,
 )
 from ballot.requests import HOST
-from benchmarks.report import Results, at_least_times, at_most, at_most_times, note, percentile, run
+from benchmarks.report import (
+    Results,
+    at_least_times,
+    at_most,
+    at_most_times,
+    note,
+    percentile,
+    repeats,
+    run,
+)
 from benchmarks.support.clusters import (
     BASE_PORT,
     FREE_BYTES_MIN,
@@ -202,7 +211,7 @@ def measure(quick: bool) -> Results:
     """Starts clusters with and without sites, then asks a site for a result."""
     starts = [
         (start_seconds(True), start_seconds(False))
-        for _ in range(STARTS_QUICK if quick else STARTS)
+        for _ in range(repeats(STARTS_QUICK) if quick else STARTS)
     ]
     with_sites, without = (percentile(each, 0.5) for each in zip(*starts, strict=True))
     with Cluster(base_port=BASE_PORT, free_bytes_min=FREE_BYTES_MIN, web=True) as cluster:
@@ -224,7 +233,7 @@ def measure(quick: bool) -> Results:
             (pid,) = (row.pid for row in host.processes() if row.path == f"ballot/sites/{SITE}")
         memory_mib = psutil.Process(pid).memory_full_info().uss / (1 << 20)
         slowest_s = slowest_page_beside_large_count(cluster, path)
-    rates = ballots_per_second(PAIRS_QUICK if quick else PAIRS, SECONDS)
+    rates = ballots_per_second(repeats(PAIRS_QUICK) if quick else PAIRS, SECONDS)
     shown, plain = (percentile(rates[name], 0.5) for name in ("with", "without"))
     whole, unchanged, smallest = (percentile(each, 0.5) * 1000 for each in zip(*times, strict=True))
     figures = {

@@ -200,3 +200,16 @@ def test_each_part_for_durable_actors_has_a_row(part, program, target, monkeypat
     (row,) = durable.PARTS[part](True)[1]
     assert (row.target, row.figure > 0, row.floor > 0) == (target, True, True)
     assert {*psutil.Process().children()} <= before
+
+
+REPEATED = """
+from benchmarks import report
+
+report.run("repeated", None, lambda quick: ({"run": [quick, report.repeats(5)]}, []))
+"""
+
+
+@pytest.mark.parametrize(("option", "rounds"), [("--quick", 5), ("--once", 1)])
+def test_once_is_a_quick_run_of_one_round(option, rounds) -> None:
+    command = [sys.executable, "-c", REPEATED, "--json", option]
+    assert f'"run":[true,{rounds}]' in subprocess.check_output(command, cwd=ROOT, text=True)

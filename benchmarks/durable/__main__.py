@@ -27,6 +27,7 @@ from benchmarks.report import (
     at_most_times,
     not_installed,
     percentile,
+    repeats,
     run,
     spreads_ms,
 )
@@ -74,7 +75,7 @@ def seconds_of(action: Callable[[], object]) -> float:
 
 def in_turn(changes: Mapping[str, Callable[[], object]], quick: bool) -> Times:
     """Returns the seconds of single changes. An earlier round, which warms up, does not count."""
-    rounds, each = (ROUNDS_QUICK, CHANGES_QUICK) if quick else (ROUNDS, CHANGES)
+    rounds, each = (repeats(ROUNDS_QUICK), CHANGES_QUICK) if quick else (ROUNDS, CHANGES)
     times: Times = {name: [] for name in changes}
     for _ in range(1 + rounds):
         for name, change in changes.items():
@@ -153,7 +154,7 @@ def kill_times(quick: bool) -> Times:
             for name in ("records", "peer")
         )
         group = Group(folder, records.endpoints, stack)
-        for round in range(KILLS_QUICK if quick else KILLS):
+        for round in range(repeats(KILLS_QUICK) if quick else KILLS):
             # The client is on each of the other two in turn, whichever of them takes over.
             times["node_killed"].append(kill_writer(group, 1 + round % 2))
             times["etcd_killed"].append(kill_leader(peer, 1 + round % 2, clients))
@@ -199,7 +200,7 @@ def kill_leader(members: etcd.EtcdMembers, distance: int, clients: ExitStack) ->
 
 def measure_load(quick: bool) -> Results:
     """Many callers and a single one in turn."""
-    rounds, seconds = (ROUNDS_QUICK, LOAD_S_QUICK) if quick else (ROUNDS, LOAD_S)
+    rounds, seconds = (repeats(ROUNDS_QUICK), LOAD_S_QUICK) if quick else (ROUNDS, LOAD_S)
     rates: dict[int, list[float]] = {INFLIGHT: [], 1: []}
     with on_disk() as folder, one_node(folder) as node:
         changes_per_second(node, INFLIGHT, seconds)  # the first calls after a start are slow

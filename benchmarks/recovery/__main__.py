@@ -35,6 +35,7 @@ from benchmarks.report import (
     not_installed,
     note,
     percentile,
+    repeats,
     run,
     spreads_ms,
 )
@@ -82,7 +83,7 @@ def kill_and_move(quick: bool) -> Times:
     with new_cluster() as cluster, otp.start(workers(0)) as node:
         election = Election(cluster, asyncio.run(open_election(cluster, KEY)))
         asyncio.run(election.fill(SMALL))
-        for _ in range(KILLS_QUICK if quick else KILLS):
+        for _ in range(repeats(KILLS_QUICK) if quick else KILLS):
             asyncio.run(election.replayed())
             times["plain_worker"].append(restart_worker(node))
             for what in ("writer", "node"):
@@ -130,7 +131,7 @@ def measure_kills(quick: bool) -> Results:
     """Kills, moves and wakes elections, and kills the leaders of durable actors, etcd and NATS."""
     times = kill_and_move(quick)
     with new_cluster(**SLEEP_SOON) as cluster:
-        times["wake"] = asyncio.run(wakes_s(cluster, WAKES_QUICK if quick else WAKES))
+        times["wake"] = asyncio.run(wakes_s(cluster, repeats(WAKES_QUICK) if quick else WAKES))
     times |= kill_nats(SLOW_FAULTS_QUICK if quick else SLOW_FAULTS)
     durable_times = durable.kill_times(quick)
     times |= durable_times
