@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import itertools
 import os
@@ -14,37 +13,50 @@ FIRST, LAST, STEP = 20_000, 30_000, 16
 BLOCKS = range(10_000, FIRST, 100)
 """Each process of the tests has one of these blocks for its single ports."""
 
+_claims: dict[int, socket.socket] = {}
+
 
 def free_ports(count: int) -> list[int]:
     """Ports on 127.0.0.1 that nobody listens on, and that no other test process will take."""
-    tried = itertools.islice(_own_block()[0], BLOCKS.step)
+    tried = itertools.islice(_own_block(), BLOCKS.step)
     ports = [*itertools.islice(filter(_is_free, tried), count)]
     assert len(ports) == count, f"no {count} free ports in the block of this process"
     return ports
 
 
 @functools.cache
-def _own_block() -> tuple[Iterator[int], socket.socket]:
-    """Its ports in turn, and the socket whose name reserves them until this process exits."""
-    claim = socket.socket(socket.AF_UNIX)
+def _own_block() -> Iterator[int]:
     for first in BLOCKS:
-        with contextlib.suppress(OSError):
-            claim.bind(f"\0ballot-test-ports-{first}")
-            return itertools.cycle(range(first, first + BLOCKS.step)), claim
+        if _claim(first):
+            return itertools.cycle(range(first, first + BLOCKS.step))
     raise AssertionError(f"more than {len(BLOCKS)} test processes need ports")
 
 
 def ports_in_a_row(count: int) -> int:
     """The first of `count` ports on 127.0.0.1 that were free a moment ago.
 
-    Two test sessions begin to look at different places.
+    No other test process will take them, even while their server is starting or has been killed.
     """
     places = list(range(FIRST, LAST, STEP))
     begin = os.getpid() % len(places)
     for first in [*places[begin:], *places[:begin]]:
-        if all(_is_free(first + i) for i in range(count)):
+        ports = range(first, first + count)
+        if all(map(_claim, ports[::STEP])) and all(map(_is_free, ports)):
             return first
     raise AssertionError(f"no {count} free ports in a row between {FIRST} and {LAST}")
+
+
+def _claim(first: int) -> bool:
+    """Reserves the block from this port until the process exits, unless another has it."""
+    if first not in _claims:
+        claim = socket.socket(socket.AF_UNIX)
+        try:
+            claim.bind(f"\0ballot-test-ports-{first}")
+        except OSError:
+            claim.close()
+            return False
+        _claims[first] = claim
+    return True
 
 
 def _is_free(port: int) -> bool:
