@@ -20,25 +20,32 @@ LINT_LOG := .venv/lint.log
 SEEDS ?= 2000
 # Those with a shard as the user of the log. Each takes as long as about three of the others.
 SHARD_SEEDS ?= $(shell expr \( $(SEEDS) + 3 \) / 4)
+# The first seed of the simulator. `make soak` draws one for all its runs, unless you set it.
+SEED ?=
+# How long `make soak` runs the fuzzer, and then the chaos run.
+SOAK_MINUTES ?= 5
 # Containers often set it. Without compiled files, each process of a test would compile all modules
 # again: that takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-quick test-long test-lowest test-next lint lint-to-log upgrade docs pictures \
-	references texts bench simulate chaos clean
+.PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint \
+	lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
 help:
 	@echo 'make demo         run an election on real processes while some of them are killed'
 	@echo 'make test         check style, types and layers, and test every promise once'
+	@echo 'make test-otp     only the quick tests of otp'
 	@echo 'make test-long    all other tests: more faults, rare cases, etcd, browsers'
 	@echo 'make test-lowest  run the unit tests with the lowest versions that pyproject.toml allows'
 	@echo 'make test-next    run make test with the Python of the next Debian; needs root and debootstrap'
+	@echo 'make test-portable  run make demo and make test as an ordinary user on a bare machine; needs root'
+	@echo 'make soak         run properties, simulator, fuzzer and chaos with a fresh seed; SEED=N repeats a run'
 	@echo 'make docs         build the documentation: docs/_build/html/index.html'
 	@echo 'make references   update the reference pages of the docs from the code'
 	@echo 'make texts        bring the files of all languages up to date with the marked texts'
 	@echo 'make pictures     render the pictures of README.md from the real programs'
 	@echo 'make bench        measure against floors and peers in the same run; restart and recovery first'
-	@echo 'make simulate     elections in a hostile world, SEEDS=2000 times; then shards and sleepers, a quarter as often'
+	@echo 'make simulate     simulate replication with network faults and crashes, for SEEDS=2000 seeds'
 	@echo 'make chaos        32 nodes on machines of their own, with faults under load for 10 minutes; needs root'
 	@echo 'make upgrade      lock the newest versions of all packages, then run all tests with them'
 	@echo 'make clean        remove .venv and all caches'
@@ -69,6 +76,7 @@ demo: $(DEMO)
 
 lint: $(READY)
 	$(BIN)/ruff check
+	$(BIN)/ruff format --check
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
@@ -82,6 +90,9 @@ lint-to-log:
 
 test-quick: $(READY)
 	$(PYTEST) -m 'not long' $(ARGS)
+
+test-otp: $(READY)
+	$(PYTEST) -m 'not long' tests/otp tests/conformance tests/system/messages tests/system/processes $(ARGS)
 
 # Properties run again, with ten times as many examples.
 test-long: $(READY)
@@ -100,6 +111,24 @@ test-lowest:
 
 test-next: $(READY)
 	tests/next_python.sh -n $(JOBS) --dist loadgroup -m 'not long' $(ARGS)
+
+# Eight jobs unless you set JOBS, as on a laptop: races between tests show only then.
+test-portable:
+	PYTHON=$(PYTHON) tests/portable.sh JOBS=$(if $(filter file,$(origin JOBS)),8,$(JOBS)) ARGS="$(ARGS)"
+
+# A failure does not stop the later runs. The chaos run exits with 77 where it is not permitted.
+soak: $(READY)
+	@seed=$(or $(SEED),$$($(BIN)/python -c 'import secrets; print(secrets.randbelow(10**9))')); \
+	echo "seed $$seed"; failed=; \
+	$(PYTEST) -m hypothesis --hypothesis-profile thorough --hypothesis-seed $$seed $(ARGS) \
+		|| failed="$$failed properties"; \
+	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
+	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
+		|| failed="$$failed fuzzer"; \
+	$(BIN)/python -m tests.chaos --seed $$seed --nodes 8 --minutes $(SOAK_MINUTES) \
+		|| [ $$? -eq 77 ] || failed="$$failed chaos"; \
+	echo "failed:$${failed:- nothing}; to repeat this run: make soak SEED=$$seed"; \
+	[ -z "$$failed" ]
 
 # One file for all supported Pythons: --universal adds markers where versions differ.
 upgrade: $(READY)
@@ -142,9 +171,9 @@ bench: $(READY)
 	@$(BIN)/python -m benchmarks $(ARGS)
 
 simulate: $(READY)
-	$(BIN)/python -m tests.simulation --seeds $(SEEDS)
-	$(BIN)/python -m tests.simulation --seeds $(SHARD_SEEDS) --user shards
-	$(BIN)/python -m tests.simulation --seeds $(SHARD_SEEDS) --user sleepers
+	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SEEDS)
+	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS) --user shards
+	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS) --user sleepers
 
 chaos: $(READY)
 	$(BIN)/python -m tests.chaos --nodes 32 --minutes 10 $(ARGS)

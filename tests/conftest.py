@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import PurePath
@@ -16,10 +17,9 @@ from typing import TYPE_CHECKING
 
 import psutil
 import pytest
-from hypothesis import HealthCheck, settings
 
-from ballot.web.base.site_node import NODE
 from otp.client.run_dir import RUNS_DIR
+from otp.copies.disks import is_on_disk
 from tests.browser import SHARED_CHROMIUM, chromium
 from tests.gate import Gate
 from tests.orphans import describe, mark_session, survivors
@@ -27,16 +27,6 @@ from tests.shared_node import Grow, SharedNode
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
-
-for name, examples, steps in (("quick", 20, 20), ("thorough", 200, 40)):
-    settings.register_profile(
-        name,
-        max_examples=examples,
-        stateful_step_count=steps,
-        deadline=None,  # a busy machine is no error
-        suppress_health_check=[HealthCheck.too_slow, HealthCheck.filter_too_much],
-    )
-settings.load_profile("quick")  # --hypothesis-profile=thorough replaces it
 
 # On a busy machine, a writer that works can need longer than a site waits for it.
 os.environ.setdefault("BALLOT_WRITER_SECONDS", "3")
@@ -48,6 +38,17 @@ def pytest_configure() -> None:
         if signal.getsignal(number) == signal.SIG_IGN:
             is_interrupt = number == signal.SIGINT
             signal.signal(number, signal.default_int_handler if is_interrupt else signal.SIG_DFL)
+
+
+@pytest.hookimpl(tryfirst=True)  # before xdist gives each worker its folder
+def pytest_sessionstart(session: pytest.Session) -> None:
+    """Puts `tmp_path` on a disk if /tmp is in RAM, where the product refuses to store data."""
+    if is_on_disk(os.environ.get("PYTEST_DEBUG_TEMPROOT") or tempfile.gettempdir()):
+        return
+    # The variable must not stay: tests that run pytest as a user would must not get this help.
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTEST_DEBUG_TEMPROOT", "/var/tmp")
+        session.config._tmp_path_factory.getbasetemp()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -66,7 +67,9 @@ def no_orphans() -> Iterator[None]:
     mark = mark_session()
     yield
     SHARED_CHROMIUM.close()
-    NODE.stop()  # all sites in this process share it for their jobs
+    # All sites in this process share a node for their jobs. Tests of `otp` never import it.
+    if site_node := sys.modules.get("ballot.web.base.site_node"):
+        site_node.NODE.stop()
     left = survivors(mark)
     report = [describe(process) for process in left]
     for process in left:

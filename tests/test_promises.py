@@ -3,15 +3,27 @@
 from __future__ import annotations
 
 import ast
-import re
 from functools import cache
 from pathlib import Path
 
 import pytest
 
+from tests.plugins.promises import promised_tests
+
 TESTS = Path(__file__).resolve().parent
-NAMED = re.findall(r"\| `([\w/]+\.py)(?:::(\w+))?` \|$", (TESTS / "PROMISES.md").read_text(), re.M)
+NAMED = promised_tests(TESTS)
 LONG = "pytest.mark.long"
+SKIPPING = """
+import pytest
+
+@pytest.mark.parametrize("case", [1, pytest.param(2, marks=pytest.mark.long)])
+def test_listed(case):
+    pytest.skip("no browser")
+
+@pytest.mark.skip
+def test_other():
+    pass
+"""
 
 
 @cache
@@ -35,3 +47,24 @@ def test_the_witness_of_a_promise_is_quick(file: str, function: str) -> None:
 
 def test_the_list_is_read() -> None:
     assert len(NAMED) > 30
+
+
+@pytest.mark.parametrize(
+    ("row", "options", "outcomes"),
+    [
+        ("test_a.py::test_listed", [], {"skipped": 4}),
+        ("test_a.py::test_listed", ["--require-promises"], {"failed": 1, "skipped": 3}),
+        ("test_a.py", ["--require-promises"], {"failed": 1, "errors": 1, "skipped": 2}),
+        ("test_b.py::test_any", ["--require-promises"], {"errors": 1}),
+    ],
+)
+def test_a_skipped_promise_fails_if_promises_are_required(
+    pytester: pytest.Pytester, row: str, options: list[str], outcomes: dict[str, int]
+) -> None:
+    pytester.makeini("[pytest]\nmarkers = long")
+    folder = pytester.mkdir("tests")
+    (folder / "PROMISES.md").write_text(f"| It works | `{row}` |\n")
+    (folder / "test_a.py").write_text(SKIPPING)
+    (folder / "test_b.py").write_text("import pytest\npytest.importorskip('not_installed')")
+    plugins = ("--disable-plugin-autoload", "-p", "tests.plugins.promises")
+    pytester.runpytest(*plugins, *options).assert_outcomes(**outcomes)

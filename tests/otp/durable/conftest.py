@@ -1,10 +1,7 @@
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
-from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
 from tests.shared_node import SharedNode
 
 PRELOAD = ("otp.durable.shard", "otp.durable.front", "tests.otp.durable.accounts")
@@ -32,9 +29,5 @@ def threads():
 
 @pytest.fixture
 def folder(tmp_path):
-    """The `dir` of a durable child, which does not exist yet. /tmp may be in RAM."""
-    if file_system_of(str(tmp_path)) not in RAM_FILE_SYSTEMS:
-        yield tmp_path / "data"
-        return
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as on_disk:
-        yield Path(on_disk, "data")
+    """The `dir` of a durable child, which does not exist yet."""
+    return tmp_path / "data"

@@ -116,7 +116,7 @@ class Bank:
 def test_each_answered_call_is_there_once(otp_start, folder, names):
     run = Bank(Nodes(otp_start, folder, names, Ledger, shards=SHARDS), names)
     victims = VICTIMS + (VICTIMS_OF_THREE if len(names) > 1 else [])
-    draw, kills, deadline = random.Random(), 0, time.monotonic() + SECONDS
+    draw, kills, deadline = random.Random(0), 0, time.monotonic() + SECONDS
     with ThreadPoolExecutor(CALLERS) as threads:
         run.callers = [threads.submit(run.work, caller) for caller in range(CALLERS)]
         try:

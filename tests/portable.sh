@@ -1,0 +1,68 @@
+#!/usr/bin/env bash
+# Runs `make demo` and `make test` as on a stranger's machine: tests/portable.sh [VARIABLES OF MAKE]
+#
+# An ordinary user gets a shallow clone of the last commit with nothing beside it, /tmp in RAM,
+# 64 MB of /dev/shm, and neither a browser nor etcd. The script needs root to arrange that. It exits
+# with 77 where it cannot run, and says why.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+SECONDS_MAX=3600
+
+skip() {
+    echo "skipped: $*" >&2
+    exit 77
+}
+
+# The mounts, the user and all processes exist only in these namespaces.
+if [ -z "${PORTABLE_FOLDER:-}" ]; then
+    [ "$(id -u)" = 0 ] || skip 'only root can mount folders and become another user'
+    namespaces=(unshare --mount --pid --mount-proc --fork --kill-child)
+    "${namespaces[@]}" true || skip 'this machine does not permit mounts'
+    folder=$(mktemp -d -p /var/tmp)
+    trap 'rm -rf --one-file-system "$folder"' EXIT
+    PORTABLE_FOLDER=$folder timeout --foreground --signal=KILL $SECONDS_MAX \
+        "${namespaces[@]}" tests/portable.sh "$@"
+    exit
+fi
+
+mkdir -m 1777 "$PORTABLE_FOLDER/disk"
+git clone --quiet --depth 1 "file://$PWD" "$PORTABLE_FOLDER/disk/home/ballot"
+cd "$PORTABLE_FOLDER"
+home=/var/tmp/home
+
+id=2000
+while getent passwd $id >/dev/null || getent group $id >/dev/null; do
+    id=$((id + 1))
+done
+cp -p /etc/passwd /etc/group .
+echo "stranger:x:$id:$id::$home:/bin/sh" >>passwd
+echo "stranger:x:$id:" >>group
+mount --bind passwd /etc/passwd
+mount --bind group /etc/group
+mount --bind disk /var/tmp
+mount -t tmpfs tmpfs /tmp
+mount -t tmpfs -o size=64m tmpfs /dev/shm
+chown -R $id:$id $home
+
+# Tests look for programs on the PATH. This one has the system's, without browsers and etcd.
+programs=/var/tmp/bin
+mkdir -m 755 $programs
+for folder in /bin /usr/bin; do
+    ln -sf -t $programs "$folder"/*
+done
+rm -f $programs/{chrom*,google-chrome*,firefox*,etcd*}
+
+# Of root's environment, the user gets only what pip needs to find packages.
+readarray -d '' for_pip < <(env -0 | grep -ziE '^(PIP_\w+|SSL_CERT_\w+|(https?|no)_proxy)=')
+as_user() {
+    setpriv --reuid $id --regid $id --clear-groups \
+        env -i HOME=$home USER=stranger PATH=$programs LANG=C.UTF-8 "${for_pip[@]}" "$@"
+}
+
+cd $home/ballot
+python=$(as_user "${PYTHON:-python3}" -c \
+    'import ensurepip, os, sys; print(os.path.realpath(sys.executable))') \
+    || skip 'ordinary users have no Python with venv: install python3-venv, or set PYTHON'
+as_user make demo PYTHON="$python"
+as_user make test PYTHON="$python" "$@"
