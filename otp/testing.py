@@ -54,6 +54,7 @@ from otp.client.start import StartedNode, launch
 from otp.core.errors import NoProcess, OtpError
 from otp.core.reports import Report
 from otp.core.states import pids_of
+from otp.core.system.requirements import check_can_start
 from otp.core.text import split_host_port
 from otp.spec.tree import Supervisor
 from otp.zygote import faults
@@ -88,7 +89,7 @@ class Wire:
         self._ends: set[_End] = set()
         self._lock = threading.Lock()
         self._cut = self._closing = False
-        self._woken, self._wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._woken, self._wake = socket.socketpair()
         self._selector.register(self._woken, selectors.EVENT_READ)
         self._selector.register(self._listener, selectors.EVENT_READ)
         self._thread = threading.Thread(target=self._run, name=f"otp-wire-{to}", daemon=True)
@@ -105,7 +106,7 @@ class Wire:
         with self._lock:
             self._cut = False
             self._watch_all()
-        os.write(self._wake, b".")
+        self._wake.send(b".")
 
     def break_off(self) -> None:
         """Closes all connections, as if the other process had exited; new ones are accepted."""
@@ -117,13 +118,13 @@ class Wire:
         """Closes all connections and stops the proxy."""
         with self._lock:
             self._closing = True
-        os.write(self._wake, b".")
+        self._wake.send(b".")
         self._thread.join()
         self.break_off()
         self._selector.close()
         self._listener.close()
-        os.close(self._woken)
-        os.close(self._wake)
+        self._woken.close()
+        self._wake.close()
 
     # ------------------------------------------------------------ the thread
 
@@ -134,8 +135,8 @@ class Wire:
                     self._serve(key, events)
 
     def _serve(self, key: selectors.SelectorKey, events: int) -> None:
-        if key.fileobj == self._woken:
-            os.read(self._woken, READ_BYTES)
+        if key.fileobj is self._woken:
+            self._woken.recv(READ_BYTES)
         elif key.fileobj is self._listener:
             self._accept()
         elif key.data in self._ends and not self._cut:
@@ -426,6 +427,7 @@ def bench(
     Raises StartError if the tree does not start, OtpError if one of its ports or folders is in use,
     and ValueError if there is no child to kill.
     """
+    check_can_start()
     from otp.bench.benchmark import Benchmark  # only here, since each pytest loads this plugin
 
     return Benchmark(tree, paths, kills=kills, settle=settle, timeout=timeout).run()

@@ -47,6 +47,10 @@ COMMANDS = {
 
 The function `add_commands` of the module adds its arguments to the parsers.
 """
+WITHOUT_LINUX = ("count", "verify", "follow", "backup")
+"""The commands that can work without a node. Outside Linux, all others only show their help."""
+LINUX_PLATFORMS = ("linux", "android")
+"""The values of `sys.platform` on a Linux kernel. To ask `otp` would slow down `ballot count`."""
 
 EXAMPLES = """examples:
   ballot count votes.csv                   count the ballots in a file
@@ -85,9 +89,18 @@ def main(argv: Sequence[str] | None = None) -> int:
         codecs.register_error("ballot", _escaped)
         sys.stdout.reconfigure(errors="ballot")
     words = sys.argv[1:] if argv is None else argv
+    command = words[0] if words else ""
+    is_linux = sys.platform in LINUX_PLATFORMS
     with lasting_objects() if argv is None else nullcontext():  # else another program calls this
-        parser = _parser(words[0] if words else "")
+        try:
+            parser = _parser(command)
+        except ModuleNotFoundError as error:
+            if is_linux or error.name not in sys.stdlib_module_names:
+                raise
+            return _needs_linux(command)  # such as fcntl on Windows
     arguments = parser.parse_args(words)
+    if not is_linux and command not in WITHOUT_LINUX:
+        return _needs_linux(command)
     try:
         code = int(arguments.run(arguments))
         sys.stdout.flush()
@@ -106,6 +119,11 @@ def main(argv: Sequence[str] | None = None) -> int:
     return code
 
 
+def _needs_linux(command: str) -> int:
+    problem = f"`ballot {command}` needs Linux, but this is {sys.platform}"
+    return _fail(f"{problem}; use a Linux container or virtual machine", EXIT_FAILURE)
+
+
 def _escaped(error: UnicodeError) -> tuple[str, int]:
     """Replaces letters that the terminal does not have by codes such as \\u00eb, also in JSON."""
     assert isinstance(error, UnicodeEncodeError)
@@ -119,7 +137,7 @@ def _exit_code(error: Exception) -> int | None:
 
     if isinstance(error, FileError):
         return EXIT_USAGE
-    if isinstance(error, OSError | PackageMissing):
+    if isinstance(error, ConsoleError | OSError | PackageMissing):
         return EXIT_FAILURE
     import otp
     from ballot.cluster.node import ClusterError
@@ -131,7 +149,7 @@ def _exit_code(error: Exception) -> int | None:
 
     if isinstance(error, BadFile | otp.SpecError | TopologyError):
         return EXIT_USAGE
-    known = (ClusterError, ConsoleError, CoordinationError, DemoError, OfficeError, otp.OtpError)
+    known = (ClusterError, CoordinationError, DemoError, OfficeError, otp.OtpError)
     return EXIT_FAILURE if isinstance(error, known) else None
 
 

@@ -22,6 +22,7 @@ from otp.cli.command import (
     run_dir,
 )
 from otp.core.errors import Disconnected, NotRunning, OtpError, SpecError
+from otp.core.system.requirements import platform_problem
 
 COMMANDS: dict[str, tuple[str, str]] = {
     "run": ("run", "start a supervision tree in the foreground, or in the background with -d"),
@@ -60,13 +61,22 @@ COMMANDS: dict[str, tuple[str, str]] = {
 
 Modules are loaded on demand: shell completion and short commands must start fast.
 """
+WITHOUT_LINUX = ("check", "schema", "import", "certs", "completion")
+"""The commands that also run on other systems. All others only show their help there."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs a command and returns its exit code."""
     words = sys.argv[1:] if argv is None else argv
     only = next((word for word in words if word in COMMANDS), "")
-    arguments = parser(only, alone=only in words[:1]).parse_args(words)
+    problem = platform_problem() if only not in WITHOUT_LINUX else ""
+    try:
+        arguments = parser(only, alone=only in words[:1]).parse_args(words)
+    except ModuleNotFoundError:  # such as fcntl on Windows
+        if not problem:
+            raise
+    if problem:
+        return complain(FAILURE, f"otp {only}: {problem}")
     if argv is None:  # else another program calls this
         gc.freeze()  # or the garbage collector would search all modules at the exit
     name = f"otp {arguments.command}"

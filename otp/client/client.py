@@ -44,6 +44,7 @@ from otp.core.messages import (
     wire_address,
 )
 from otp.core.requests import Nodes, whereis
+from otp.core.system.requirements import check_can_connect
 from otp.core.transport import FrameSocket, check_server
 from otp.worker.lanes import refuse_pickle
 from otp.worker.mailbox import disconnected, flush
@@ -99,6 +100,7 @@ class Channel:
 
         Without a deadline (monotonic), it takes at most CONNECT_SECONDS_MAX.
         """
+        check_can_connect(path)
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         try:
             for pause in connect_pauses(_connect_deadline(deadline)):
@@ -516,7 +518,8 @@ def _after_fork() -> None:
             stack.callback(one.after_fork)
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):  # Windows cannot fork
+    os.register_at_fork(after_in_child=_after_fork)
 
 
 _SENT = Envelope(REPLY, "", "")

@@ -18,7 +18,7 @@ from otp.client.run_dir import FoundNode, choose, exited, running
 from otp.core import marker
 from otp.core.errors import OtpError
 from otp.core.marker import Marker
-from otp.core.system.safe_paths import ROOT
+from otp.core.system.safe_paths import ROOT, effective_user
 from otp.spec.tree import NodeOptions
 
 FILE = "supervisors.yaml"
@@ -42,7 +42,7 @@ def find(also: Iterable[str] = ()) -> str:
 
 def distrust(file: str) -> str:
     """Returns how another user controls this file, or an empty text. Raises OSError."""
-    user, folder = os.geteuid(), os.path.dirname(file)
+    user, folder = effective_user(), os.path.dirname(file)
     for owner in (os.lstat(file).st_uid, os.stat(file).st_uid):
         if owner != user:
             return f"{file} belongs to user {owner}, not to you"

@@ -21,6 +21,7 @@ from otp.core import marker
 from otp.core.errors import OtpError, StartError
 from otp.core.marker import Marker
 from otp.core.system.linux import identity
+from otp.core.system.requirements import platform_problem
 from otp.core.system.safe_paths import make_folders
 from otp.core.text import did_you_mean
 from otp.spec.tree import LogOptions, NodeOptions
@@ -77,6 +78,8 @@ def _problem_with(home: str) -> str:
 
 def run_dirs() -> Iterator[tuple[str, str, str]]:
     """Yields path, node name and pid of each run directory of this user."""
+    if platform_problem():
+        return
     for home in runs_homes():
         if _problem_with(home):
             continue
@@ -276,6 +279,8 @@ def choose(name: str | None) -> FoundNode:
 
     If none runs, returns the last one that exited by itself.
     """
+    if problem := platform_problem():
+        raise OtpError(problem)
     runs = running()
     named = [run for run in runs if name in (None, run.name)]
     last = next((n for n in exited() if name in (None, n.name) and not _is_replaced(n)), None)

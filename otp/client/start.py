@@ -33,6 +33,7 @@ from otp.core.frames import NodeConfig, NodeExited, NodeStarted, TlsPem
 from otp.core.system import forked_programs
 from otp.core.system.frozen import python_command
 from otp.core.system.linux import create_memory_file
+from otp.core.system.requirements import check_can_start
 from otp.core.transport import ProtocolError
 from otp.core.tree import DashboardConfig, MetricsConfig
 from otp.spec import encode
@@ -447,6 +448,7 @@ def make_config(
     check(tree)
     chosen = merge(tree.node or NodeOptions(), options)
     check(msgspec.structs.replace(tree, node=chosen), imports=False)
+    check_can_start()
     config = NodeConfig(
         name=chosen.name,
         run_dir="",

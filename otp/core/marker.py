@@ -6,7 +6,6 @@ A node and its programs remove nothing else.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import re
 import stat
@@ -91,6 +90,8 @@ def write(run_dir: str, marker: Marker) -> None:
 
 def lock(run_dir: str) -> None:
     """Locks the directory until this process exits. Then systemd-tmpfiles does not clean it up."""
+    import fcntl  # only here, since Windows imports this module too
+
     with contextlib.suppress(OSError):  # some network file systems have no locks
         fd = os.open(run_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)

@@ -17,9 +17,10 @@ from typing import Protocol
 Callback = Callable[[], None]
 WAIT_SECONDS_MAX = 3600.0
 """The longest wait for events; epoll accepts only some days."""
-_CLOSED = select.EPOLLHUP | select.EPOLLERR
-_READ = select.EPOLLIN | select.EPOLLHUP | select.EPOLLERR | select.EPOLLRDHUP
-_WRITE = select.EPOLLOUT | select.EPOLLHUP | select.EPOLLERR
+if hasattr(select, "epoll"):  # other systems import this module, but run no loop
+    _CLOSED = select.EPOLLHUP | select.EPOLLERR
+    _READ = select.EPOLLIN | select.EPOLLRDHUP | _CLOSED
+    _WRITE = select.EPOLLOUT | _CLOSED
 
 
 class HasFileno(Protocol):

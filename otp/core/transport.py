@@ -42,9 +42,11 @@ FDS_MAX = 8
 
 _LENGTH = struct.Struct("!i")
 _pack, _length = _LENGTH.pack, _LENGTH.unpack_from
-_FDS_SPACE = socket.CMSG_SPACE(FDS_MAX * 4)
-_CLOEXEC, _FDS_LOST = int(socket.MSG_CMSG_CLOEXEC), int(socket.MSG_CTRUNC)
-"""As plain numbers, since operations on the constants of `socket` are slow."""
+if hasattr(socket, "MSG_CMSG_CLOEXEC"):  # other systems import this module, but never connect
+    _FDS_SPACE = socket.CMSG_SPACE(FDS_MAX * 4)
+    # Plain numbers, since operations on the constants of `socket` are slow.
+    _CLOEXEC = int(socket.MSG_CMSG_CLOEXEC)
+    _FDS_LOST = int(socket.MSG_CTRUNC)
 _TIOCOUTQ = 0x5411
 """The ioctl for the memory that the kernel needs for sent data that was not read yet."""
 _SENT_BYTES_MIN = 512

@@ -17,7 +17,7 @@ from otp.core import importer
 from otp.core.errors import Problem, SpecError
 from otp.core.messages import Request
 from otp.core.system import executables
-from otp.core.system.safe_paths import ROOT, foreign_folder, user_name
+from otp.core.system.safe_paths import ROOT, effective_user, foreign_folder, user_name
 from otp.core.text import did_you_mean, shown
 from otp.core.tree import SOCKET_MARK, Backoff, EnvSource, names_descriptor
 from otp.spec import environment, rules, socket_address
@@ -870,9 +870,9 @@ def unsafe(tree: Supervisor) -> Iterator[Problem]:
     A tree with `user` is for a node of root, whoever checks it.
     """
     children = [(path, spec) for path, spec in paths(tree) if isinstance(spec, ChildSpec)]
-    if os.geteuid() != ROOT and all(spec.user is None for _, spec in children):
+    if effective_user() != ROOT and all(spec.user is None for _, spec in children):
         return
-    trusted, known = {ROOT, os.geteuid()}, set[str]()
+    trusted, known = {ROOT, effective_user()}, set[str]()
     for where, file, user in _used_files(tree, children):
         found = foreign_folder(file, trusted | user)
         if found is not None and found[0] not in known:

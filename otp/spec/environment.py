@@ -13,17 +13,18 @@ not expanded. If a name occurs twice, the last value counts, as in a shell.
 
 from __future__ import annotations
 
-import grp
 import os
-import pwd
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from otp.core.system.safe_paths import ROOT, open_regular
 from otp.core.tree import EnvSource, UserIds, WireChild
+
+if TYPE_CHECKING:
+    import pwd
 
 ENV_FILE_BYTES_MAX = 256 * 1024
 """The kernel allows about 2 MB for arguments and environment together."""
@@ -163,14 +164,13 @@ def find(text: str) -> UserIds:
 
 
 def _user(text: str) -> pwd.struct_passwd | None:
-    if _is_number(text):
-        try:
-            return pwd.getpwuid(int(text))
-        except KeyError:
-            return None
     try:
-        return pwd.getpwnam(text)
-    except (KeyError, ValueError):
+        import pwd  # Windows has none
+
+        return pwd.getpwuid(int(text)) if _is_number(text) else pwd.getpwnam(text)
+    except (ImportError, KeyError, ValueError):
+        if _is_number(text):
+            return None
         raise LookupError(f"there is no user {text!r} on this machine") from None
 
 
@@ -178,8 +178,10 @@ def _group(text: str) -> int:
     if _is_number(text):
         return int(text)
     try:
+        import grp  # Windows has none
+
         return grp.getgrnam(text).gr_gid
-    except (KeyError, ValueError):
+    except (ImportError, KeyError, ValueError):
         raise LookupError(f"there is no group {text!r} on this machine") from None
 
 

@@ -25,7 +25,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from otp.core.errors import Problem, SpecError
-from otp.core.system.safe_paths import regular
+from otp.core.system.safe_paths import NO_BLOCK, NO_FOLLOW, regular
 from otp.core.text import did_you_mean, shown
 from otp.core.tree import SOCKET_MARK, Backoff
 from otp.spec import socket_address
@@ -147,7 +147,7 @@ def _contents(file: str, target: str | None = None) -> str:
             return _bytes(file).decode("utf-8")
         if not target.endswith((".yaml", ".yml")):
             raise ValueError("it is not a .yaml or .yml file (links are followed)")
-        return _bytes(target, os.O_NOFOLLOW).decode("utf-8")
+        return _bytes(target, NO_FOLLOW).decode("utf-8")
     except UnicodeDecodeError as error:
         before = error.object[: error.start]
         line, column = before.count(b"\n") + 1, len(before) - before.rfind(b"\n")
@@ -158,7 +158,7 @@ def _contents(file: str, target: str | None = None) -> str:
 
 
 def _bytes(path: str, flags: int = 0) -> bytes:
-    fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC | flags)
+    fd = os.open(path, os.O_RDONLY | NO_BLOCK | flags)
     with open(regular(fd, path), "rb") as stream:
         return stream.read(FILE_BYTES_MAX + 1)
 

@@ -17,6 +17,7 @@ from functools import cache
 from typing import Annotated, Any, Literal, get_args, get_origin
 
 from otp.core import text
+from otp.core.system.requirements import platform_problem
 from otp.core.text import did_you_mean, shown
 from otp.core.tree import Backoff, WireChild, WireSupervisor
 
@@ -278,10 +279,17 @@ UNLIMITED = rule(
 )
 PROBE_TIMEOUT = Rule(PERIOD, UNLIMITED.schema)
 """For a liveness probe. The released schema accepts `infinity`, and the check refuses it."""
+_LINUX_SIGNALS = (
+    "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR QUIT RTMAX RTMIN "
+    "SEGV STKFLT STOP SYS TERM TRAP TSTP TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ"
+)
+_SIGNALS = [*signal.Signals.__members__]
+if platform_problem():  # the tree will run on Linux, wherever it is checked
+    _SIGNALS = [f"SIG{name}" for name in _LINUX_SIGNALS.split()]
 SIGNAL = rule(
     "a signal: use its name, such as SIGTERM",
-    lambda v: isinstance(v, str) and v in signal.Signals.__members__,
-    {"enum": [*signal.Signals.__members__]},
+    lambda v: isinstance(v, str) and v in _SIGNALS,
+    {"enum": _SIGNALS},
 )
 IDS = rule(
     "a list of ids, such as [database, cache]",

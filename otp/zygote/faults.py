@@ -10,12 +10,14 @@ import signal
 from typing import Any, NoReturn
 
 from otp.core.errors import InjectedCrash
+from otp.core.system.linux import set_process_name
 
 VARIABLE = "OTP_FAULTS"
 """The environment variable of a node whose workers handle the signals."""
 ENABLED = bool(os.environ.get(VARIABLE))  # read once, in the zygote
-HANG = signal.SIGRTMIN + 10
-CRASH = signal.SIGRTMIN + 11
+_FIRST_SIGNAL: int = getattr(signal, "SIGRTMIN", 0)  # pytest also loads the plugin outside Linux
+HANG = _FIRST_SIGNAL + 10
+CRASH = _FIRST_SIGNAL + 11
 HUNG_NAME = "otp-hung"
 """The name of a hung worker in /proc/PID/comm."""
 
@@ -36,8 +38,7 @@ def install() -> int:
 
 def _hang(*_: Any) -> NoReturn:
     """Blocks the main thread for ever. Other threads continue."""
-    with open("/proc/self/comm", "w") as file:
-        file.write(HUNG_NAME)
+    set_process_name(HUNG_NAME)
     while True:
         signal.pause()
 

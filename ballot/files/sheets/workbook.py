@@ -10,7 +10,6 @@ from __future__ import annotations
 import csv
 import gc
 import os
-import resource
 import signal
 import subprocess
 import sys
@@ -141,6 +140,10 @@ def _text(cell: object) -> str:
 
 def _limit(memory: int) -> None:
     """Limits the memory of this process, which also never leaves a core dump."""
+    if sys.platform in ("darwin", "win32"):  # macOS refuses the limit, and Windows has none
+        return
+    import resource
+
     for kind, most in ((resource.RLIMIT_AS, memory), (resource.RLIMIT_CORE, 0)):
         soft, hard = resource.getrlimit(kind)
         known = [limit for limit in (soft, hard) if limit != resource.RLIM_INFINITY]
@@ -149,8 +152,9 @@ def _limit(memory: int) -> None:
 
 def main() -> None:
     """Writes the tables, or what is wrong, to standard output."""
-    signal.alarm(SECONDS_MAX)  # also if nobody waits any more
-    os.nice(PRIORITY)
+    if sys.platform != "win32":
+        signal.alarm(SECONDS_MAX)  # also if nobody waits any more
+        os.nice(PRIORITY)
     gc.freeze()  # or the garbage collector would search all modules at the exit
     tables = _tables(Path(sys.argv[1]), with_hidden=HIDDEN in sys.argv[2:])
     sys.stdout.buffer.write(msgspec.msgpack.encode(tables))

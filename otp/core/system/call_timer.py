@@ -10,7 +10,9 @@ import ctypes
 import signal
 from typing import Any
 
-SIGNAL = int(signal.SIGRTMAX)
+from otp.core.system.linux import call_error
+
+SIGNAL = int(getattr(signal, "SIGRTMAX", 0))  # missing outside Linux
 """The signal that kills a process after its time limit."""
 _CLOCK_MONOTONIC = 1
 _SIGEV_SIGNAL = 0
@@ -47,7 +49,7 @@ class CallTimer:
         created = self._libc.timer_create(
             _CLOCK_MONOTONIC, ctypes.byref(event), ctypes.byref(self._timer)
         )
-        self._check(created)
+        self._check("timer_create", created)
 
     def start(self, seconds: float) -> None:
         """Starts the time limit."""
@@ -60,9 +62,11 @@ class CallTimer:
 
     def _set(self, seconds: int, nanoseconds: int) -> None:
         times = _Times(0, 0, seconds, nanoseconds)
-        self._check(self._libc.timer_settime(self._timer, 0, ctypes.byref(times), None))
+        result = self._libc.timer_settime(self._timer, 0, ctypes.byref(times), None)
+        self._check("timer_settime", result)
 
     @staticmethod
-    def _check(result: int) -> None:
+    def _check(call: str, result: int) -> None:
         if result != 0:
-            raise OSError(ctypes.get_errno(), "no timer for call_timeout")
+            error = call_error(call, ctypes.get_errno())
+            raise OSError(error.errno, f"no timer for call_timeout: {error.strerror}")

@@ -1,14 +1,15 @@
 """Processes as Linux shows them: /proc, prctl, signals, reaping.
 
-The zygote and all workers keep this module in memory, so it does without psutil.
+The zygote and all workers keep this module in memory, so it does without psutil. Any system can
+import it, but only Linux can call its functions.
 """
 
 from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import os
-import resource
 import signal
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -19,15 +20,26 @@ from otp.core.system.frozen import python_command
 if TYPE_CHECKING:
     from otp.core.tree import WireChild
 
-libc = ctypes.CDLL(None, use_errno=True)
+with contextlib.suppress(ImportError):  # Windows
+    import resource
+
+try:
+    libc = ctypes.CDLL(None, use_errno=True)
+except (OSError, TypeError):  # Windows cannot load the running program as a library
+    libc = ctypes.pythonapi
+
+KERNEL_MIN = "5.3"
+"""The oldest Linux that runs a node: the first with pidfd_open."""
+REFUSALS = (errno.ENOSYS, errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENODEV, errno.EOPNOTSUPP)
+"""How an old kernel or a sandbox answers a system call that it does not offer."""
 _PR_SET_PDEATHSIG, _PR_SET_NAME, _PR_SET_TIMERSLACK, _PR_SET_CHILD_SUBREAPER = 1, 15, 29, 36
+_PR_GET_CHILD_SUBREAPER = 37
 _PR_SET_MEMORY_MERGE, _PR_GET_MEMORY_MERGE = 67, 68  # since Linux 6.4
 NAME_BYTES_MAX = 15
 """The kernel's limit for the name of a process."""
 # Plain numbers: an Enum copies memory pages in each new child.
-_SIGKILL, _SIGSTOP = int(signal.SIGKILL), int(signal.SIGSTOP)
-_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
-_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
+_SIGKILL = int(getattr(signal, "SIGKILL", 0))
+_SIGSTOP = int(getattr(signal, "SIGSTOP", 0))
 
 
 # A Python that was built for Linux before 5.3 or glibc before 2.27, such as those of conda, has no
@@ -38,7 +50,7 @@ _MFD_CLOEXEC, _MFD_ALLOW_SEALING = 1, 2
 
 def open_pidfd(pid: int) -> int:
     """Returns a descriptor that is readable once the process has exited. Raises OSError."""
-    return _descriptor(libc.syscall(_SYS_PIDFD_OPEN, pid, 0))
+    return _descriptor("pidfd_open", libc.syscall(_SYS_PIDFD_OPEN, pid, 0))
 
 
 def create_memory_file(name: str) -> int:
@@ -46,14 +58,27 @@ def create_memory_file(name: str) -> int:
 
     `name` is only shown in /proc.
     """
-    return _descriptor(libc.memfd_create(name.encode(), _MFD_CLOEXEC | _MFD_ALLOW_SEALING))
+    if not hasattr(libc, "memfd_create"):
+        raise call_error("memfd_create", errno.ENOSYS)
+    flags = _MFD_CLOEXEC | _MFD_ALLOW_SEALING
+    return _descriptor("memfd_create", libc.memfd_create(name.encode(), flags))
 
 
-def _descriptor(result: int) -> int:
+def _descriptor(call: str, result: int) -> int:
     if result < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
+        raise call_error(call, ctypes.get_errno())
     return result
+
+
+def call_error(call: str, number: int) -> OSError:
+    """Returns the error of a failed system call, with advice if the machine does not offer it."""
+    text = os.strerror(number)
+    if number in REFUSALS:
+        text = (
+            f"the system call {call} is not available ({text}); use Linux {KERNEL_MIN} or later, "
+            "and allow the call in your sandbox or seccomp profile"
+        )
+    return OSError(number, text)
 
 
 def set_parent_death_signal(number: int) -> None:
@@ -72,10 +97,13 @@ _ARG_START = 45
 
 def rename_module(old: str, new: str) -> None:
     """Makes ps show another module in the command of this process, as far as it has room for it."""
-    with open("/proc/self/cmdline", "rb") as file:
-        command = file.read()
-    with open("/proc/self/stat") as stat:
-        start = int(stat.read().rpartition(")")[2].split()[_ARG_START])
+    try:
+        with open("/proc/self/cmdline", "rb") as file:
+            command = file.read()
+        with open("/proc/self/stat") as stat:
+            start = int(stat.read().rpartition(")")[2].split()[_ARG_START])
+    except (OSError, IndexError):  # a sandbox shows less, and ps keeps the old name
+        return
     before, found, _ = command.partition(old.encode())
     if start and found:
         changed = (before + new.encode()).ljust(len(command), b"\0")[: len(command) - 1]
@@ -90,8 +118,19 @@ def die_with_parent(parent: int) -> bool:
 
 def become_subreaper() -> None:
     """Makes orphaned descendants of this process its children. Raises OSError."""
-    if libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != 0:
-        raise OSError(ctypes.get_errno(), "prctl(PR_SET_CHILD_SUBREAPER) failed")
+    _set_subreaper(1)
+
+
+def try_subreaper() -> None:
+    """Raises OSError if `become_subreaper` would, but leaves this process as it is."""
+    current = ctypes.c_int()
+    libc.prctl(_PR_GET_CHILD_SUBREAPER, ctypes.byref(current), 0, 0, 0)
+    _set_subreaper(current.value)
+
+
+def _set_subreaper(value: int) -> None:
+    if libc.prctl(_PR_SET_CHILD_SUBREAPER, value, 0, 0, 0) != 0:
+        raise call_error("prctl(PR_SET_CHILD_SUBREAPER)", ctypes.get_errno())
 
 
 def merge_memory() -> None:
@@ -182,7 +221,8 @@ def orphans_by_owner(zygote: int, known: Collection[int]) -> dict[int, list[int]
 def _own_pid(pid: int) -> int:
     """Returns the pid that a process has in its own PID namespace."""
     with contextlib.suppress(*_UNREADABLE), open(f"/proc/{pid}/status", "rb") as file:
-        return int(file.read().partition(b"\nNSpid:")[2].partition(b"\n")[0].split()[-1])
+        pids = file.read().partition(b"\nNSpid:")[2].partition(b"\n")[0].split()
+        return int(pids[-1]) if pids else pid  # a kernel without PID namespaces has no such line
     return 0
 
 
@@ -255,8 +295,11 @@ def running_name(pid: int) -> str:
 
 def identity(pid: int) -> str:
     """Returns a text that no other process has, even after a reboot. Empty if it has exited."""
+    boot = ""  # where /proc/sys is hidden, pid and start time must be enough
     with contextlib.suppress(*_UNREADABLE), open("/proc/sys/kernel/random/boot_id") as file:
-        return f"{file.read().strip()}:{pid}:{_stat(pid)[19]}"
+        boot = file.read().strip()
+    with contextlib.suppress(*_UNREADABLE):
+        return f"{boot}:{pid}:{_stat(pid)[19]}"
     return ""
 
 
@@ -267,7 +310,7 @@ def started_at(pid: int) -> float:
     except _UNREADABLE:
         return 0.0
     since_boot = time.clock_gettime(time.CLOCK_BOOTTIME)
-    return time.time() - since_boot + ticks / _TICKS_PER_SECOND
+    return time.time() - since_boot + ticks / os.sysconf("SC_CLK_TCK")
 
 
 def cpu_seconds(pid: int, *, exited_children: bool = False) -> float | None:
@@ -279,7 +322,7 @@ def cpu_seconds(pid: int, *, exited_children: bool = False) -> float | None:
         times = _stat(pid)[11:15]  # user, system, then the same of reaped children
     except _UNREADABLE:
         return None
-    return sum(map(int, times if exited_children else times[:2])) / _TICKS_PER_SECOND
+    return sum(map(int, times if exited_children else times[:2])) / os.sysconf("SC_CLK_TCK")
 
 
 def memory_bytes(pids: Iterable[int], *, exact_above: int | None = None) -> int:
@@ -308,7 +351,7 @@ def resident_bytes(pid: int) -> int:
     """The memory that a process uses, with what it shares. 0 if nobody knows it."""
     try:
         with open(f"/proc/{pid}/statm", "rb") as file:
-            return int(file.read().split()[1]) * _PAGE_BYTES
+            return int(file.read().split()[1]) * resource.getpagesize()
     except _UNREADABLE:
         return 0
 
@@ -405,6 +448,7 @@ def protect_from_oom() -> int:
 
     Returns the score for the children.
     """
+    score = 0
     try:
         with open(OOM_SCORE_FILE) as file:
             score = int(file.read())
@@ -413,18 +457,26 @@ def protect_from_oom() -> int:
         with open(OOM_SCORE_FILE, "w") as file:
             file.write(str(OOM_SCORE_PROTECTED))
         return score
-    except PermissionError:
+    except OSError:  # only root may lower it, and a sandbox may have no such file
         return min(score + OOM_SCORE_CHILDREN, 1000)
 
 
 def set_oom_score(score: int) -> None:
-    """Sets the score of this process. Any process may raise its own."""
-    fd = os.open(OOM_SCORE_FILE, os.O_WRONLY)
-    os.write(fd, b"%d" % score)
-    os.close(fd)
+    """Sets the score of this process. Any process may raise its own.
+
+    Does nothing where /proc is read-only or has no score.
+    """
+    try:
+        fd = os.open(OOM_SCORE_FILE, os.O_WRONLY)
+    except OSError:
+        return
+    try:
+        os.write(fd, b"%d" % score)
+    finally:
+        os.close(fd)
 
 
-def kill_quietly(pid: int, number: int = signal.SIGKILL) -> None:
+def kill_quietly(pid: int, number: int = _SIGKILL) -> None:
     """Sends a signal to a process that may have exited, or to a process group (-pid)."""
     with contextlib.suppress(ProcessLookupError, PermissionError):  # the pid may have a new owner
         os.kill(pid, number)

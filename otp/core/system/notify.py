@@ -18,7 +18,6 @@ READY = b"READY=1"
 TEXT_BYTES_MAX = 4096
 """The longest message that is read completely."""
 _CREDENTIALS = struct.Struct("3i")  # pid, uid, gid
-_CREDENTIALS_SPACE = socket.CMSG_SPACE(_CREDENTIALS.size)
 
 
 def _bindable(address: str) -> str:
@@ -89,7 +88,8 @@ class NotifySocket:
 
     def _read(self) -> None:
         try:
-            text, ancillary, _, _ = self._socket.recvmsg(TEXT_BYTES_MAX, _CREDENTIALS_SPACE)
+            space = socket.CMSG_SPACE(_CREDENTIALS.size)
+            text, ancillary, _, _ = self._socket.recvmsg(TEXT_BYTES_MAX, space)
         except BlockingIOError:
             return
         if READY in text.split(b"\n"):

@@ -12,7 +12,8 @@ before it, and follows symbolic links by these rules:
   www-data, also if `deploy` has made the link. After links of both users, only that user counts.
 
 A caller then uses the file by its name in the open folder, never by its path again. For a node of
-another user, the kernel follows the links: it has no rights that the rules could protect.
+another user, the kernel follows the links: it has no rights that the rules could protect. It
+also does outside Linux, where no node runs.
 """
 
 from __future__ import annotations
@@ -28,7 +29,11 @@ from typing import NamedTuple
 ROOT = 0
 LINKS_MAX = 40
 """Symbolic links in a path, as in the kernel. More are a circle."""
-_FOLDER = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
+# `otp check` also reads files on systems without these flags.
+NO_FOLLOW: int = getattr(os, "O_NOFOLLOW", 0)
+NO_BLOCK: int = getattr(os, "O_NONBLOCK", 0)
+_NO_TERMINAL: int = getattr(os, "O_NOCTTY", 0)
+_FOLDER: int = getattr(os, "O_PATH", 0) | getattr(os, "O_DIRECTORY", 0)
 _LINK_END = "/"
 """Follows the parts of a link's target. No part of a path has this name."""
 _ADVICE = "replace this link, or create it as root"
@@ -51,7 +56,16 @@ class _Found(NamedTuple):
 
     folder: int
     name: str
-    flags: int = os.O_NOFOLLOW
+    flags: int = NO_FOLLOW
+
+
+def effective_user() -> int:
+    """Returns the user of this process. On Windows it is 0, like the owner of every file there."""
+    return os.geteuid() if hasattr(os, "geteuid") else ROOT
+
+
+def _rules_apply() -> bool:
+    return hasattr(os, "O_PATH") and effective_user() == ROOT
 
 
 def open_folder(path: str, also: int = ROOT) -> int:
@@ -59,7 +73,7 @@ def open_folder(path: str, also: int = ROOT) -> int:
 
     Links of all users may lead to folders of the user `also`, unless that is root.
     """
-    if os.geteuid() == ROOT:
+    if _rules_apply():
         return _resolve(path, also).folder
     return os.open(path or os.curdir, _FOLDER)
 
@@ -88,8 +102,7 @@ def open_file(path: str, flags: int, mode: int = 0o666, *, also: int = ROOT) -> 
 
     `also` is as for `open_folder`.
     """
-    flags |= os.O_CLOEXEC
-    if os.geteuid() != ROOT:
+    if not _rules_apply():
         return os.open(path, flags, mode)
     found = _resolve(path, also, file=True)
     try:
@@ -109,7 +122,7 @@ def open_file(path: str, flags: int, mode: int = 0o666, *, also: int = ROOT) -> 
 
 def open_regular(path: str, flags: int = os.O_RDONLY, *, also: int = ROOT) -> int:
     """Opens a regular file to read, as `open_file` does. Raises OSError."""
-    return regular(open_file(path, flags | os.O_NONBLOCK | os.O_NOCTTY, also=also), path)
+    return regular(open_file(path, flags | NO_BLOCK | _NO_TERMINAL, also=also), path)
 
 
 def regular(fd: int, path: str) -> int:
@@ -132,7 +145,7 @@ def remove_file(path: str) -> None:
 
 def bind(sock: socket.socket, path: str) -> None:
     """Binds a Unix socket to a path. Raises OSError."""
-    if os.geteuid() != ROOT or foreign_folder(path, {ROOT}) is None:
+    if not _rules_apply() or foreign_folder(path, {ROOT}) is None:
         sock.bind(path)
         return
     above, name = os.path.split(path)
