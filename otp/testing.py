@@ -120,19 +120,21 @@ class Wire:
             self._closing = True
         self._wake.send(b".")
         self._thread.join()
-        self.break_off()
         self._selector.close()
-        self._listener.close()
         self._woken.close()
         self._wake.close()
 
     # ------------------------------------------------------------ the thread
 
     def _run(self) -> None:
-        while not self._closing:
-            for key, events in self._selector.select():
-                with self._lock:
-                    self._serve(key, events)
+        try:
+            while not self._closing:
+                for key, events in self._selector.select():
+                    with self._lock:
+                        self._serve(key, events)
+        finally:  # also after an exception, which would otherwise look like a partition
+            self._listener.close()
+            self.break_off()
 
     def _serve(self, key: selectors.SelectorKey, events: int) -> None:
         if key.fileobj is self._woken:
