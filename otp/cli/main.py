@@ -61,24 +61,28 @@ COMMANDS: dict[str, tuple[str, str]] = {
 
 Modules are loaded on demand: shell completion and short commands must start fast.
 """
-WITHOUT_LINUX = ("check", "schema", "import", "certs", "completion")
-"""The commands that also run on other systems. All others only show their help there."""
+WITHOUT_LINUX = ("check", "schema", "import", "certs", "completion", "durable")
+"""The commands that can work without a node. Outside Linux, all others only show their help."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs a command and returns its exit code."""
     words = sys.argv[1:] if argv is None else argv
     only = next((word for word in words if word in COMMANDS), "")
-    problem = platform_problem() if only not in WITHOUT_LINUX else ""
+    problem = platform_problem()
     try:
         arguments = parser(only, alone=only in words[:1]).parse_args(words)
-    except ModuleNotFoundError:  # such as fcntl on Windows
-        if not problem:
+        if argv is None:  # else another program calls this
+            gc.freeze()  # or the garbage collector would search all modules at the exit
+        if not problem or only in WITHOUT_LINUX:
+            return _run(arguments)
+    except ModuleNotFoundError as error:  # such as fcntl on Windows
+        if not problem or error.name not in sys.stdlib_module_names:
             raise
-    if problem:
-        return complain(FAILURE, f"otp {only}: {problem}")
-    if argv is None:  # else another program calls this
-        gc.freeze()  # or the garbage collector would search all modules at the exit
+    return complain(FAILURE, f"otp {only}: {problem}")
+
+
+def _run(arguments: argparse.Namespace) -> int:
     name = f"otp {arguments.command}"
     try:
         return int(arguments.run(arguments) or OK)
