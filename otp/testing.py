@@ -22,6 +22,8 @@ pytest loads the plugin automatically once otp is installed.
 `otp_start` starts a tree. Its node also has `freeze`, `thaw`, `hang` and `crash`. After the test,
 the node is stopped, and frozen or hung processes are cleaned up.
 
+`otp_disk_path` is an empty folder on a disk, even where `tmp_path` is in RAM.
+
 `otp_expect` waits for reports of any node.
 
 `otp_wire("127.0.0.1:7002")` is a TCP proxy that can simulate a network partition. Another node
@@ -38,10 +40,12 @@ import contextlib
 import os
 import selectors
 import socket
+import tempfile
 import threading
 import time
 import warnings
 from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 import psutil
@@ -51,6 +55,7 @@ from otp.bench import results
 from otp.client.control_connection import ControlConnection
 from otp.client.expect import EXPECT_SECONDS, Expected, Wanted
 from otp.client.start import StartedNode, launch
+from otp.copies.disks import TEST_FOLDER_VARIABLE, is_on_disk
 from otp.core.errors import NoProcess, OtpError
 from otp.core.reports import Report
 from otp.core.states import pids_of
@@ -343,17 +348,51 @@ class Expect(Protocol):
     ) -> Expected[Report]: ...
 
 
+DISK_FOLDER = "/var/tmp"
+"""The usual place for temporary files that survive a reboot."""
+
+
+@pytest.fixture(scope="session")
+def _otp_disk_root(pytestconfig: pytest.Config) -> Iterator[str]:
+    """A folder on a disk. It lasts for the session, so it outlives the nodes of all fixtures."""
+    places = (DISK_FOLDER, str(pytestconfig.rootpath))
+    usable = [place for place in places if is_on_disk(place) and os.access(place, os.W_OK)]
+    if not usable:
+        problem = f"neither {' nor '.join(places)} is a writable folder on a disk"
+        pytest.fail(f"otp_disk_path: {problem}; set TMPDIR to one", pytrace=False)
+    with tempfile.TemporaryDirectory(prefix="otp-tests-", dir=usable[0]) as root:
+        yield root
+
+
 @pytest.fixture
-def otp_start() -> Iterator[Start]:
+def otp_disk_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Returns a new, empty folder on a disk, for durable children of `otp.start` or `otp run`.
+
+    Where `tmp_path` is in RAM, the folder is in /var/tmp, or else in your project, and is deleted
+    when pytest ends.
+    """
+    if is_on_disk(tmp_path_factory.getbasetemp()):
+        return tmp_path_factory.mktemp("otp-disk")
+    return Path(tempfile.mkdtemp(dir=request.getfixturevalue("_otp_disk_root")))
+
+
+@pytest.fixture
+def otp_start(request: pytest.FixtureRequest) -> Iterator[Start]:
     """Starts trees like `otp.start`; stops all nodes after the test, in reverse order.
 
     Reports go to stderr, so pytest shows them if the test fails. A node that does not stop in time
-    is killed, which gives a warning.
+    is killed, which gives a warning. Durable children may use `tmp_path`, even if it is in RAM.
     """
     nodes: list[BreakableNode] = []
+    variables = {faults.VARIABLE: "1"}
+    # pytest may run without its plugin `tmpdir`, or without any folder that it can write to.
+    with contextlib.suppress(pytest.FixtureLookupError, OSError):
+        temporary = request.getfixturevalue("tmp_path_factory").getbasetemp()
+        if not is_on_disk(temporary):
+            variables[TEST_FOLDER_VARIABLE] = os.path.realpath(temporary)
 
     def start(tree: Supervisor, *, log: str = "text", **options: Any) -> BreakableNode:
-        environ = {**options.pop("environ", os.environ), faults.VARIABLE: "1"}
+        environ = {**options.pop("environ", os.environ), **variables}
         nodes.append(launch(BreakableNode, tree, log=log, environ=environ, **options))
         return nodes[-1]
 

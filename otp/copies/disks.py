@@ -10,6 +10,11 @@ from pathlib import Path
 from typing import Final
 
 RAM_FILE_SYSTEMS: Final = frozenset({"tmpfs", "ramfs", "devtmpfs", "hugetlbfs"})
+OVERLAY_FILE_SYSTEMS: Final = frozenset({"overlay", "fuse.fuse-overlayfs", "aufs"})
+"""Those of a container's own files, which are deleted with the container."""
+TEST_FOLDER_VARIABLE: Final = "OTP_TEST_FOLDER"
+"""The environment variable in which `otp_start` names pytest's temporary folder if that is in RAM.
+It is no general switch, so a node that inherits it by mistake still protects real data."""
 UNFINISHED_SUFFIX: Final = ".new"
 
 
@@ -18,7 +23,10 @@ def file_system_of(path: str, mounts: str | None = None) -> str:
 
     `mounts` replaces the content of /proc/self/mounts.
     """
-    text = Path("/proc/self/mounts").read_text() if mounts is None else mounts
+    try:
+        text = os.fsdecode(Path("/proc/self/mounts").read_bytes()) if mounts is None else mounts
+    except (FileNotFoundError, PermissionError):  # another system, or a sandbox
+        return ""
     inside = Path(os.path.realpath(path))
     depth, kind = 0, ""
     for line in text.splitlines():
@@ -29,6 +37,15 @@ def file_system_of(path: str, mounts: str | None = None) -> str:
         if inside.is_relative_to(point) and len(point.parts) >= depth:
             depth, kind = len(point.parts), name
     return kind
+
+
+def refused_file_system(path: str) -> str:
+    """Returns the file system type of `path` if it is in RAM and not a test's folder, else ""."""
+    of_tests = os.environ.get(TEST_FOLDER_VARIABLE)
+    if of_tests and Path(os.path.realpath(path)).is_relative_to(of_tests):
+        return ""
+    kind = file_system_of(path)
+    return kind if kind in RAM_FILE_SYSTEMS else ""
 
 
 def sync(path: Path) -> None:

@@ -29,7 +29,7 @@ from typing import Final, NoReturn, Protocol
 import msgspec
 
 from otp.copies.copy_requests import Changes, ClusterNodes
-from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of, sync
+from otp.copies.disks import refused_file_system, sync
 from otp.copies.log_user import PLAIN, Wording
 from otp.replication.messages import COPY_COUNTS, RECOVERY_EPOCHS, Record
 
@@ -242,7 +242,7 @@ class SqliteRecords(Records):
         self, path: str | os.PathLike[str], *, wording: Wording = PLAIN, allow_tmpfs: bool = False
     ) -> None:
         self.path, self._wording = os.path.abspath(path), wording
-        if not allow_tmpfs and (kind := file_system_of(self.path)) in RAM_FILE_SYSTEMS:
+        if not allow_tmpfs and (kind := refused_file_system(self.path)):
             self._fail(
                 f"the path is in RAM ({kind}), so a reboot would delete the epochs "
                 f"of all {wording.many}",

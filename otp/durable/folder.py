@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -21,7 +22,7 @@ from typing import NoReturn
 
 import msgspec
 
-from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of, sync
+from otp.copies.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system, sync
 from otp.copies.log_user import Wording
 from otp.core.errors import Stop
 from otp.core.tree import DurableConfig
@@ -116,9 +117,7 @@ def open_folder(config: DurableConfig, pause: Callable[[float], object]) -> Layo
     Returns None if it is new. Raises `Stop` and OSError.
     """
     folder = Path(config.dir)
-    if (kind := file_system_of(config.dir)) in RAM_FILE_SYSTEMS:
-        problem = f"it is in RAM ({kind}), so a reboot would delete all data"
-        refuse(config, problem, "choose a `dir` on a disk")
+    _check_file_system(config)
     created = [path for path in (folder, *folder.parents) if not path.exists()]
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for path in created:
@@ -140,6 +139,18 @@ def save_layout(config: DurableConfig, layout: Layout) -> None:
     sync(folder)
     new.rename(folder / LAYOUT_FILE)
     sync(folder)
+
+
+def _check_file_system(config: DurableConfig) -> None:
+    if kind := refused_file_system(config.dir):
+        remedy = "choose a `dir` on a disk"
+        if "PYTEST_CURRENT_TEST" in os.environ:
+            remedy += ", such as the fixture `otp_disk_path`"
+        refuse(config, f"it is in RAM ({kind}), so a reboot would delete all data", remedy)
+    if file_system_of(config.dir) in OVERLAY_FILE_SYSTEMS:
+        # No error and no Python warning: tests often run in containers, with warnings as errors.
+        problem = "it is on an overlay, so removing the container would delete all data"
+        print(f"folder {config.dir}: {problem}; mount a volume there", file=sys.stderr)
 
 
 def _repair(config: DurableConfig) -> str:
