@@ -97,10 +97,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         except ModuleNotFoundError as error:
             if is_linux or error.name not in sys.stdlib_module_names:
                 raise
-            return _needs_linux(command)  # such as fcntl on Windows
+            return needs_linux(command)  # such as fcntl on Windows
     arguments = parser.parse_args(words)
     if not is_linux and command not in WITHOUT_LINUX:
-        return _needs_linux(command)
+        return needs_linux(command)
     try:
         code = int(arguments.run(arguments))
         sys.stdout.flush()
@@ -119,7 +119,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     return code
 
 
-def _needs_linux(command: str) -> int:
+def needs_linux(command: str) -> int:
+    """Says that a command cannot run on this system, and returns the exit code."""
     problem = f"`ballot {command}` needs Linux, but this is {sys.platform}"
     return _fail(f"{problem}; use a Linux container or virtual machine", EXIT_FAILURE)
 

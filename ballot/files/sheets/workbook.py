@@ -140,7 +140,7 @@ def _text(cell: object) -> str:
 
 def _limit(memory: int) -> None:
     """Limits the memory of this process, which also never leaves a core dump."""
-    if sys.platform in ("darwin", "win32"):  # macOS refuses the limit, and Windows has none
+    if sys.platform not in ("linux", "android"):  # macOS refuses the limit, and Windows has none
         return
     import resource
 
@@ -152,7 +152,7 @@ def _limit(memory: int) -> None:
 
 def main() -> None:
     """Writes the tables, or what is wrong, to standard output."""
-    if sys.platform != "win32":
+    if hasattr(signal, "alarm"):  # Windows has neither call
         signal.alarm(SECONDS_MAX)  # also if nobody waits any more
         os.nice(PRIORITY)
     gc.freeze()  # or the garbage collector would search all modules at the exit
