@@ -13,14 +13,15 @@ import time
 import traceback
 import weakref
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 from otp.client.client import Channel, Client, envelope
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
 from otp.core.codec import decode_frame, ttl_ms
+from otp.core.errors import OtpError
 from otp.core.frames import CALL, ERROR, REPLY, Envelope
 from otp.core.requests import RegisterHost
 from otp.core.transport import ProtocolError
@@ -34,16 +35,64 @@ WAIT_SECONDS_MAX = 1.0
 """The longest wait for a lock in one piece. Python can miss a signal that comes just before it."""
 
 
+def print_error(error: BaseException) -> None:
+    """Prints a traceback. It never raises, even if the program has closed or replaced stderr."""
+    with suppress(BaseException):
+        traceback.print_exception(error)
+
+
+@contextmanager
+def printing_errors() -> Iterator[None]:
+    """Guards the program's code in a background thread, which not even `sys.exit` may end."""
+    try:
+        yield
+    except BaseException as error:
+        print_error(error)
+
+
+def error_line(error: BaseException) -> str:
+    """Returns the class and the text of an exception, even if its `__str__` raises."""
+    return traceback.format_exception_only(error)[0].strip()
+
+
+class ThreadCall(PendingCall):
+    """A call that a `CallThread` must finish."""
+
+    __slots__ = ("unfinished",)
+    unfinished: dict[ThreadCall, bool]
+    """The unfinished calls of its thread. `CallThread.accept` sets it."""
+
+    def check_off(self) -> bool:
+        """Marks the call as finished. Returns True only once, even if two threads try."""
+        return self.unfinished.pop(self, False)
+
+    def settle(self) -> None:
+        super().settle()
+        self.check_off()
+
+    def abandon(self, text: str, cause: BaseException) -> None:
+        """Fails the call in whatever state it is, since its thread cannot finish it."""
+        error = OtpError(text)
+        error.__cause__ = cause
+        self.failed(error)
+
+
 class CallThread:
     """Sends the calls that `next_call` returns, and settles them.
 
-    `wake` makes it ask for calls. Start `thread`. It ends when `is_done` is True.
+    `wake` makes it ask for calls. It ends when `is_done` is True. If an exception ends it, all
+    unfinished calls fail, and its owner needs a new thread for later calls.
     """
 
     def __init__(self, path: str, name: str) -> None:
         self._path = path
         self._channel: Channel | None = None
-        self._sent: dict[int, PendingCall] = {}
+        self._sent: dict[int, ThreadCall] = {}
+        self._unfinished: dict[ThreadCall, bool] = {}
+        """All calls without a result. The queues cannot tell: an exception may come while a call is
+        on its way from one to the next."""
+        self.failure: BaseException | None = None
+        """The exception that has ended the thread."""
         self._actions: deque[Callable[[], object]] = deque()
         self.poll = select.poll()
         self._wakeup = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
@@ -52,7 +101,25 @@ class CallThread:
         """Held while the wake-up descriptor is used, or closed."""
         self.thread = threading.Thread(target=self._run, name=name, daemon=True)
 
-    def next_call(self) -> PendingCall | None:
+    def start(self) -> None:
+        """Starts the thread. If the system refuses, cleans up and raises RuntimeError."""
+        try:
+            self.thread.start()
+        except RuntimeError:
+            if self.thread.ident is None:  # else it runs, and a signal handler has raised
+                self._clean_up()
+            raise
+
+    def accept(self, calls: Sequence[ThreadCall]) -> None:
+        """Takes responsibility for calls, before they are queued."""
+        for call in calls:
+            call.unfinished = self._unfinished
+            self._unfinished[call] = True
+        # The thread sets `failure` before it lists its calls, so at least one side sees the other.
+        if self.failure is not None:
+            self._abandon(calls, self.failure)
+
+    def next_call(self) -> ThreadCall | None:
         """Returns a call that can be sent now."""
         raise NotImplementedError
 
@@ -94,27 +161,48 @@ class CallThread:
 
     def _run(self) -> None:
         try:
-            while True:
-                while self._actions:
-                    self._actions.popleft()()
-                self.send()
-                self.round_done()
-                if self.is_done():
-                    return
-                # What a process has sent before its result, such as log records, comes first.
-                for fd, events in reversed(self.poll.poll(self.pause_ms())):
-                    if fd == self._wakeup:
-                        os.eventfd_read(fd)
-                    elif self._channel is None or fd != self._channel.frames.fileno():
-                        self.ready(fd, events)
-                    elif events != select.POLLOUT:
-                        self._receive()
-        finally:
+            self._serve()
             self._lost()
+        except BaseException as error:
+            self.failure = error
+            self._abandon(list(self._unfinished), error)
+            print_error(error)
+        finally:
+            self._clean_up()
+
+    def _serve(self) -> None:
+        while True:
+            while self._actions:
+                self._actions.popleft()()
+            self.send()
             self.round_done()
+            if self.is_done():
+                return
+            # What a process has sent before its result, such as log records, comes first.
+            for fd, events in reversed(self.poll.poll(self.pause_ms())):
+                if fd == self._wakeup:
+                    os.eventfd_read(fd)
+                elif self._channel is None or fd != self._channel.frames.fileno():
+                    self.ready(fd, events)
+                elif events != select.POLLOUT:
+                    self._receive()
+
+    def _abandon(self, calls: Sequence[ThreadCall], cause: BaseException) -> None:
+        text = (
+            f"the background thread {self.thread.name!r} failed ({error_line(cause)}); "
+            "the function may have run, so repeat the call only if that is safe"
+        )
+        for call in calls:
+            if call.check_off():
+                with printing_errors():
+                    call.abandon(text, cause)
+
+    def _clean_up(self) -> None:
+        with printing_errors(), ExitStack() as last_steps:
+            last_steps.callback(self.ended)
+            last_steps.callback(self.round_done)
             with self._open:
                 self._close()
-            self.ended()
 
     def _close(self) -> None:
         if self._channel is not None:
@@ -166,13 +254,14 @@ class CallThread:
             if answer.kind in (REPLY, ERROR):
                 self.give(answer, self._sent.pop(answer.ref, None))
 
-    def give(self, answer: Envelope, call: PendingCall | None) -> None:
+    def give(self, answer: Envelope, call: ThreadCall | None) -> None:
         """Gives an answer to its call. An odd one must not end the thread that all calls need."""
+        if call is None:
+            return
         try:
-            if call is not None:
-                call.answered(answer)
-        except Exception as error:  # each kind of call has code of its own
-            traceback.print_exception(error)
+            call.answered(answer)
+        except Exception as error:  # such as too many open files to read the result
+            self._abandon([call], error)
 
     def _lost(self) -> None:
         """The mailroom has exited. The calls in flight may still be processed."""
@@ -202,7 +291,7 @@ class _TaskThread(CallThread):
 
     def __init__(self, path: str) -> None:
         super().__init__(path, "otp tasks")
-        self.requests: deque[PendingCall] = deque()
+        self.requests: deque[ThreadCall] = deque()
         self.waiting: list[threading.Lock] = []
         self._closed = False
 
@@ -211,7 +300,7 @@ class _TaskThread(CallThread):
         self._closed = True
         self.wake()
 
-    def next_call(self) -> PendingCall | None:
+    def next_call(self) -> ThreadCall | None:
         return self.requests.popleft() if self.requests and not self._closed else None
 
     def is_done(self) -> bool:
@@ -221,8 +310,9 @@ class _TaskThread(CallThread):
         while self._closed and self.requests:
             call = self.requests.popleft()
             call.failed(disconnected(call.request, call.to))
-        while self.waiting:
-            self.waiting.pop().release()
+        with suppress(IndexError):  # a waiter whose time is up removes itself
+            while self.waiting:
+                self.waiting.pop().release()
 
 
 class TaskClient:
@@ -246,15 +336,16 @@ class TaskClient:
             return self._owner
 
     def start_call(self, to: str, request: Any, timeout: float) -> PendingCall:
-        call = PendingCall(0, to, request, timeout)
+        call = ThreadCall(0, to, request, timeout)
         with self._lock:
             if self._closed:
                 raise disconnected(request, to)
-            if self._thread is None:
+            if self._thread is None or self._thread.failure is not None:
                 thread = _TaskThread(socket_in(self._run_dir, "mailroom.sock"))
-                thread.thread.start()
+                thread.start()
                 weakref.finalize(self, thread.close).atexit = False
                 self._thread = thread
+            self._thread.accept([call])
             self._thread.requests.append(call)
             self._thread.wake()
         return call

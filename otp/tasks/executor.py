@@ -120,6 +120,8 @@ class Executor(futures.Executor):
                 self._max_workers = len(found.which_children(pool))
         self._lock = threading.Lock()
         self._thread: PoolThread | None = None
+        self._all_threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+        """Includes replaced threads, which may still be failing calls or stopping their nodes."""
         self._is_shut_down = False
         forked.add(self)
 
@@ -215,11 +217,12 @@ class Executor(futures.Executor):
         with self._lock:
             self._is_shut_down = True
             thread = self._thread
-        if thread is None:
-            return
-        thread.finish(cancel=cancel_futures)
-        if wait and threading.current_thread() is not thread.thread:
-            thread.thread.join()
+            all_threads = list(self._all_threads)
+        if thread is not None:
+            thread.finish(cancel=cancel_futures)
+        if wait and threading.current_thread() not in all_threads:
+            for one in all_threads:
+                one.join()
 
     def kill(self, future: futures.Future[Any]) -> None:
         """Kills the process that runs this call, which then fails with `TaskFailed`.
@@ -253,6 +256,7 @@ class Executor(futures.Executor):
     def after_fork(self) -> None:
         """Gives a forked child an executor with no calls. The parent's calls fail in the child."""
         thread, self._thread, self._lock = self._thread, None, threading.Lock()
+        self._all_threads.clear()
         if thread is not None:
             thread.after_fork()
 
@@ -275,7 +279,7 @@ class Executor(futures.Executor):
             return new_results(self._started().run_dir)
 
     def _started(self) -> PoolThread:
-        if self._thread is not None and self._thread.is_lost:
+        if self._thread is not None and (self._thread.is_lost or self._thread.failure is not None):
             self._thread.finish()
             self._thread = None
         if self._thread is None:
@@ -295,8 +299,13 @@ class Executor(futures.Executor):
             program = {"argv": tuple(sys.argv), "log_levels": levels}
             spec = msgspec.structs.replace(self._spec, args={**self._spec.args, **program})
             own = start(Supervisor("executor", [spec]), preload=("logging",) if levels else ())
-            thread = OwnPoolThread(own, self._pool, self._max_workers)
-        thread.thread.start()
+            try:
+                thread = OwnPoolThread(own, self._pool, self._max_workers)
+            except BaseException:
+                own.stop()
+                raise
+        thread.start()
+        self._all_threads.add(thread.thread)
         _threads.add(thread)
         weakref.finalize(self, thread.finish).atexit = False
         return thread

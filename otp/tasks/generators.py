@@ -25,21 +25,27 @@ def results(path: str, submit: Callable[..., Future[None]], call: partial[Any]) 
         bind(listener, path)
         try:
             listener.listen()
-            future = submit(_Sender(path, call))
-            future.add_done_callback(
-                lambda _: _knock(path)
-            )  # it may have failed before it connects
+            # The call may fail before it connects, even for lack of descriptors. So the socket that
+            # then ends the wait is opened first.
+            knocker = socket.socket(socket.AF_UNIX)
+            try:
+                future = submit(_Sender(path, call))
+            except BaseException:
+                knocker.close()
+                raise
+            future.add_done_callback(lambda _: _knock(knocker, path))
             connection, _ = listener.accept()
         finally:
-            remove_file(path)
+            with suppress(OSError):  # no descriptor is free; the node removes it at its exit
+                remove_file(path)
     with connection, connection.makefile("rb") as stream, suppress(EOFError):
         while True:
             yield pickling.loads(pickle.load(stream))
     future.result()  # raises what has ended the generator
 
 
-def _knock(path: str) -> None:
-    with socket.socket(socket.AF_UNIX) as sock, suppress(OSError):  # somebody has connected
+def _knock(sock: socket.socket, path: str) -> None:
+    with sock, suppress(OSError):  # somebody has connected
         sock.connect(path)
 
 

@@ -24,6 +24,7 @@ from otp.client.client import ClientLane, envelope
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
 from otp.client.start import StartedNode
+from otp.client.tasks import printing_errors
 from otp.core.codec import decode_frame, ttl_ms
 from otp.core.errors import OtpError, TaskFailed
 from otp.core.frames import CALL
@@ -33,7 +34,7 @@ from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
 from otp.core.requests import KillProcess, Subscribe
 from otp.core.system.safe_paths import bind
 from otp.core.transport import ProtocolError
-from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread, printing_errors
+from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread
 from otp.tasks.runner import Claims, UseClaims
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import disconnected
@@ -106,10 +107,14 @@ class OwnPoolThread(PoolThread):
         """Gets the next call."""
         self._refilled: dict[_Link, None] = {}
         self._repair_at = 0.0
-        self._records = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-        """Gets the log records and warnings of the processes."""
-        self._records_path = new_results(self.run_dir)
-        bind(self._records, self._records_path)
+        with ExitStack() as undo:
+            undo.callback(self._close)
+            self._records = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+            """Gets the log records and warnings of the processes."""
+            undo.callback(self._records.close)
+            self._records_path = new_results(self.run_dir)
+            bind(self._records, self._records_path)
+            undo.pop_all()
         self.poll.register(self._records, select.POLLIN)
         self._lost_links: dict[str, _Link] = {}
         """Closed ones whose call waits for the reason of the exit, by the path of the process."""
@@ -117,8 +122,7 @@ class OwnPoolThread(PoolThread):
         """When the last process at a path exited (monotonic), if that was during its start."""
 
     def after_fork(self) -> None:
-        for call in self._disconnect():
-            call.forget()
+        self._disconnect()
         self._records.close()
         super().after_fork()
 
@@ -341,11 +345,13 @@ class OwnPoolThread(PoolThread):
                 self.start_failed(began, f"a pool process exited during startup: {reason}")
 
     def ended(self) -> None:
-        self._disconnect()
-        super().ended()
-        self._own.stop()
-        self._read_records()
-        self._records.close()
+        with self._records:
+            try:
+                self._disconnect()
+                super().ended()
+            finally:
+                self._own.stop()
+            self._read_records()
 
     def _read_records(self) -> None:
         records = select.poll()

@@ -5,15 +5,13 @@ from __future__ import annotations
 import pickle
 import threading
 import time
-import traceback
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Sequence
 from concurrent import futures
-from contextlib import contextmanager
 from typing import Any, ClassVar
 
 from otp.client.run_dir import socket_in
-from otp.client.tasks import WAIT_SECONDS_MAX, CallThread
+from otp.client.tasks import WAIT_SECONDS_MAX, CallThread, ThreadCall, print_error, printing_errors
 from otp.core import pickling
 from otp.core.errors import TaskFailed
 from otp.core.messages import Reason
@@ -29,7 +27,6 @@ from otp.worker.call import (
     task_name,
     unpack_result,
 )
-from otp.worker.mailbox import PendingCall
 
 SENT_MAX = 2
 """Calls for each worker that are sent: one runs, and one waits. All others can be cancelled."""
@@ -38,16 +35,7 @@ ITEMS_SENT_MAX = 8
 processes wait for each other less often."""
 
 
-@contextmanager
-def printing_errors() -> Iterator[None]:
-    """For code of the program. Not even `sys.exit` may end the thread that all calls need."""
-    try:
-        yield
-    except BaseException as error:
-        traceback.print_exception(error)
-
-
-class PoolCall(PendingCall):
+class PoolCall(ThreadCall):
     """A call that waits or runs.
 
     `packed` is its function. `since` (monotonic) is when the program has asked for it. `data` are
@@ -93,8 +81,12 @@ class PoolCall(PendingCall):
         self.request = self._packed.request(self.data, is_known=self._is_known)
 
     def finish(self, value: Any, error: BaseException | None) -> None:
-        """Gives the result to the program."""
+        """Gives the result to the program, and checks off the call."""
         raise NotImplementedError
+
+    def abandon(self, text: str, cause: BaseException) -> None:
+        if self.begin():
+            self.finish(None, _broken_pool(text, cause))
 
     def cancel(self) -> bool:
         """Cancels a call that waits. Returns False if it was sent before."""
@@ -152,6 +144,7 @@ class FutureCall(PoolCall):
             return False
 
     def finish(self, value: Any, error: BaseException | None) -> None:
+        self.check_off()
         try:
             if error is None:
                 self.future.set_result(value)
@@ -160,13 +153,14 @@ class FutureCall(PoolCall):
         except futures.InvalidStateError:  # the program has settled it itself
             pass
         except BaseException as problem:  # of a callback; `printing_errors` would slow each call
-            traceback.print_exception(problem)
+            print_error(problem)
 
     def cancel(self) -> bool:
         with printing_errors():  # it runs the callbacks
             self.future.cancel()
         if not self.future.cancelled():
             return False
+        self.check_off()
         self.future.set_running_or_notify_cancel()  # or `as_completed` would wait for ever
         return True
 
@@ -211,7 +205,9 @@ class Item(PoolCall):
         self._put([value if error is None else Failure(error)])
 
     def _put(self, results: list[Any]) -> None:
-        self._results, self._arguments = results, ()
+        self.check_off()
+        self._results = results
+        self._arguments = ()
         self.data = self.request = None  # nobody needs the item any more
         self._is_done.release()
 
@@ -305,9 +301,23 @@ def _unpack(result: bytes | Pickled) -> tuple[Any, Exception | None]:
 
 
 def _crash(name: str, reason: Reason) -> Exception:
-    from otp.tasks import crashes  # only now, since it imports multiprocessing
-
+    try:
+        from otp.tasks import crashes  # only now, since it imports multiprocessing
+    except (OSError, RuntimeError):  # no descriptor is free, or the program is exiting
+        return TaskFailed(task=name, reason=reason)
     return crashes.TaskFailed(task=name, reason=reason)
+
+
+def _broken_pool(text: str, cause: BaseException | None) -> Exception:
+    error: Exception
+    try:
+        from concurrent.futures.process import BrokenProcessPool  # it imports multiprocessing
+
+        error = BrokenProcessPool(text)
+    except (OSError, RuntimeError):  # as in `_crash`
+        error = futures.BrokenExecutor(text)
+    error.__cause__ = cause
+    return error
 
 
 class PoolThread(CallThread):
@@ -326,8 +336,9 @@ class PoolThread(CallThread):
 
     # ------------------------------------------------------------ for the program
 
-    def add(self, calls: Iterable[PoolCall]) -> None:
+    def add(self, calls: Sequence[PoolCall]) -> None:
         """Adds calls at the end of the queue."""
+        self.accept(calls)
         self._waiting.extend(calls)
         if self.sent < self.workers * SENT_MAX:  # else the next result wakes the thread
             self.wake()
@@ -340,7 +351,7 @@ class PoolThread(CallThread):
         self.wake()
 
     def after_fork(self) -> None:
-        for call in [*self._sent.values(), *self._take_all()]:
+        for call in list(self._unfinished):
             assert isinstance(call, PoolCall)
             call.forget()
         super().after_fork()
@@ -354,8 +365,15 @@ class PoolThread(CallThread):
     def fail_all(self, error: Exception) -> None:
         """Fails the calls that wait."""
         for call in self._take_all():
-            if call.begin():
+            if self._begin(call):
                 call.finish(None, error)
+
+    def _begin(self, call: PoolCall) -> bool:
+        """Returns False, and drops the call, if it was cancelled or abandoned."""
+        if call in self._unfinished and call.begin():
+            return True
+        call.check_off()
+        return False
 
     def _take_all(self) -> list[PoolCall]:
         """Removes the calls that wait now."""
@@ -382,15 +400,11 @@ class PoolThread(CallThread):
 
     def start_failed(self, began: float, text: str, cause: Exception | None = None) -> None:
         """Fails the calls that wait since before a process began (monotonic) that cannot serve."""
-        from concurrent.futures.process import BrokenProcessPool  # it imports multiprocessing
-
         waiting = self._take_all()
         self.again(*(call for call in waiting if call.since > began))
         for call in waiting:
-            if call.since <= began and call.begin():
-                error = BrokenProcessPool(text)
-                error.__cause__ = cause
-                call.finish(None, error)
+            if call.since <= began and self._begin(call):
+                call.finish(None, _broken_pool(text, cause))
 
     # ------------------------------------------------------------ for CallThread
 
@@ -399,7 +413,7 @@ class PoolThread(CallThread):
             if not self.can_send(self._waiting[0]):
                 return None
             call = self._waiting.popleft()
-            if not call.begin():
+            if not self._begin(call):
                 continue
             call.thread, call.to = self, self.pool
             try:
