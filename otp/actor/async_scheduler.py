@@ -53,8 +53,20 @@ class AsyncScheduler(Scheduler):
         if job.task is None:
             self.unbegun += 1
             job.task = self._loop.create_task(self._run(job))
+            job.task.add_done_callback(self._ended_unbegun)
         elif job.wakeup is not None and not job.wakeup.done():
             job.wakeup.set_result(None)
+
+    def _ended_unbegun(self, task: asyncio.Task[None]) -> None:
+        """Starts a job again whose task the actor's own code has cancelled before its first step.
+
+        Such a task never enters `_run`, so the job would keep its place for ever.
+        """
+        job = next((job for job in self._running if job.task is task), None)
+        if job is not None and task.cancelled() and not self._is_closed:
+            self.unbegun -= 1
+            job.task = None
+            self._start(job)
 
     def _interrupt(self, job: ActorJob) -> None:
         if job.has_begun and job.task is not None:  # else its first step finds the mark
@@ -72,6 +84,8 @@ class AsyncScheduler(Scheduler):
 
     async def _run(self, job: ActorJob) -> None:
         self.unbegun -= 1
+        if job.task is not None:  # None with an eager task factory
+            job.task.remove_done_callback(self._ended_unbegun)  # saves a round of the event loop
         _job.set(job)
         try:
             if self._has_crashed or not self._begin(job):

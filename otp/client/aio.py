@@ -275,11 +275,25 @@ async def _expecting(
 
 async def _in_thread(work: Callable[[], T]) -> T:
     """Runs a blocking function in a thread. A cancellation waits until the thread is done."""
-    task = asyncio.ensure_future(asyncio.to_thread(work))
+    is_wanted = True
+
+    def run() -> T:
+        # If no thread can start, asyncio raises, but leaves the work queued for a later thread.
+        if not is_wanted:
+            raise RuntimeError("the request has already failed")
+        try:
+            return work()
+        except StopIteration as error:  # Python 3.11 cannot put it into a future, which never ends
+            raise RuntimeError("the request raised StopIteration") from error
+
+    task = asyncio.ensure_future(asyncio.to_thread(run))
     try:
         return await asyncio.shield(task)
     except asyncio.CancelledError:
         await asyncio.wait([task])
         if not task.cancelled():
             task.exception()  # avoids a warning about an unread error
+        raise
+    except RuntimeError:
+        is_wanted = False
         raise

@@ -22,11 +22,11 @@ class AsyncTask(AnyTask[T]):
     @property
     def done(self) -> bool:
         """True if the task has returned or failed, or if the node was stopped."""
-        return self._settled or self._reply.cancelled()
+        return self._settled or self._reply.done()
 
     def _outcome(self) -> T:
         if not self._settled:
-            self._reply.result()  # raises CancelledError
+            self._reply.result()  # raises what has ended the asyncio task, such as CancelledError
         return super()._outcome()
 
     def _send_request(self) -> None:

@@ -18,6 +18,7 @@ from otp.client.client import (
     forked,
     try_to_connect,
 )
+from otp.client.tasks import error_line
 from otp.core import codec
 from otp.core.codec import decode_frame, encode
 from otp.core.errors import CallTimeout, Disconnected, NotRunning, OtpError, Overloaded
@@ -60,6 +61,7 @@ class _Connection:
         self.writable, self.closed = asyncio.Event(), asyncio.Event()
         self.writable.set()
         self._closing = False
+        self.failure: BaseException | None = None
         self._loop.add_reader(sock, self._read)
 
     def flush(self) -> None:
@@ -71,6 +73,9 @@ class _Connection:
         except EOFError:
             self.abort()
             return
+        except BaseException as error:
+            self._fail(error)
+            raise
         if not done:
             self._loop.add_writer(self.frames.sock, self.flush)
             if self.frames.waiting > UNWRITTEN_BYTES_MAX:
@@ -91,6 +96,14 @@ class _Connection:
                     self._client._receive(answer)
         except (EOFError, ProtocolError):
             self.abort()
+        except BaseException as error:
+            self._fail(error)
+            raise
+
+    def _fail(self, error: BaseException) -> None:
+        """Gives up the connection after an unexpected exception, which may have lost messages."""
+        self.failure = error
+        self.abort()
 
     def close(self) -> None:
         """Closes the connection when everything is written."""
@@ -106,7 +119,10 @@ class _Connection:
         self._loop.remove_writer(self.frames.sock)
         self.frames.close()
         if not self.ready.done():
-            self.ready.set_exception(EOFError("it closed the connection during the handshake"))
+            problem = "it closed the connection during the handshake"
+            if self.failure is not None:
+                problem = error_line(self.failure)
+            self.ready.set_exception(EOFError(problem))
             self.ready.exception()  # no warning if the waiting task was cancelled
         self.writable.set()  # wakes up tasks that wait to write
         self.closed.set()
@@ -375,8 +391,14 @@ class AsyncClient:
             return
         self._connection = None
         for future, request, to in self._waiting.values():
-            if not future.done():
-                future.set_exception(disconnected(request, to))
+            if future.done():
+                continue
+            error: OtpError = disconnected(request, to)
+            if connection.failure is not None:
+                # After Disconnected a task asks again, and could meet the same fault for ever.
+                error = OtpError(f"{error} ({error_line(connection.failure)})")
+                error.__cause__ = connection.failure
+            future.set_exception(error)
 
 
 class _LaneConnection(AsyncClient):

@@ -18,6 +18,7 @@ import threading
 
 from otp.client.client import Channel
 from otp.client.control_connection import decode_report
+from otp.client.tasks import printing_errors
 from otp.core.codec import decode_envelope
 from otp.core.frames import INFO
 from otp.core.messages import AUTO_SHUTDOWN
@@ -61,7 +62,11 @@ class LogThread:
         self._logger = logging.getLogger(LOGGER)
         self.stopping = False
         self._thread = threading.Thread(target=self._run, name=f"otp-log-{node}", daemon=True)
-        self._thread.start()
+        try:
+            self._thread.start()
+        except RuntimeError:  # the system allows no more threads
+            self._channel.close()
+            raise
 
     def join(self) -> None:
         """Waits for the last reports of a node that has exited."""
@@ -77,11 +82,13 @@ class LogThread:
             while (frame := self._channel.receive(None)) is not None:
                 envelope = decode_envelope(frame)
                 if envelope.kind == INFO:
-                    self._log(decode_report(envelope.body))
+                    with printing_errors():  # it runs the filters and handlers of the program
+                        self._log(decode_report(envelope.body))
         except EOFError:
             if not self.stopping:
                 text = "node %s: no more reports: it has exited, or a log handler is too slow"
-                self._logger.warning(text, self._node)
+                with printing_errors():
+                    self._logger.warning(text, self._node)
         finally:
             self._channel.close()
 

@@ -22,6 +22,7 @@ import socketserver
 import sys
 import threading
 import time
+import traceback
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from http.server import BaseHTTPRequestHandler
@@ -371,8 +372,17 @@ class Exporter:
     def run(self) -> None:
         """Serves until the node closes the connection. The node removes the text file."""
         if self._server is not None:
-            threading.Thread(target=self._server.serve_forever, daemon=True).start()
+            threading.Thread(target=self._serve, args=[self._server], daemon=True).start()
         self._reactor.run()
+
+    def _serve(self, server: MetricsServer) -> None:
+        try:
+            server.serve_forever()
+        except BaseException:
+            traceback.print_exc()
+        finally:
+            # Scrapes would wait at the open port for ever. End the process: the node replaces it.
+            self._control.sock.shutdown(socket.SHUT_RD)
 
     def _send(self, number: int, request: Any) -> None:
         frame = Envelope(CALL, "node", "", number, body=encode(request))

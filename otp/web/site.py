@@ -26,6 +26,7 @@ from otp.cli.lifecycle import Lifecycle
 from otp.cli.top.layout import NodeSnapshot
 from otp.cli.top.usage import Sampler, last_error, last_lines, sample, snapshot
 from otp.client.control_connection import ControlConnection
+from otp.client.tasks import error_line, print_error
 from otp.core.errors import OtpError
 from otp.core.tree import DashboardConfig
 from otp.web import pages
@@ -110,7 +111,11 @@ class Monitor:
         """Restarts, stops or starts a process. Returns when done, or after a second."""
         thread = threading.Thread(target=self._change, args=(name, path), daemon=True)
         self._note(path, f"{name}: not finished yet")
-        thread.start()
+        try:
+            thread.start()
+        except RuntimeError as error:  # the system allows no more threads
+            self._note(path, f"{name}: not started ({error}); try again")
+            return
         thread.join(CHANGE_SECONDS_SHOWN)
 
     def _change(self, name: ChangeName, path: str) -> None:
@@ -121,6 +126,9 @@ class Monitor:
             result = "done"
         except (OtpError, OSError, EOFError) as error:
             result = str(error) or "the node has exited"
+        except BaseException as error:  # or the page would say "not finished yet" for ever
+            print_error(error)
+            result = f"failed ({error_line(error)})"
         self._note(path, f"{name} at {time.strftime('%H:%M:%S')}: {result}")
         self._sampled_at -= FRESH_SECONDS  # the next page shows the change
 
