@@ -285,6 +285,8 @@ def _apply_spec(spawn: Spawn, parent: int) -> None:
 
 own_environ: dict[str, str] = {}
 """The variables by which a new interpreter finds this package. The zygote sets them."""
+common_modules: list[str] = []
+"""The modules that a new interpreter imports before the worker's own. The zygote sets them."""
 
 
 class ConfinedJob(msgspec.Struct):
@@ -314,6 +316,9 @@ def execute_python(spawn: Spawn, fds: list[int], parent: int) -> NoReturn:
         env = {} if child.env_file else variables.without_login(child)
         if child.env_file and variables.come_too_late(child):
             modules = [name for name in modules if name.startswith("otp.")]
+    else:
+        # A fork would have them, and the worker may need what they register at their import.
+        modules = [name for name in common_modules if name in sys.modules] + modules
     job = create_memory_file("otp-worker")
     with os.fdopen(job, "wb", closefd=False) as file:
         confined = ConfinedJob(spawn, parent, sys.path, modules, merges_memory(), env)

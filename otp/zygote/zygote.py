@@ -66,7 +66,7 @@ from otp.core.system.linux import (
 )
 from otp.core.transport import CONTROL_FRAME_BYTES_MAX, FrameSocket, ProtocolError, receive_fds
 from otp.zygote import isolation, libraries, variables
-from otp.zygote.child import STDERR, own_environ, preload, run_forked
+from otp.zygote.child import STDERR, common_modules, own_environ, preload, run_forked
 from otp.zygote.isolation import OuterPids
 from otp.zygote.warm_up import ZYGOTE_RUNS, warm_up
 
@@ -184,6 +184,7 @@ class Zygote:
                     self._open_files, self._oom_score = open_files, oom_score
                     if merge:
                         merge_memory()
+                    common_modules[:] = modules
                     self._preload(modules, path)
                 case Spawn() as spawn:
                     self._spawn(spawn, frame)
