@@ -218,6 +218,8 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
     above = [key(name) for j in columns for name in split_answer(headings[j], separator) if name]
     if body.head == 0 and told.heading is None and mostly(name in uses for name in above):
         return _names_below(Body(table, -1, 0), is_tally=is_tally)  # the first line is a ballot
+    if told.heading is None and _has_ballot_as_headings(body, separator):
+        return None
     if is_list and told.numbers is None:
         _ask_order(body, answers)
     count = body.number_of_ballots(columns)
@@ -239,6 +241,24 @@ def _names_below(body: Body, *, is_tally: bool) -> Reading | None:
         / 4
         + (len(columns) == 1 and _is_about_voter(headings[columns[0]])),
     )
+
+
+def _has_ballot_as_headings(body: Body, separator: str) -> bool:
+    """Returns whether the real headings stand higher, and lack only the one above the voters."""
+    higher = body.table.rows[: max(0, body.head)]
+    if not any(not row[0] and all(row[1:]) for row in higher) or _names_voters(body):
+        return False
+
+    def names(row: Sequence[str]) -> set[str]:
+        return {key(name) for cell in row[1:] for name in split_answer(cell, separator) if name}
+
+    supposed = names(body.headings)
+    return any(supposed & names(row) for row in body.rows)
+
+
+def _names_voters(body: Body) -> bool:
+    """Returns whether the first heading is one such as Name, rather than Dora or Voter 1."""
+    return meaning_of(body.headings[0]) == "voter" and not numbered(body.headings[0])[0]
 
 
 def _choices(body: Body, texts: dict[int, list[str]]) -> list[int]:
@@ -268,16 +288,21 @@ def _choices(body: Body, texts: dict[int, list[str]]) -> list[int]:
                 f"columns={span}",
             )
             has_points = table.kind == "r" and all(numbered(one)[0] for one in labels)
-            body.ask(
-                "The headings do not mention ranks. What do the columns mean?",
+            answers = (
                 answer("a column for each rank, with the first choice first", "shape=ranking"),
                 *(
                     answer(f"each is a separate question; count {one!r}", f"question={one}")
                     for one in labels
                 ),
                 *([last] if has_points else []),
-                is_sure=True,
             )
+            text = "The headings do not mention ranks. What do the columns mean?"
+            # Words such as Support and Oppose are repeated within a line, and choices are not.
+            lines = ([key(row[j]) for j in groups[0]] for row in body.rows)
+            chosen = ([name for name in line if name and name not in NOBODY] for line in lines)
+            has_repeats = mostly(len({*line}) < len(line) for line in chosen)
+            is_implied = table.told.implies("ranking") and not has_repeats
+            body.doubts.append(Doubt(text, answers, is_sure=True, is_implied=is_implied))
         else:
             groups = parts
     if len(groups) > 1:

@@ -43,6 +43,17 @@ class ReadOptions(msgspec.Struct, frozen=True):
     last: bool = False
     as_written: bool = False
 
+    def implies(self, shape: Shape) -> bool:
+        """Returns whether the told meaning of the cells confirms the likeliest shape.
+
+        Scripts that were written before `shape=` existed rely on this.
+        """
+        if self.shape or self.turned:
+            return False
+        if shape == "grid":
+            return self.numbers is not None
+        return shape in ("ranking", "cell") and self.numbers in ("ranks", "marks")
+
 
 _LISTS = ("candidate", "ignore", "withdrawn")
 _TEXTS = ("count", "question", "sheet", "separator", "split", "words")
@@ -119,11 +130,24 @@ class Doubt(NamedTuple):
     """A question about a table, with its answers. The first one is the likeliest.
 
     `is_sure`: it is asked in any case, not only if others would win.
+    `is_implied`: a value of `--read` implies the first answer, so a note replaces the question.
     """
 
     question: str
     answers: tuple[Answer, ...]
     is_sure: bool = False
+    is_implied: bool = False
+
+    @property
+    def must_be_asked(self) -> bool:
+        """Whether nothing is counted without an answer."""
+        return self.is_sure and not self.is_implied
+
+    def note(self) -> str:
+        """Returns the note that names the implied answer and the others."""
+        first, *others = self.answers
+        listed = "; ".join(f"{one.text} ({one.options()})" for one in others)
+        return f"The table was read as having {first.text}. Other possible layouts: {listed}."
 
 
 class UnreadableTable(ValueError):

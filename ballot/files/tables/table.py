@@ -76,6 +76,7 @@ ALIKE = 0.85
 NAMES_COMPARED_MAX = 300
 """Comparing more names takes too long, and they are not typed by hand."""
 
+_NUMBERED_VOTER = re.compile(r"(?:voter|ballot|judge|juror|respondent)\W*\d+")
 _WRITE_IN = re.compile(r"\W*(?:(?:un\w+ )?write[ _-]?ins?|uwi)\W*\d*")
 
 
@@ -129,15 +130,19 @@ class _TableFile:
         try:
             data = self._ballots(reading, told).dataset(self._notes)
         except FileError:
-            self._ask(reading, told, None)
+            self._ask(reading.doubts, told, None)
             raise
+        implied: list[str] = []
         if reading.doubts:
-            self._ask(reading, told, _winners(data))
+            winners = _winners(data)
+            self._ask(_open_doubts(reading), told, winners)
+            implied += self._about_implied(reading, told, winners)
         if not reading.names:
             data = _check_spelling(self._file, data, told)
         _check_write_ins(data, told)
         notes = [
             *data.notes,
+            *implied,
             *notes_about_voters(reading, told),
             *_about_opinions(data, reading, told),
         ]
@@ -181,12 +186,29 @@ class _TableFile:
         other._method = method or self._method
         return other
 
-    def _ask(self, reading: Reading, told: ReadOptions, winners: tuple[str, ...] | None) -> None:
-        """Raises AmbiguousTable with the first doubt that leads to other winners.
+    def _about_implied(
+        self, reading: Reading, told: ReadOptions, winners: tuple[str, ...]
+    ) -> Iterator[str]:
+        """Yields a note for each question that would be asked if its answer were not implied."""
+        for doubt in reading.doubts:
+            if doubt.is_implied and (doubt.is_sure or self._decisive([doubt], told, winners)):
+                yield doubt.note()
+
+    def _ask(
+        self, doubts: Sequence[Doubt], told: ReadOptions, winners: tuple[str, ...] | None
+    ) -> None:
+        """Raises AmbiguousTable if a doubt leads to other winners."""
+        if doubt := self._decisive(doubts, told, winners):
+            raise AmbiguousTable(self._file, doubt)
+
+    def _decisive(
+        self, doubts: Sequence[Doubt], told: ReadOptions, winners: tuple[str, ...] | None
+    ) -> Doubt | None:
+        """Returns the first doubt that leads to other winners, or None.
 
         `winners`: None if the likeliest reading has errors. Then one without any is asked for.
         """
-        left = deque((doubt, one) for doubt in reading.doubts for one in doubt.answers[1:])
+        left = deque((doubt, one) for doubt in doubts for one in doubt.answers[1:])
         seen: set[frozenset[str]] = set()
         while left and len(seen) < READINGS_MAX:
             doubt, (_, read, method) = left.popleft()
@@ -197,7 +219,7 @@ class _TableFile:
             more, found = list[Answer](), winners
             try:
                 reading = reader._reading(other)
-                more = [one for further in reading.doubts for one in further.answers[1:]]
+                more = [one for further in _open_doubts(reading) for one in further.answers[1:]]
                 ballots = reader._ballots(reading, other)
                 found = _winners(ballots.dataset((), is_trial=winners is not None))
             except AmbiguousTable as question:
@@ -205,8 +227,9 @@ class _TableFile:
             except FileError:
                 pass  # the table cannot have this meaning
             if found != winners:
-                raise AmbiguousTable(self._file, doubt)
+                return doubt
             left += ((doubt, Answer("", (*read, *one.read), method)) for one in more)
+        return None
 
     def _reading(self, told: ReadOptions) -> Reading:
         """Returns the likeliest reading. Raises FileError, also for what is asked in any case."""
@@ -219,12 +242,16 @@ class _TableFile:
         if told.question and not reading.question and not _chose_question(reading, told):
             raise FileError(self._file, None, f"no heading contains {told.question!r}; {known}")
         for doubt in reading.doubts:
-            if doubt.is_sure:
+            if doubt.must_be_asked:
                 raise AmbiguousTable(self._file, doubt)
         return with_voters(reading, told)
 
     def _ballots(self, reading: Reading, told: ReadOptions) -> TableBallots:
         return TableBallots(self._file, reading, self._method, self._seats, told)
+
+
+def _open_doubts(reading: Reading) -> list[Doubt]:
+    return [doubt for doubt in reading.doubts if not doubt.is_implied]
 
 
 def _chose_question(reading: Reading, told: ReadOptions) -> bool:
@@ -242,7 +269,7 @@ def _unused(reading: Reading, told: ReadOptions, method: str) -> Iterator[str]:
     cells = {key(row[j]) for _, row in rows for j in reading.columns}
     has_numbers = reading.shape in ("grid", "long") or reading.separator
     for value, is_used in (
-        (told.numbers, has_numbers),
+        (told.numbers, has_numbers or any(doubt.is_implied for doubt in reading.doubts)),
         (told.last and "last", reading.person is not None),
         (told.split is not None and f"split={told.split}", reading.shape == "cell"),
         (
@@ -383,7 +410,8 @@ def _read(table: SourceTable) -> Reading | None:
     try:
         reading = _of_shape(table)
         reading = with_contest(table, reading) if reading and reading.shape == "long" else reading
-        doubt = next((one for one in reading.doubts if one.is_sure), None) if reading else None
+        doubts = reading.doubts if reading else ()
+        doubt = next((one for one in doubts if one.must_be_asked), None)
     except UnreadableTable as error:
         if (doubt := error.doubt) is None:
             raise
@@ -403,12 +431,21 @@ def _read(table: SourceTable) -> Reading | None:
             "The layout of the table is not clear from its cells. How is it laid out?",
             (*first, *others),
             is_sure,
+            is_implied=reading is not None and _is_implied(reading, others, told),
         )
     if not doubt:
         return reading
     if not reading:
         raise UnreadableTable(doubt)
     return msgspec.structs.replace(reading, doubts=(doubt, *reading.doubts))
+
+
+def _is_implied(reading: Reading, others: Sequence[Answer], told: ReadOptions) -> bool:
+    """Returns whether `--read` confirms the shape of a reading, and no cells speak against it."""
+    loses_words = any("shape=words" in one.read for one in others)
+    loses_values = reading.shape == "cell" and any(one.read[-1].count(",") > 1 for one in others)
+    elects_voters = mostly(_NUMBERED_VOTER.fullmatch(key(name)) for name in reading.names)
+    return told.implies(reading.shape) and not (loses_words or loses_values or elects_voters)
 
 
 def _of_shape(table: SourceTable) -> Reading | None:
