@@ -3,25 +3,18 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from math import isqrt
 
 import msgspec
 
 from ballot.election.messages import Definition, Rules
 from ballot.election.phrases import Phrase, later
+from ballot.election.rule_wording import QUORUM, RATIO, THRESHOLD, RuleWording
 
 _NUMBER = re.compile(r"(\d{1,12})(?:\.(\d{1,20}))?(?P<words> (?:votes|ballots)\b.*)?")
 _SHARE = re.compile(r"(\d{1,6})(?:/([1-9]\d{0,5})|(?:\.(\d{1,6}))? ?%)(?P<words> .*)?")
 _ROOT = re.compile(r"(?:(\d{1,6}) ?\* ?)?sqrt\(\w+\)(?: ?/ ?([1-9]\d{0,5}))?(?P<words> .*)?")
-_OF_VOTES = re.compile(
-    r" (?:majority|(?:of )?(?:(?:the|all|valid) )*(?:votes|ballots)(?: cast| for yes or no)?)",
-    re.IGNORECASE,
-)
-_OF_PEOPLE = re.compile(
-    r" (?:of )?(?:(?:the|all|eligible|registered) )*(?:members|voters|people|developers|owners)"
-    r"(?: who (?:may|can) vote)?",
-    re.IGNORECASE,
-)
 _RATIO = re.compile(r"(\d{1,6})(?::([1-9]\d{0,5}))?(?P<words> .*)?")
 
 
@@ -45,25 +38,42 @@ def without_words(rule: str) -> str:
     return rule
 
 
-def words_fault(rules: Rules) -> str | None:
-    """Returns which words of a new rule would have no effect, or None.
+def words_fault(rules: Rules, *, can_warn: bool = True) -> str | None:
+    """Returns why the words of a new rule are refused, or None.
 
-    Nobody reads the words behind a number. Rules that exist can have any, and keep their results.
+    The count ignores the words after a number, so they must not ask for another rule. A caller that
+    cannot show `words_warnings` refuses unknown words, too. Existing rules can have any words.
     """
-    for name, rule, known, of in (
-        ("majority", rules.threshold, _OF_VOTES, "of the votes for yes or no"),
-        ("majority", rules.majority, _OF_VOTES, "of the votes"),
-        ("quorum", rules.quorum, _OF_PEOPLE, "of all who may vote"),
-    ):
-        text = str(rule or "")
-        words = text.removeprefix(without_words(text))
-        if words and not known.fullmatch(words) and not _NUMBER.fullmatch(text):
-            number = text.removesuffix(words)
+    for wording, number, words in _with_unknown_words(rules):
+        if not can_warn or wording.is_contradicted_by(number, words):
             return (
-                f"the {name} {text!r} would only mean {number} {of}; write {number!r} if that is "
-                "what you intend"
+                f"the {wording.name} {number + words!r} would only mean {number} {wording.base}; "
+                f"write {number!r} if that is what you intend"
             )
     return None
+
+
+def words_warnings(rules: Rules) -> list[str]:
+    """Returns a warning for each rule whose words may not say what is counted."""
+    return [
+        f"The {wording.name} {number + words!r} is counted as {number} {wording.base}. "
+        "The words after the number have no effect."
+        for wording, number, words in _with_unknown_words(rules)
+    ]
+
+
+def _with_unknown_words(rules: Rules) -> Iterator[tuple[RuleWording, str, str]]:
+    """Yields each rule's number and words, unless they are known to say what is counted."""
+    for wording, rule in (
+        (THRESHOLD, rules.threshold),
+        (RATIO, rules.majority),
+        (QUORUM, rules.quorum),
+    ):
+        text = str(rule or "")
+        number = without_words(text)
+        words = text.removeprefix(number)
+        if words and not wording.usual.fullmatch(words) and not _NUMBER.fullmatch(text):
+            yield wording, number, words
 
 
 def ratio(text: str) -> tuple[int, int]:

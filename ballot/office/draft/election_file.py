@@ -11,7 +11,7 @@ import yaml
 from msgspec import UNSET, UnsetType
 
 from ballot.election import messages as m
-from ballot.election.quorum import quorum_number, words_fault
+from ballot.election.quorum import quorum_number, words_fault, words_warnings
 from ballot.election.validation import KIND_OF_METHOD, definition_fault, new_rules
 from ballot.files.lists.voters import read_credentials
 from ballot.files.reading import FileError, read_text
@@ -201,10 +201,10 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The time zone of `opens` and `closes`, such as `Europe/Berlin`. The default is the time zone
     of the machine on which you run `ballot create`."""
 
-    def definitions(self) -> dict[str, m.Definition]:
+    def definitions(self, *, can_warn: bool = True) -> dict[str, m.Definition]:
         """Returns the definition of each question by its key, without its `paper`.
 
-        Raises BadFile if one is not valid.
+        Raises BadFile if one is not valid. `can_warn`: see `words_fault`.
         """
         if fault := key_fault(self.key) or key_fault(question_key(self.key, QUESTIONS_MAX)):
             raise BadFile(fault)
@@ -224,7 +224,8 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
                 closes=time_ms(self.closes, zone) if self.closes else UNSET,
                 time_zone=zone,
             )
-            if fault := definition_fault(definition) or words_fault(question.rules):
+            fault = definition_fault(definition) or words_fault(question.rules, can_warn=can_warn)
+            if fault:
                 raise BadQuestion(number, fault) if several else BadFile(fault)
             found[question_key(self.key, number) if several else self.key] = definition
         if not fits(found.values()):
@@ -262,6 +263,9 @@ def read_election_file(path: Path, notes: list[str] | None = None) -> ElectionFi
         raise BadFile(f"{path}: {' '.join(str(error).split())}; {help_}") from None
     except (BadFile, FileError, BadTime) as error:
         raise BadFile(str(error) if str(path) in str(error) else f"{path}: {error}") from None
+    if notes is not None:
+        questions = file.questions if isinstance(file, PaperFile) else (file,)
+        notes += dict.fromkeys(text for one in questions for text in words_warnings(one.rules))
     return file
 
 

@@ -229,7 +229,7 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
         times = [time_ms(t, time_zone, only_once=True) for t in (form.opens, form.closes) if t]
         if len(times) > 1 and times[0] >= times[1]:
             raise BadDraft(say("Voting would close before it opens."))
-        found = file.definitions()
+        found = file.definitions(can_warn=False)
         if form.shares:
             found = {key: replace(each, roll="shares") for key, each in found.items()}
             if fault := next(filter(None, map(definition_fault, found.values())), None):
