@@ -33,6 +33,7 @@ from otp.core.messages import (
     node_of,
     wire_address,
 )
+from otp.core.system.requirements import check_can_connect
 from otp.core.transport import FrameSocket, ProtocolError, check_server
 from otp.worker.lanes import refuse_pickle
 from otp.worker.mailbox import disconnected
@@ -333,6 +334,7 @@ class AsyncClient:
                     self._connection = await self._connect(seconds)
 
     async def _connect(self, seconds: float | None) -> _Connection:
+        check_can_connect(self._path)
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         connection: _Connection | None = None
         try:

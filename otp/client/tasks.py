@@ -24,6 +24,8 @@ from otp.core.codec import decode_frame, ttl_ms
 from otp.core.errors import OtpError
 from otp.core.frames import CALL, ERROR, REPLY, Envelope
 from otp.core.requests import RegisterHost
+from otp.core.system.linux import call_error
+from otp.core.system.requirements import check_can_connect
 from otp.core.transport import ProtocolError
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import PendingCall, disconnected
@@ -85,6 +87,7 @@ class CallThread:
     """
 
     def __init__(self, path: str, name: str) -> None:
+        check_can_connect(path)
         self._path = path
         self._channel: Channel | None = None
         self._sent: dict[int, ThreadCall] = {}
@@ -95,7 +98,10 @@ class CallThread:
         """The exception that has ended the thread."""
         self._actions: deque[Callable[[], object]] = deque()
         self.poll = select.poll()
-        self._wakeup = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        try:
+            self._wakeup = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        except OSError as error:
+            raise call_error("eventfd2", error.errno or 0) from None
         self.poll.register(self._wakeup, select.POLLIN)
         self._open = threading.RLock()
         """Held while the wake-up descriptor is used, or closed."""

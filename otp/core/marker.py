@@ -71,7 +71,7 @@ def read(run_dir: str) -> Marker | None:
     """Returns the marker of a run directory, or None if no node has marked it."""
     try:
         # Another user could put a link or a FIFO there, which would block.
-        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+        flags = os.O_RDONLY | safe_paths.NO_FOLLOW | safe_paths.NO_BLOCK
         fd = os.open(os.path.join(run_dir, MARKER), flags)
         with open(fd, "rb") as file:
             return _decode(file.read())

@@ -342,6 +342,7 @@ def _finish_all() -> None:
         thread.thread.join()
 
 
-os.register_at_fork(after_in_child=_threads.clear)
+if hasattr(os, "register_at_fork"):  # Windows cannot fork
+    os.register_at_fork(after_in_child=_threads.clear)
 # As `concurrent.futures` does: handlers of `atexit` do not run in processes of `multiprocessing`.
 threading._register_atexit(_finish_all)  # type: ignore[attr-defined]

@@ -338,7 +338,7 @@ class _Scrape(BaseHTTPRequestHandler):
 _decode_report = msgspec.msgpack.Decoder(AnyReport).decode
 _decode_rows = msgspec.msgpack.Decoder(list[ProcessInfo]).decode
 _decode_metrics = msgspec.msgpack.Decoder(list[Metric]).decode
-_NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC  # it follows no links
+_NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL  # it follows no links
 _SUBSCRIBE, _PROCESSES, _METRICS = range(3)
 """The numbers of the requests to the node."""
 
