@@ -251,11 +251,18 @@ def _start(arguments: argparse.Namespace) -> None:
 def _kept_stopped(config: NodeConfig) -> list[str]:
     """Returns a line for each child that an earlier node was told to keep stopped."""
     kept = KeptStopped(StateFile.of("stopped", config))
-    return [
+    tree = expanded(config.root)
+    here = [
         f"otp run: {config.root.id}/{path} stays stopped after `otp stop --keep`; "
         f"`otp start {path}` starts it"
-        for path in kept.within(expanded(config.root))
+        for path in kept.within(tree)
     ]
+    elsewhere = [
+        f"otp run: {config.root.id}/{path} is kept stopped for {folder}, but not for this folder; "
+        f"`otp stop --keep {path}` stops it here, too"
+        for path, folder in kept.elsewhere(tree)
+    ]
+    return here + elsewhere
 
 
 def _has_terminal() -> bool:

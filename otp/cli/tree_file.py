@@ -17,6 +17,7 @@ from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor
 from otp.spec.replicas import INDEX
 from otp.spec.tree import Supervisor
+from otp.supervisor.releases import are_releases
 
 
 def connect(arguments: argparse.Namespace) -> ControlConnection:
@@ -45,7 +46,7 @@ def check_folder(
     """Returns a note if no name chose the node, and FILE is not in the folder of the node's file.
 
     FILE may be a new release, or another project. Raises OtpError if `otp reload` would then remove
-    a child.
+    a child, unless the names of the folders show that it is a release.
     """
     is_named = arguments.name or arguments.run_dir or os.environ.get("OTP_NODE")
     if is_named or not declared.folder or not os.path.exists(arguments.file):
@@ -54,6 +55,8 @@ def check_folder(
     if os.path.realpath(folder) == os.path.realpath(declared.folder):
         return []
     note = f"node {node} was started from {declared.folder}, but this file is in {folder}"
+    if new.id == declared.tree.id and are_releases(folder, declared.folder):
+        return [note]
     staying = {*_children(new, new.id)}
     removed = [path for path in _children(declared.tree, new.id) if path not in staying]
     if removed and arguments.command == "reload":

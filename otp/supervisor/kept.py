@@ -28,13 +28,16 @@ class KeptStopped:
         parts = (address.rpartition("/") for address in self._addresses)
         return {id for parent, _, id in parts if parent == supervisor}
 
-    def within(self, spec: WireSupervisor, prefix: str = "") -> Iterator[str]:
+    def within(self, spec: WireSupervisor) -> Iterator[str]:
         """Yields the addresses of those that the tree has, in start order."""
-        for child in spec.children:
-            if prefix + child.id in self._addresses:
-                yield prefix + child.id
-            if isinstance(child, WireSupervisor):
-                yield from self.within(child, f"{prefix}{child.id}/")
+        return (address for address in _addresses(spec) if address in self._addresses)
+
+    def elsewhere(self, spec: WireSupervisor) -> Iterator[tuple[str, str]]:
+        """Yields each child of the tree that only another folder keeps stopped, and that folder."""
+        for address in _addresses(spec):
+            folders = [folder for folder, kept in self._file.elsewhere.items() if address in kept]
+            if folders and address not in self._addresses:
+                yield address, folders[0]
 
     def without(self, spec: WireSupervisor, address: str) -> WireSupervisor:
         """Returns the spec of a supervisor that does not start these children."""
@@ -58,3 +61,10 @@ class KeptStopped:
         with suppress(OSError):  # it runs now, and the next node may still stop it
             self._file.write(sorted(self._addresses))
         return True
+
+
+def _addresses(spec: WireSupervisor, prefix: str = "") -> Iterator[str]:
+    for child in spec.children:
+        yield prefix + child.id
+        if isinstance(child, WireSupervisor):
+            yield from _addresses(child, f"{prefix}{child.id}/")

@@ -1,7 +1,9 @@
 """Small files with the state that the next node with the same name and tree must know.
 
-Nodes without a name can belong to different projects, so each folder has files of its own. An entry
-of a file without a folder counts for all of them, and stays in that file until a node removes it.
+Nodes without a name can belong to different projects, so each folder has files of its own. Such a
+node also inherits the entries of the file without a folder, and those of the other releases of its
+project. An inherited entry stays in its file until a node removes it, so that earlier versions of
+otp still find it there.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from urllib.parse import quote
 import msgspec
 
 from otp.core.frames import NodeConfig
+from otp.supervisor.releases import are_releases
 
 T = TypeVar("T", list[str], dict[str, int])
 UNNAMED = "local"
@@ -33,7 +36,7 @@ class StateFile:
     """A list or a mapping in the folder for state of systemd (`StateDirectory=`), or of the user.
 
     Without a node, there is no file, and nothing outlives this object. With a `folder`, new entries
-    count only for nodes of that folder.
+    count only for nodes of that folder, and of other releases beside it.
     """
 
     def __init__(self, kind: str, node: str = "", root: str = "", folder: str = "") -> None:
@@ -42,8 +45,29 @@ class StateFile:
         place = os.environ.get("OTP_RUNS_DIR") or of_systemd or os.path.join(home, "otp")
         stem = os.path.join(place, f"{kind}-{quote(node, safe='')}@{quote(root, safe='')}")
         self.path = f"{stem}.json" if node else ""
-        self._own_path, self._folder = _file_of(stem, folder) if node and folder else ("", "")
+        self._own_path = ""
+        self._folders: dict[str, str] = {}  # of this project, by the paths of their files
+        self._known: dict[str, int] = {}  # the entries as this object last read or wrote them
         self._inherited: set[str] = set()  # the entries that were read from the file for all
+        self.elsewhere: dict[str, list[str]] = {}
+        """The entries that do not count here, by their folder. They are of the same root id."""
+        if node and folder:
+            self._find_files(stem, folder)
+
+    def _find_files(self, stem: str, folder: str) -> None:
+        for path in sorted(glob.glob(f"{glob.escape(stem)}@*.json")):
+            if (found := _read(path, _OfFolder)) is None:
+                continue
+            is_own = os.path.realpath(found.folder) == os.path.realpath(folder)
+            if is_own and not self._own_path:
+                self._own_path = path
+            if is_own or are_releases(found.folder, folder):
+                self._folders[path] = found.folder
+            else:
+                self.elsewhere[found.folder] = [*found.content]
+        if not self._own_path:
+            self._own_path = f"{stem}@{zlib.crc32(os.fsencode(folder)):08x}.json"
+            self._folders[self._own_path] = folder
 
     @classmethod
     def of(cls, kind: str, config: NodeConfig) -> StateFile:
@@ -53,34 +77,53 @@ class StateFile:
         return cls(kind, config.name, config.root.id)
 
     def read(self, kind: type[T]) -> T:
-        """Returns the content, or an empty one if there is none of this type."""
+        """Returns the content, or an empty one if there is none of this type.
+
+        The values of a mapping are times: if releases disagree, the latest counts.
+        """
         shared: T = _read(self.path, kind) or kind()
         self._inherited = {*shared}
-        own = _read(self._own_path, _OfFolder)
-        if own is None or type(own.content) is not type(shared):
-            return shared
-        return _like(shared, _entries(shared) | _entries(own.content))
+        latest: dict[str, int] = {}
+        for path in self._folders:
+            for key, value in _entries_at(path, shared).items():
+                latest[key] = max(value, latest.get(key, value))
+        self._known = _entries(shared) | latest
+        return _like(shared, {**self._known})
 
     def write(self, content: T) -> None:
         """Replaces the content. An empty one removes the file. Raises OSError."""
         if not self._own_path:
             _write(self.path, content)
             return
-        own, before = _entries(content), _entries(_read(self.path, type(content)) or [])
-        shared = {key: value for key, value in before.items() if key not in self._inherited}
-        shared |= {key: own.pop(key) for key in before if key in self._inherited and key in own}
-        _write(self._own_path, _OfFolder(self._folder, _like(content, own)) if own else None)
-        if shared != before:
-            _write(self.path, _like(content, shared))
+        # Other nodes may have written to these files meanwhile, so apply only our own changes.
+        entries = _entries(content)
+        removed = self._known.keys() - entries.keys()
+        changed = dict(entries.items() - self._known.items())
+
+        def updated(before: dict[str, int]) -> dict[str, int]:
+            return {key: changed.get(key, before[key]) for key in before if key not in removed}
+
+        shared = _entries(_read(self.path, type(content)) or [])
+        inherited: dict[str, int] = {key: shared[key] for key in shared if key in self._inherited}
+        files = {path: _entries_at(path, content) for path in self._folders}
+        stored = {*inherited}.union(*files.values())
+        for path, before in files.items():
+            after = updated(before)
+            if path == self._own_path:
+                after |= {key: entries[key] for key in entries if key not in stored}
+            if after != before:
+                file = _OfFolder(self._folders[path], _like(content, after))
+                _write(path, file if after else None)
+        if (after := updated(inherited)) != inherited:
+            others = {key: shared[key] for key in shared if key not in inherited}
+            _write(self.path, _like(content, others | after))
+        self._known = entries
 
 
-def _file_of(stem: str, folder: str) -> tuple[str, str]:
-    """Returns the file of a folder, and the path by which that file knows the folder."""
-    for path in sorted(glob.glob(f"{glob.escape(stem)}@*.json")):
-        found = _read(path, _OfFolder)
-        if found is not None and os.path.realpath(found.folder) == os.path.realpath(folder):
-            return path, found.folder
-    return f"{stem}@{zlib.crc32(os.fsencode(folder)):08x}.json", folder
+def _entries_at(path: str, model: T) -> dict[str, int]:
+    """Returns the entries in the file of a folder, if its content has the type of `model`."""
+    found = _read(path, _OfFolder)
+    return _entries(found.content) if found and type(found.content) is type(model) else {}
 
 
 def _entries(content: list[str] | dict[str, int]) -> dict[str, int]:

@@ -103,7 +103,7 @@ def test_a_file_from_another_folder_removes_no_child_without_a_name(
     tree_in(tmp_path / "2", "db", "web, replicas: 1")
     done = otp_main("reload", "supervisors.yaml")
     assert done.returncode == 0 and f"node local was started from {first}, but" in done.stderr
-    tree_in(tmp_path / "3", "web, replicas: 1")
+    tree_in(tmp_path / "3-blog", "web, replicas: 1")
     assert otp_main("diff", "supervisors.yaml").returncode == 3
     is_one_line(otp_main("reload", "supervisors.yaml"), 1, "remove root/db; ", "--name local")
     assert rows(otp_main)["root/db"] == "running"
@@ -122,7 +122,27 @@ def test_a_kept_child_stays_stopped_only_in_its_folder_and_is_named(
 
     run("a", "supervisors.yaml")
     assert otp_main("stop", "--keep", "web").returncode == 0
-    assert run("b", "supervisors.yaml") == ("", "running")
+    said, status = run("b", "supervisors.yaml")
+    assert status == "running" and f"root/web is kept stopped for {tmp_path / 'a'}, but" in said
     said, status = run("a")
     assert status == "stopped" and "root/web stays stopped after `otp stop --keep`" in said
     assert otp_main("start", "web").returncode == 0
+
+
+@pytest.mark.long
+def test_the_next_release_may_remove_a_child(otp_main: Command, tmp_path: Path) -> None:
+    run_otp("run", "-d", "supervisors.yaml", cwd=tree_in(tmp_path / "v1.9", "web", "legacy"))
+    file = tree_in(tmp_path / "v2.0", "web") / "supervisors.yaml"
+    write(file.parent, blog_yaml=file.read_text().replace("id: root", "id: blog"))
+    is_one_line(otp_main("reload", "blog.yaml"), 2, "the new tree's root is 'blog'")
+    assert otp_main("reload", file.name).returncode == 0
+    assert [*rows(otp_main)] == ["local", "root/web"]
+
+
+@pytest.mark.long
+def test_a_kept_child_stays_stopped_in_the_next_release(otp_main: Command, tmp_path: Path) -> None:
+    run_otp("run", "-d", "supervisors.yaml", cwd=tree_in(tmp_path / "41", "billing"))
+    assert otp_main("stop", "--keep", "billing").returncode == otp_main("stop").returncode == 0
+    run_otp("run", "-d", "supervisors.yaml", cwd=tree_in(tmp_path / "42", "billing"))
+    assert rows(otp_main)["root/billing"] == "stopped"
+    assert otp_main("start", "billing").returncode == 0

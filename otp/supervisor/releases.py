@@ -1,0 +1,73 @@
+"""Recognises the two usual layouts of a deploy: a folder for each release, and a link to one."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+_RELEASE = re.compile(
+    r"""
+      v?\d+                                               # 41, v7, 20261227093000
+    | v?\d+(\.\d+)+                                       # v1.2
+      ([-.]?((alpha|beta|rc|pre|post|dev)(\.?\d+)?|[ab]\d+))*  # 1.2.0-rc.1, 1.2b3
+      ([-+]\d+)?                                          # 1.2.0-3, with the number of a build
+    | v?\d{4}[-_.]?\d\d[-_.]?\d\d                         # 2026-12-27
+      ([-_.T\ ]\d+([-_.:]\d+)*(Z|\+\d\d:?\d\d)?)?         # 2026-12-27T09:30:00Z
+    """,
+    re.VERBOSE | re.ASCII | re.IGNORECASE,
+)
+"""A version or a timestamp. Any other word may name a project, as in `01-shop` and `02-blog`."""
+
+
+def are_releases(folder: str, other: str) -> bool:
+    """Whether two folders have the same parent, and versions or timestamps as their whole names.
+
+    They need not exist, since deploys delete old releases.
+    """
+    paths = _real(folder), _real(other)
+    return paths[0].parent == paths[1].parent and all(_RELEASE.fullmatch(p.name) for p in paths)
+
+
+def names_switched_link(arguments: Sequence[str], cwd: str, before: str) -> bool:
+    """Whether `cwd` has left the folder `before` through a link that one of the arguments names.
+
+    A folder of the release counts as well, such as `current/src`. A file does not: a program that
+    only has its log or its settings there would keep running the old code.
+    """
+    switched = {
+        link
+        for link in _links(cwd)
+        if _real(cwd).is_relative_to(_real(link)) and not Path(before).is_relative_to(_real(link))
+    }
+    paths = {os.path.normpath(os.path.join(before, path)) for path in _possible_paths(arguments)}
+    return any(
+        _real(path).is_relative_to(_real(link))
+        for path in filter(os.path.isdir, paths)
+        for link in switched & _links(path)
+    )
+
+
+def _possible_paths(arguments: Sequence[str]) -> Iterator[str]:
+    """Yields PATH of `PATH`, `--dir=PATH`, `-dPATH` and `PATH:PATH`, also in a shell's script."""
+    for argument in arguments:
+        words = [argument]
+        with suppress(ValueError):  # an unmatched quote, so it is no script
+            words += shlex.split(argument)
+        for word in words:
+            value = re.sub(r"^([\w.-]+=|-\w)", "", word)
+            yield value
+            yield from re.split("[,:]", value)
+
+
+def _links(path: str) -> set[Path]:
+    """The symbolic links in a path, each spelled the same however its folder was reached."""
+    steps = (Path(path), *Path(path).parents)
+    return {_real(step.parent) / step.name for step in steps if os.path.islink(step)}
+
+
+def _real(path: str | Path) -> Path:
+    return Path(os.path.realpath(path))
