@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Any, cast
 
+from msgspec.structs import replace
+
 from otp.cli.command import (
     ANSWER_SECONDS_MAX,
     Command,
@@ -241,6 +243,28 @@ def _is_taken(rows: Sequence[ProcessInfo], target: Selection) -> bool:
     return not target.by_pattern or _runs(rows, target)
 
 
+def _with_stopped(
+    rows: Sequence[ProcessInfo], targets: list[Selection], *, rolling: bool
+) -> list[Selection]:
+    """If a restart would take no target, those that `otp stop` has stopped count as named.
+
+    That is a script which stops its workers, migrates, and restarts them with the same pattern.
+    """
+    if any(_is_taken(rows, target) for target in targets):
+        return targets
+
+    def starts(row: ProcessInfo) -> bool:
+        if rolling and row.type == "supervisor":  # it stands for its running children
+            return False
+        return row.paused and row.autostart and _is_stopped_for_now(row)
+
+    return [replace(target, by_pattern=not starts(target.row)) for target in targets]
+
+
+def _is_stopped_for_now(row: ProcessInfo) -> bool:
+    return state_name(row) == "stopped" and not row.kept
+
+
 def _runs(rows: Sequence[ProcessInfo], target: Selection) -> bool:
     return should_run(target.row) and not _is_by_hand(rows, target)
 
@@ -324,9 +348,13 @@ def _restart(arguments: argparse.Namespace) -> None:
         raise UsageError("--pause only works with --rolling")
     with _lifecycle(arguments) as lifecycle:
         rows = lifecycle.rows()
-        targets = find_all(rows, arguments.paths)
-        if not any(_is_taken(rows, target) for target in targets):
+        targets = _with_stopped(rows, find_all(rows, arguments.paths), rolling=arguments.rolling)
+        left_out = [target.row for target in targets if not _is_taken(rows, target)]
+        if len(left_out) == len(targets):
             complain(0, "otp restart: no matching child is running; `otp start` starts a child")
+        else:
+            for row in filter(_is_stopped_for_now, left_out):
+                complain(0, f"otp restart: {row.path} stays stopped; `otp start` starts it")
         if arguments.rolling:
             lifecycle.rolling_restart(targets, arguments.pause if arguments.has_pause else None)
         else:
@@ -434,13 +462,16 @@ examples:
 
 Other children are not affected, and the restart does not count towards `max_restarts`. Python code
 that the node has preloaded is not reloaded. A pattern only matches children that are running or
-should be. With --rolling, stopped children stay stopped.
+should be. If that leaves the command nothing to restart, it starts the matching children that were
+stopped without --keep and have `autostart`. With --rolling, the stopped children of a supervisor
+stay stopped.
 
 With --rolling or `socket`, each new program is on trial for its `stable_for` time (default: 1s). If
 it exits during that time, it is rolled back to its previous version and the remaining children are
 left alone. In other cases, add --wait to catch a program that starts and then exits. With
 --rolling, a child that has a `reload_signal` is sent that signal instead of being restarted, unless
-its environment variables or its folder have changed.
+its environment variables or its folder have changed. If its folder is a link that has been
+switched, and one of its arguments names that link, it is still sent the signal.
 
 If --timeout expires, the node continues the restart; use `otp wait` to follow it. Ctrl-C cancels
 the restart after the current process.

@@ -386,6 +386,7 @@ def _compare(arguments: argparse.Namespace, control: ControlConnection) -> _Diff
         stays, finished = row is not None and (row.kept or row.waits), path in declared.finished
         return is_older or is_restarted(old, change, runs=runs, finished=finished, stays=stays)
 
+    notes += _finished_jobs(old, changes, restarts)
     shown = lines(old, new, changes, restarts)
     diff = _Diff(sent, new, shown, notes + _notes(declared, tree.node))
     for note in diff.notes:
@@ -393,6 +394,24 @@ def _compare(arguments: argparse.Namespace, control: ControlConnection) -> _Diff
     if not arguments.json:
         print_lines(*render(diff.lines, paint()))
     return diff
+
+
+def _finished_jobs(
+    old: WireSupervisor, changes: Sequence[AnyChange], restarts: Callable[[Replace], bool]
+) -> Iterator[str]:
+    """A note for each changed job that the reload would run only with `ready: exit`."""
+    awaited = HealthConfig(ready=WireProbe("exit"))
+    for change in changes:
+        if not isinstance(change, Replace) or restarts(change):
+            continue
+        spec = change.spec
+        if not isinstance(spec, WireChild) or spec.kind == "server":  # it cannot have this probe
+            continue
+        if restarts(Replace(change.supervisor, msgspec.structs.replace(spec, health=awaited))):
+            yield (
+                f"{_joined(old, *change.supervisor, spec.id)} has finished, so a reload does not "
+                "run it again; add `ready: exit` to run it whenever it changes"
+            )
 
 
 def _notes(declared: Declared, written: NodeOptions | None) -> list[str]:
@@ -460,7 +479,8 @@ reload after the current process.
 exit codes: 0 success; 2 the file has an error, and nothing was changed; 1 a child did not start. In
 that case, the child is rolled back to its previous version, earlier changes stay applied and later
 ones are skipped. The code is also 1 if FILE is not in the folder that the node was started from and
-would remove a child; add --name to confirm that you mean this node.""",
+would remove a child; add --name to confirm that you mean this node. This is not needed for two
+releases: folders side by side whose names are versions or timestamps, such as 41 and 42.""",
 )
 SCALE = Command(
     arguments=(_scale_arguments, timeout_argument, node_arguments),

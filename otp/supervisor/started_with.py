@@ -14,6 +14,7 @@ from otp.core.tree import EnvFile, WireChild, WireSupervisor
 from otp.spec import environment
 from otp.spec.diff import is_job
 from otp.spec.replicas import COUNT, expanded, with_number
+from otp.supervisor.releases import names_switched_link
 from otp.supervisor.spawner import ChildProcess
 
 
@@ -28,11 +29,18 @@ def real_folder(spec: WireChild) -> str:
     return spec.cwd and os.path.realpath(spec.cwd)
 
 
-def what_changed(process: ChildProcess, spec: WireChild, node: str) -> str:
-    """Returns how a new process would differ from this one, in words, or ""."""
+def what_changed(
+    process: ChildProcess, spec: WireChild, node: str, *, after_signal: bool = False
+) -> str:
+    """Returns how a new process would differ from this one, in words, or "".
+
+    `after_signal`: once this one has reloaded itself, and followed the links in its arguments.
+    """
     new = for_start(spec, node)[0]
     if (folder := real_folder(new)) != process.folder:
-        return f"its folder is now {folder}"
+        arguments = process.spec.command[1:]
+        if not (after_signal and names_switched_link(arguments, new.cwd, process.folder)):
+            return f"its folder is now {folder}"
     # `otp scale` restarts no replica that stays.
     is_same = {**new.env, COUNT: ""} == {**process.spec.env, COUNT: ""}
     return "" if is_same else "its variables have changed"

@@ -87,6 +87,7 @@ class RunningSupervisor:
         self.supervisors: dict[int, RunningSupervisor] = {}
         self.restarts: dict[str, int] = {}
         self.last_exit: dict[str, str] = {}
+        self.recurring: set[str] = set()  # their version has exited normally, and was restarted
         self.exit_codes: dict[int, int] = {}
         self.paused: set[str] = set()  # stopped by request: their schedules start nothing
         self.kept: set[str] = set()  # of those, the ones that stay so: see `KeptStopped`
@@ -135,6 +136,7 @@ class RunningSupervisor:
         """Drop the data of a child that is removed, since a new one may have its id."""
         self.restarts.pop(id, None)
         self.last_exit.pop(id, None)
+        self.recurring.discard(id)
         self.paused -= {id} - self.kept
 
     def answered(self, request: Any) -> None:
@@ -151,6 +153,7 @@ class RunningSupervisor:
         """Drop data of removed children, since a pool may give each new child a new id."""
         if len(self.restarts) > 2 * len(self.processes) + REMOVED_CHILDREN_MAX:
             present = {entry.id for entry in self.machine.entries()}
+            self.recurring &= present
             for known in (self.restarts, self.last_exit):
                 for name in known.keys() - present:
                     del known[name]
@@ -611,6 +614,8 @@ class SupervisorRunner:
             case "child_exited":
                 reason = report.reason or NORMAL
                 os_pid = self._os_pids.pop(report.pid or "", 0)
+                if report.restart and reason == NORMAL:
+                    supervisor.recurring.add(report.id)
                 event = ChildExited(path, now, os_pid, reason, report.restart)
             case "child_start_failed":
                 reason = report.reason or NORMAL

@@ -11,7 +11,7 @@ from otp.spec.tree import READY_SECONDS_MAX
 from otp.supervisor import events as e
 from otp.supervisor.probes import HealthMonitor, PollingProbe
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.started_with import previous_version, what_changed
+from otp.supervisor.started_with import previous_version, real_folder, what_changed
 from otp.supervisor.supervisor import RunningSupervisor
 from otp.supervisor.updates.update import (
     LOOK_SECONDS,
@@ -87,9 +87,11 @@ class RestartUpdate(Update):
         """One step of a rolling restart: a new process on trial, or the `reload_signal`."""
         spec, process, why = self._spec(path), self._process(path), ""
         if isinstance(spec, WireChild) and spec.reload_signal and process and serves(process):
-            why = what_changed(process, spec, self._supervisors.node)
+            why = what_changed(process, spec, self._supervisors.node, after_signal=True)
             if not why:
+                folder = real_folder(spec)
                 yield from self._signal(path, spec, process)
+                process.folder = folder  # a later rollback returns to the release that it runs now
                 return
             why = f"{why}, so it was restarted instead of being sent its `reload_signal`"
         yield from self._replace(path, on_trial=True, why=why)

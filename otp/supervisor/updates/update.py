@@ -23,6 +23,7 @@ from otp.spec.diff import (
     is_job,
     overlap,
 )
+from otp.spec.replicas import is_replica_group
 from otp.supervisor import events as e
 from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
 from otp.supervisor.started_with import previous_version, what_changed
@@ -77,6 +78,13 @@ def options_of(spec: e.ChildTree, supervisor: RunningSupervisor | None) -> Updat
 def _runs_to_its_end(spec: WireChild) -> bool:
     """A program with `restart: never` that starts by itself may be a server, too."""
     return is_awaited(spec) or (is_job(spec) and not spec.autostart)
+
+
+def _is_recurring(supervisor: RunningSupervisor, id: str) -> bool:
+    """Whether a child is known to exit when its work is done, and to be started again."""
+    if is_replica_group(supervisor.spec):  # this replica may still be busy with its first run
+        return bool(supervisor.recurring)
+    return id in supervisor.recurring
 
 
 class Update:
@@ -175,6 +183,7 @@ class Update:
         # An early exit is the end of a job. It is a fault if a server ran before.
         is_once = is_job(spec or current) and not start_first
         may_finish = (spec or current).restart != "permanent" and (is_once or not ran)
+        may_finish |= not start_first and _is_recurring(supervisor, id)
         request = e.ReplaceChild(id, spec, run, start_first, seconds, if_failed, may_finish)
 
         def begin() -> None:
@@ -194,6 +203,8 @@ class Update:
         answer = yield from self._try(path, request, why)
         if isinstance(answer, Failure):
             yield from self._roll_back(path, request, old, answer)
+        if spec is not None and answer.process:
+            supervisor.recurring.discard(id)  # the new version may be a server
         if then is not None:
             yield from then
         if start_first:
