@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import time
 from contextlib import suppress
-from typing import Any
+from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
@@ -29,6 +29,7 @@ from otp.copies.store_watch import StoreWatch
 from otp.core.messages import Reason
 from otp.spec.etcd import EtcdOptions
 from otp.worker.gen_server import From, GenServer
+from otp.worker.rights import Rights, Senders, grant
 
 RecordRequest = ReadRecord | CasRecord | RegisterCopy | GetChanges | ChangeNodes
 
@@ -59,6 +60,7 @@ class Coordinator(GenServer):
     """
 
     refuses = (CoordinationError, BadRecord)
+    _otp_rights: ClassVar[Rights] = grant(Senders.NODES, RecordRequest)
 
     def __init__(
         self,

@@ -75,12 +75,19 @@ A CAST with the encoding SYSTEM cancels the call `ref` of its sender. It is no k
 since earlier versions close the connection at an unknown kind. They ignore this message."""
 NEEDS_TRUST = frozenset({PICKLE, TRUSTED})
 """Bodies that can run code. They are refused from the network and from workers of other users."""
+REMOTE, OTHER_USER, SAVED = 1, 2, 4
+"""The flags in the `origin` of a message: it has crossed the network, a worker of another user has
+sent it, or it was read from a shard's log. Each takes rights away, and nothing ever clears one."""
 HOPS_MAX = 3
 """How often a message may be passed on because its key has moved. This stops routing loops."""
 
 
 class Envelope(msgspec.Struct, array_like=True):
-    """A message and its address, encoded as an array of these fields."""
+    """A message and its address, encoded as an array of these fields.
+
+    `origin` and `member` decide what the message may do: see `otp.worker.rights`. Versions up to
+    0.2.0 ignore both. Later ones send other nodes a `member` with every call, if only an empty one.
+    """
 
     kind: int
     to: str  # the receiver: a name, a pid or "via:GROUP:KEY", with "@NODE" for another node
@@ -91,6 +98,8 @@ class Envelope(msgspec.Struct, array_like=True):
     codec: int = MSGPACK
     via: str = ""  # the key by which the receiver was found, if any
     body: bytes = b""
+    origin: int = 0  # 0: from the node's own user
+    member: str | None = None  # the path of the sender, if it is a process of a durable child
 
 
 class Failure(msgspec.Struct, frozen=True):
@@ -416,12 +425,14 @@ class MailroomAlive(Control, frozen=True):
 class Attach(Control, frozen=True):
     """Node to mailroom, with a socket: the connection to a new process, and its addresses.
 
-    `confined`: the process runs as another user than the node.
+    `confined`: the process runs as another user than the node. `member` is its path, if it belongs
+    to a durable child.
     """
 
     process: str
     addresses: tuple[str, ...]
     confined: bool = False
+    member: str = ""
 
 
 class Detach(Control, frozen=True):
@@ -470,7 +481,7 @@ class Alias(Control, frozen=True):
 class Post(Control, frozen=True):
     """An encoded envelope, between node and mailroom, or from a worker to its node.
 
-    `remote`: it came over the network, or from a worker of another user.
+    `remote`: it does not have the rights of the node's user.
     """
 
     envelope: bytes

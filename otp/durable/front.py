@@ -6,11 +6,11 @@ import secrets
 import sys
 import time
 from functools import partial
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 
-from otp.client.keys import CountShards
+from otp.client.keys import CountShards, ListKeys
 from otp.copies.copy_requests import CopyReady, RecordsChanged, Wake
 from otp.core import codec
 from otp.core.errors import CallTimeout, OtpError, Overloaded, ServerDown
@@ -35,6 +35,7 @@ from otp.durable.table import SESSION_SECONDS
 from otp.durable.writer_search import WriterSearch
 from otp.worker.gen_server import Forwarded, From, GenServer, NoReply
 from otp.worker.handles import key_problem
+from otp.worker.rights import Rights, Senders, grant
 
 PAUSE_SECONDS = 0.02
 """The pause before a batch is sent again."""
@@ -79,6 +80,11 @@ class _Shard:
 
 class Front(GenServer):
     """The process `front`. Its calls end with it, so it finishes them at a shutdown."""
+
+    _otp_rights: ClassVar[Rights] = {
+        **grant(Senders.NOBODY_ELSE, Operation),
+        **grant(Senders.ANYONE, ListKeys | CountShards | GetHealth | GetNodeFigures),
+    }
 
     def __init__(self, config: DurableConfig) -> None:
         group, session = self.path.rpartition("/")[0], secrets.token_hex(16)

@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
@@ -54,6 +54,7 @@ from otp.durable.rows import KnownRecords
 from otp.replication.messages import Record, holders
 from otp.spec.etcd import EtcdOptions
 from otp.worker.gen_server import From
+from otp.worker.rights import Rights, Senders, grant
 
 SCAN_SECONDS = 2.0
 """The interval in which it repeats what has failed."""
@@ -78,6 +79,8 @@ class Greet(Request[str], frozen=True, tag="otp.DurableGreet"):
 
 class GroupKeeper(Coordinator):
     """Starts without the record store, but not with one that does not fit its folder."""
+
+    _otp_rights: ClassVar[Rights] = grant(Senders.NODES, Greet | StartCopy | RecordsChanged)
 
     def __init__(self, config: DurableConfig) -> None:
         self._config, self._group = config, self.path.rpartition("/")[0]

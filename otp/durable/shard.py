@@ -26,7 +26,7 @@ from otp.copies.records import CoordinationError
 from otp.copies.store import Store, StoreBusy, StoreCorrupt, StoreError, set_aside
 from otp.core import codec
 from otp.core.errors import CallTimeout, Overloaded, Stop
-from otp.core.frames import CALL, ERROR, Envelope
+from otp.core.frames import CALL, ERROR, SAVED, Envelope
 from otp.core.messages import Reason, Via, wire_address
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.durable import FIELDS, Durable
@@ -52,6 +52,7 @@ from otp.replication.messages import AnyCopyMessage, Record
 from otp.worker.gen_server import From, NoReply
 from otp.worker.mailbox import PendingCall
 from otp.worker.methods import Hints, methods_of
+from otp.worker.rights import Rights, Senders, grant
 
 T = TypeVar("T")
 
@@ -96,6 +97,11 @@ class Shard(CopyServer):
 
     copy: ShardCopy
     _otp_class: ClassVar[type[Durable]]
+    _otp_rights: ClassVar[Rights] = {
+        **grant(Senders.ANYONE, GetCopy | GetFigures),
+        **grant(Senders.FRONTS, Calls),  # a batch can contain the steps of an import
+        **grant(Senders.NODES, AnyCopyMessage),
+    }
 
     @classmethod
     def host(
@@ -246,8 +252,10 @@ class Shard(CopyServer):
         process, to = self._process, later.to or wire_address(Via(self._group, later.key))
         call = _LaterCall(next(process.refs), to, later, self._later_ended)
         process.calls.add(call)
+        ttl = codec.ttl_ms(later.timeout)
         try:
-            process.post(CALL, to, call.ref, later.body, ttl=codec.ttl_ms(later.timeout))
+            # The row may come from an imported file, or from the log of another node.
+            process.post(CALL, to, call.ref, later.body, ttl=ttl, origin=SAVED)
         except Overloaded as error:
             process.calls.pop(call.ref)
             call.failed(error)

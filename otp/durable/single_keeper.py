@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import ClassVar
 
 from otp.copies.coordination import Coordinator
 from otp.copies.records import CoordinationError
@@ -22,6 +23,7 @@ from otp.durable.folder import (
     save_layout,
 )
 from otp.replication.messages import Record
+from otp.worker.rights import Rights
 
 POLL_SECONDS = 60.0
 """How often the records are checked. No other process changes them."""
@@ -29,6 +31,8 @@ POLL_SECONDS = 60.0
 
 class SingleKeeper(Coordinator):
     """Locks the folder and serves its records. It starts only if the folder is new or complete."""
+
+    _otp_rights: ClassVar[Rights] = {}
 
     def __init__(self, config: DurableConfig) -> None:
         try:

@@ -49,6 +49,7 @@ class Endpoint(msgspec.Struct, eq=False):
     process: str  # its pid
     kind: Kind = "worker"
     confined: bool = False  # it is a worker that runs as another user than the node
+    member: str = ""  # the path of a worker that belongs to a durable child
     remote: bool = False  # it is connected over the network, from `host`
     host: str = ""
     node: str = ""  # the name of the other node, for the kind "node"

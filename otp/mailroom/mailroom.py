@@ -103,9 +103,10 @@ class Mailroom:
             case StartRouting():
                 self._routing = True
                 self._reactor.at_end_of_round(self._route_received)
-            case Attach(process, addresses, confined):
+            case Attach(process, addresses, confined, member):
                 sock = socket.socket(fileno=self._node.fds.popleft())
-                endpoint = Endpoint(FrameSocket(sock, large=True), process, confined=confined)
+                channel = FrameSocket(sock, large=True)
+                endpoint = Endpoint(channel, process, confined=confined, member=member)
                 self._router.attach(endpoint, addresses)
                 self._reactor.read(endpoint.channel, partial(self._read, endpoint))
             case Alias(process, address, remove):

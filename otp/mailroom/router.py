@@ -22,6 +22,9 @@ caller remembers the calls to other nodes, and fails them when a connection is l
 
 A process may forward a call for a key to another process. Then the mailroom of the caller is
 informed (MOVED), and sends the next call for that key directly to the other process.
+
+The router marks each message with where it came from, since only it knows the connection. The
+receiver decides what such a message may do (`otp.worker.rights`).
 """
 
 from __future__ import annotations
@@ -49,6 +52,8 @@ from otp.core.frames import (
     LINK_KINDS,
     MOVED,
     NEEDS_TRUST,
+    OTHER_USER,
+    REMOTE,
     REPLY,
     SIGNALS,
     SYSTEM,
@@ -78,7 +83,8 @@ FORWARDS_MAX = HOPS_MAX + 1
 CONFINED = (
     "otp.sys requests and forwarded calls are not accepted from workers that run as another user"
 )
-_MESSAGES = frozenset({CALL, CAST, INFO, REPLY, ERROR})
+_REQUESTS = frozenset({CALL, CAST, INFO})
+_MESSAGES = _REQUESTS | {REPLY, ERROR}
 
 
 def _is_cancellation(envelope: Envelope) -> bool:
@@ -87,6 +93,15 @@ def _is_cancellation(envelope: Envelope) -> bool:
 
 def _needs_trust(envelope: Envelope) -> bool:
     return envelope.codec in NEEDS_TRUST and without_pickle(envelope) is None
+
+
+def _mark_origin(envelope: Envelope, source: Endpoint) -> None:
+    if source.remote:
+        envelope.origin |= REMOTE
+    if source.confined:
+        envelope.origin |= OTHER_USER
+    if source.kind != "node":  # the mailroom of another node has done this for its processes
+        envelope.member = source.member
 
 
 class Router:
@@ -233,6 +248,9 @@ class Router:
                 envelope, frame = plain, encode_frame(plain)
             if not self._accept(envelope, frame, source):
                 return
+            if (source.remote or source.confined or source.member) and envelope.kind in _REQUESTS:
+                _mark_origin(envelope, source)
+                frame = encode_frame(envelope)
         to = envelope.to
         if (endpoint := self._local.get(to)) is not None:
             self._deliver(envelope, frame, endpoint)
@@ -259,6 +277,8 @@ class Router:
                 return False
         elif envelope.frm != source.process and source.kind == "worker":
             self._forwarded(envelope, source)
+        elif source.remote and envelope.kind == CALL and self._has_false_caller(envelope, source):
+            return False
         if envelope.codec in NEEDS_TRUST and (source.remote or source.confined):
             self._refuse(envelope, Failure("undecodable", NO_PICKLE))
             return False
@@ -270,6 +290,17 @@ class Router:
             self._fail(envelope, Failure("noproc", envelope.via or envelope.to))
             return False
         return True
+
+    def _has_false_caller(self, envelope: Envelope, source: Endpoint) -> bool:
+        """Whether a call from the network claims to come from a process of this node.
+
+        That process would get the reply from its own node, and so would unpickle it. The claim is
+        true only for a call that has left this node, and was forwarded back.
+        """
+        caller = envelope.frm
+        if caller == source.process or (caller, envelope.ref) in self._remote_calls:
+            return False
+        return not caller.startswith("<") or node_of(caller) == self.node
 
     def _take_call(self, envelope: Envelope, source: Endpoint) -> bool:
         """Forgets the call that a reply belongs to. Returns False if nobody waits for the reply.
@@ -405,7 +436,7 @@ class Router:
         if _is_cancellation(envelope):
             return
         # Another node can choose the address of a key, so a call for a key has no known source.
-        remote = source is None or source.remote or source.confined
+        remote = source is None or source.remote or envelope.origin != 0
         if not (frame := self._in_one_piece(envelope, frame)):
             return
         if self._outbox.send_to_node(frame, remote=remote):
@@ -419,6 +450,9 @@ class Router:
         if envelope.kind == CAST and envelope.via and _needs_trust(envelope):
             self._outbox.report(Dropped(envelope.to, 1, NO_PICKLE))  # its sender could not know
             return
+        if envelope.kind == CALL and envelope.member is None:  # None would mean an older node
+            envelope.member = ""
+            frame = encode_frame(envelope)
         peer = self._others.find(node)
         if peer is not None and peer.endpoint is not None:
             self._deliver(envelope, frame, peer.endpoint)

@@ -19,6 +19,7 @@ from otp.core.codec import decode_envelope, encode, encode_answer
 from otp.core.frames import (
     CALL,
     GROUPS,
+    REMOTE,
     Attach,
     ChangePeers,
     ConnectToAll,
@@ -58,7 +59,7 @@ from otp.core.messages import (
     local_address,
 )
 from otp.core.reports import MessagesDropped, Report, StrangerRejected
-from otp.core.requests import GetChildSpec, Metric, StartChild, StartDynamic
+from otp.core.requests import Metric
 from otp.core.system.linux import is_confined
 from otp.core.system.safe_paths import bind, remove_file
 from otp.core.transport import listen
@@ -72,6 +73,7 @@ from otp.spec.rules import peer_problem
 from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
 from otp.supervisor.supervisor import RunningSupervisor, SupervisorRunner
 from otp.supervisor.upcoming import will_run
+from otp.worker.rights import SUPERVISOR_RIGHTS, refusal
 
 BACKLOG = 128
 """The limit of connections that wait to be accepted."""
@@ -232,9 +234,10 @@ class MailroomManager:
             with mailbox or self._spawner.reconnect(process) as end:
                 addresses = self._addresses.addresses(process.pid)
                 group, _, id = process.address.rpartition("/")
-                if id == FRONT and group in self._durable:
+                member = process.address if group in self._durable else ""
+                if member and id == FRONT:
                     addresses = (*addresses, all_keys(group))
-                attach = Attach(process.pid, addresses, is_confined(process.spec))
+                attach = Attach(process.pid, addresses, is_confined(process.spec), member)
                 self.send(attach, (end.fileno(),))
         except OSError as error:
             self._overflowed(process.pid, f"cannot connect it to the mailroom: {error}")
@@ -385,7 +388,9 @@ class MailroomManager:
     def _from_outside(self, envelope: Envelope, *, remote: bool) -> None:
         """A request to the node or a supervisor, or a signal from another node."""
         if envelope.kind == CALL:
-            self._call(envelope, remote=remote)
+            if remote and not envelope.origin:  # a call for a key: see `Router`
+                envelope.origin = REMOTE
+            self._call(envelope)
             return
         try:
             if envelope.kind == GROUPS:
@@ -395,7 +400,7 @@ class MailroomManager:
         except (ValueError, RecursionError) as error:
             self._fault(f"ignored an invalid signal from another node: {error}")
 
-    def _call(self, envelope: Envelope, *, remote: bool) -> None:
+    def _call(self, envelope: Envelope) -> None:
         def respond(answer: Any) -> None:
             kind, body = encode_answer(answer)
             reply = Envelope(kind, envelope.frm, self._config.name, envelope.ref, body=body)
@@ -405,19 +410,15 @@ class MailroomManager:
         if address == NODE:
             if envelope.frm in self._workers:
                 self._clients.add(envelope.frm)
-            respond(self._names.answer(envelope, remote=remote))
+            respond(self._names.answer(envelope))
             return
         try:
             request = decode_supervisor_request(envelope.body)
         except (ValueError, RecursionError) as error:
             respond(Failure("undecodable", f"invalid request to a supervisor: {error}"))
             return
-        if remote and isinstance(request, StartChild | StartDynamic | GetChildSpec):
-            text = (
-                f"{type(request).__name__} is not accepted over the network or from workers that "
-                "run as another user; call a worker that sends it"
-            )
-            respond(Failure("undecodable", text))
+        if problem := refusal(SUPERVISOR_RIGHTS, request, envelope):
+            respond(Failure("undecodable", problem))
             return
         self._supervisors.request(address, request, respond)
 

@@ -34,6 +34,7 @@ from otp.node.connected_nodes import ConnectedNodes
 from otp.node.groups import Effect, GroupTable, GroupUpdate
 from otp.node.links import AddressTable
 from otp.node.registry import KeyRegistry
+from otp.worker.rights import NODE_RIGHTS, refusal
 
 WORD_BYTES_MAX = 512
 """The limit for names of registries, keys and groups: all memberships fit into one message."""
@@ -91,15 +92,15 @@ class NameService:
             DemonitorGroup: lambda r, frm: self._groups.demonitor(frm, r.ref),
         }
 
-    def answer(self, envelope: Envelope, *, remote: bool) -> Any:
-        """The reply to a request, or a `Failure`. `remote` senders may not register pickles."""
+    def answer(self, envelope: Envelope) -> Any:
+        """The reply to a request, or a `Failure`. Only the node's user may register pickles."""
         try:
             request = _decode_request(envelope.body)
             self._check(request, envelope.frm)
-            if remote and isinstance(request, Register) and request.value.codec == PICKLE:
+            if envelope.origin and isinstance(request, Register) and request.value.codec == PICKLE:
                 raise ValueError(codec.NO_PICKLE)
-            if remote and isinstance(request, SetPeers):
-                raise ValueError("a worker that runs as another user cannot change the peers")
+            if problem := refusal(NODE_RIGHTS, request, envelope):
+                raise ValueError(problem)
             return self._table[type(request)](request, envelope.frm)
         except (ValueError, RecursionError) as error:
             if type(error) is ValueError:

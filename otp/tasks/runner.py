@@ -29,6 +29,7 @@ from otp.worker import process_end
 from otp.worker.call import UNKNOWN_FUNCTION, ReleaseTask, RunCall, RunTask
 from otp.worker.gen_server import From, GenServer, NoReply
 from otp.worker.loop import exception_reason
+from otp.worker.rights import Rights
 
 if TYPE_CHECKING:
     from otp.tasks.program_logging import ToProgram
@@ -84,6 +85,8 @@ class Runner(GenServer):
 
     It is killed when the process `owner` exits.
     """
+
+    _otp_rights: ClassVar[Rights] = {}
 
     def __init__(self, owner: str | None = None) -> None:
         self.result: bytes | Pickled = b""

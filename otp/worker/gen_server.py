@@ -44,6 +44,7 @@ from otp.worker.lanes import Lane
 from otp.worker.mailbox import Callback
 from otp.worker.process import Process
 from otp.worker.registry import ProcessGroups, RegistryMixin
+from otp.worker.rights import Rights
 from otp.worker.task import ServerTaskClient, TaskMixin, call_with_retries, run
 
 R = TypeVar("R")
@@ -102,7 +103,7 @@ class From(Generic[R]):
 
         If the call was for a key (`otp.Via`), the caller's next call to it goes there directly,
         unless `remember` is False. A call over a lane fails with `NoProcess` instead: a lane only
-        connects to this process.
+        connects to this process. The call keeps the rights of its original sender.
         """
         envelope = self._envelope
         if self._process.came_over_lane(self.pid, self.ref):
@@ -231,6 +232,7 @@ class GenServer(TaskMixin, RegistryMixin):
     `self.idle_timeout = 5.0`."""
 
     _process: Process
+    _otp_rights: ClassVar[Rights | None] = None
     _otp_hibernates = False
 
     @cached_property

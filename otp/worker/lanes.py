@@ -26,6 +26,7 @@ from otp.core.frames import (
     INFO,
     MSGPACK,
     NEEDS_TRUST,
+    REMOTE,
     REPLY,
     Control,
     Envelope,
@@ -366,6 +367,9 @@ class Lanes:
         elif envelope.kind == CALL:
             self.unanswered[lane.pid, envelope.ref] = lane
         envelope.frm, envelope.via = lane.pid, ""
+        if lane.remote:
+            envelope.origin |= REMOTE
+            envelope.member = ""
         self.process.receive(envelope)
 
 

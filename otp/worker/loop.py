@@ -42,6 +42,7 @@ from otp.worker import process_end
 from otp.worker.gen_server import Forwarded, From, GenServer, NoReply
 from otp.worker.mailbox import ENVELOPE_BYTES
 from otp.worker.process import ExitSignalReceived, Process, ShutdownRequested
+from otp.worker.rights import refusal
 from otp.worker.system import SystemRequestHandler
 
 REASON_CHARS_MAX = 2_000
@@ -255,8 +256,8 @@ class ServerLoop:
     def _decode(self, envelope: Envelope, kind: int) -> Any:
         """Decodes the message for the handler of this `kind`: CALL, CAST or INFO.
 
-        Returns REFUSED if the handler does not accept it. The caller then gets an error.
-        Other messages are dropped, with a line on stderr.
+        Returns REFUSED if the handler does not accept it, or not from this sender. The caller then
+        gets an error. Other messages are dropped, with a line on stderr.
         """
         try:
             message = self._decoders[kind](envelope.codec, envelope.body)
@@ -265,14 +266,21 @@ class ServerLoop:
             problem = f"{name} does not accept it ({error})"
             if envelope.codec == PICKLE and not isinstance(error, msgspec.ValidationError):
                 problem = f"{name} cannot unpickle it ({error})"
-            if kind == CALL:
-                self._process.fail(envelope.frm, envelope.ref, Failure("undecodable", problem))
-            else:
-                print(f"{self._process.path}: message dropped: {problem}", file=sys.stderr)
-            return REFUSED
+            return self._refuse_message(envelope, problem)
+        if envelope.origin and (
+            problem := refusal(self._cls._otp_rights, message, envelope, self._process.path)
+        ):
+            return self._refuse_message(envelope, problem)
         if self._process.trace is not None:
             self._system.trace_received(envelope, message)
         return message
+
+    def _refuse_message(self, envelope: Envelope, problem: str) -> Any:
+        if envelope.kind == CALL:
+            self._process.fail(envelope.frm, envelope.ref, Failure("undecodable", problem))
+        else:
+            print(f"{self._process.path}: message dropped: {problem}", file=sys.stderr)
+        return REFUSED
 
     # ------------------------------------------------------------ exit
 

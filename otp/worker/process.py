@@ -191,8 +191,9 @@ class Process:
         codec: int = MSGPACK,
         ttl: int = 0,
         until: float | None = None,
+        origin: int = 0,
     ) -> None:
-        """Sends an encoded message."""
+        """Sends an encoded message. With an `origin`, it has fewer rights than this process."""
         if kind in (REPLY, ERROR):
             if to == PROBE:  # the reply to a health check of the node
                 problem = "" if kind == REPLY else decode_failure(body).text
@@ -201,7 +202,7 @@ class Process:
                 self._limits.end((to, ref))
             if self._lanes is not None and (to, ref) in self._lanes.unanswered:
                 return self.outgoing.sending(self._lanes.reply, kind, to, ref, body, codec)
-        envelope = Envelope(kind, to, self.pid, ref, ttl, 0, codec, "", body)
+        envelope = Envelope(kind, to, self.pid, ref, ttl, 0, codec, "", body, origin)
         self.forward(encode_frame(envelope), to, until)
 
     def pass_on(self, envelope: Envelope, to: str) -> None:

@@ -16,6 +16,7 @@ from otp.core.large import LargeBody
 from otp.core.system import linux
 from otp.worker.gen_server import GenServer
 from otp.worker.process import Process
+from otp.worker.rights import refusal
 from otp.worker.sys import (
     TRACED_MAX,
     GetState,
@@ -61,6 +62,10 @@ class SystemRequestHandler:
             return
         try:
             request = _decode(envelope.body)
+            # The state of a built-in server contains pickles and paths that it acts on.
+            rights = self._server._otp_rights if isinstance(request, ReplaceState) else None
+            if problem := refusal(rights, request, envelope):
+                raise PermissionError(problem)
             kind, body = REPLY, encode(self._handlers[type(request)](request))
         except Exception as error:  # `inspect_state` and `replace_state` may raise anything
             text = f"{type(self._server).__name__}: {type(error).__name__}: {error}"

@@ -17,7 +17,8 @@ ENVELOPE_BYTES = b"\x99\x01\xa9counter@b\xa7<c.1@a>\x07\xcd\x13\x88\x01\x00\xa7v
 
 
 def test_an_envelope_is_an_array_in_this_order() -> None:
-    assert msgspec.msgpack.encode(ENVELOPE) == ENVELOPE_BYTES
+    """ENVELOPE_BYTES are those of 0.2.0, which skips the two fields at the end."""
+    assert msgspec.msgpack.encode(ENVELOPE) == b"\x9b" + ENVELOPE_BYTES[1:] + b"\x00\xc0"
     assert msgspec.msgpack.decode(ENVELOPE_BYTES, type=f.Envelope) == ENVELOPE
     fields = [1, "counter@b", "<c.1@a>", 7, 5000, 1, 0, "via:e:9", b"\x01"]
     assert msgspec.msgpack.decode(ENVELOPE_BYTES) == fields
@@ -28,6 +29,7 @@ def test_the_numbers_of_kinds_and_codecs_stay() -> None:
     assert (f.DOWN, f.EXIT, f.MONITOR, f.DEMONITOR, f.LINK, f.UNLINK) == (6, 7, 8, 9, 10, 11)
     assert (f.HELLO, f.MOVED, f.MSGPACK, f.PICKLE) == (12, 13, 0, 1)
     assert (f.EXIT_SIGNAL, f.HEARTBEAT, f.LANE) == (14, 15, 16)
+    assert (f.REMOTE, f.OTHER_USER, f.SAVED) == (1, 2, 4)
     assert {*range(4, 15), f.GROUPS} == f.SIGNALS, "all but calls, casts and plain sends"
 
 
