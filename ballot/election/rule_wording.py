@@ -26,7 +26,8 @@ def _any_of(*words: str) -> re.Pattern[str]:
 
 _PEOPLE = _any_of(
     r"(?:members|\w*owners|\w*holders)(?!['\u2019]| meeting)",
-    "membership|people|developers|delegates|directors|residents|present|attending|attendees",
+    "membership|people|developers|delegates|directors|residents|households|units|everyone|everybody",
+    "present(?! (?:by-?laws|rules|statutes))|attend(?:ing|ees|ance)|of (?:all|the (?:board|roll))$",
     r"\w*mitglieder|\w*eigentümer|anwesenden|\w*propriétaires|membres|présents",
     r"miembros|membros|membri|s[oó]cios|socis?|\w*propr?iet[aá]ri\w*|present[ei]s?",
     r"leden|eigenaars|eigenaren|aanwezigen|medlemmar\w*|członków|členů|членів",
@@ -47,7 +48,7 @@ _TURNOUT = _any_of(
     "of (?:the )?(?:valid )?(?:votes|ballots)$|(?:votes|ballots) cast",
     "of (?:those|the) (?:present|attending|attendees)|der (?:abgegebenen|anwesenden)|exprimée?s",
 )
-_WEIGHTS = _any_of(r"shares|capital|units|\w*anteile|tantièmes|millesimi")
+_WEIGHTS = _any_of(r"shares|capital|\w*anteile|tantièmes|millesimi")
 _PLUS_ONE = re.compile(r"(?:\+ ?|\bplus )(?:1|one)\b", re.IGNORECASE)
 _SECOND_NUMBER = re.compile(
     r"(?:\+|(?<!\d )\b(?:plus|and|or|but|least|most|than|minimum|und|oder|mindestens)) ?\d"
@@ -57,6 +58,7 @@ _SECOND_NUMBER = re.compile(
 
 
 def _is_other_majority(number: str, words: str) -> bool:
+    words = words.replace(f" {number}", "")  # a repeated number is no second condition
     if number.replace(" ", "") in ("50%", "1/2"):  # a motion always needs more yes than no votes
         words = _PLUS_ONE.sub("", words)
     if any(other.search(words) for other in (_ABSTENTIONS, _WEIGHTS, _PLUS_ONE, _SECOND_NUMBER)):
@@ -67,6 +69,7 @@ def _is_other_majority(number: str, words: str) -> bool:
 
 
 def _is_other_quorum(number: str, words: str) -> bool:
+    words = words.replace(f" {number}", "")
     return any(other.search(words) for other in (_TURNOUT, _WEIGHTS, _PLUS_ONE, _SECOND_NUMBER))
 
 

@@ -42,6 +42,8 @@ def notes_on(request, tmp_path):
         "quorum: 25% of members present",
         "quorum: 1/3 der Mitglieder",
         "quorum: 10% turnout",
+        "quorum: 10% of the units",
+        "threshold: 2/3 (at least 2/3, by the present bylaws)",
     ],
 )
 def test_harmless_words_get_a_warning(notes_on, rule):
@@ -64,6 +66,7 @@ def test_usual_words_get_none(notes_on):
         "threshold: 2/3 aller Mitglieder",
         "threshold: 2/3 des copropriétaires",
         "threshold: 2/3 of votes cast, including abstentions",
+        "threshold: 2/3 of the board",
         "threshold: 75% of the shares",
         "quorum: 25% of votes cast",
         "quorum: 25% or 10 members",
