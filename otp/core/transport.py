@@ -42,7 +42,7 @@ FDS_MAX = 8
 
 _LENGTH = struct.Struct("!i")
 _pack, _length = _LENGTH.pack, _LENGTH.unpack_from
-if hasattr(socket, "MSG_CMSG_CLOEXEC"):  # other systems import this module, but never connect
+with contextlib.suppress(AttributeError):  # other systems import this module, but never connect
     _FDS_SPACE = socket.CMSG_SPACE(FDS_MAX * 4)
     # Plain numbers, since operations on the constants of `socket` are slow.
     _CLOEXEC = int(socket.MSG_CMSG_CLOEXEC)

@@ -17,7 +17,6 @@ from functools import cache
 from typing import Annotated, Any, Literal, get_args, get_origin
 
 from otp.core import text
-from otp.core.system.requirements import platform_problem
 from otp.core.text import did_you_mean, shown
 from otp.core.tree import Backoff, WireChild, WireSupervisor
 
@@ -284,7 +283,7 @@ _LINUX_SIGNALS = (
     "SEGV STKFLT STOP SYS TERM TRAP TSTP TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ"
 )
 _SIGNALS = [*signal.Signals.__members__]
-if platform_problem():  # the tree will run on Linux, wherever it is checked
+if sys.platform != "linux":  # the tree will run on Linux, wherever it is checked
     _SIGNALS = [f"SIG{name}" for name in _LINUX_SIGNALS.split()]
 SIGNAL = rule(
     "a signal: use its name, such as SIGTERM",
