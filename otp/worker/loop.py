@@ -7,7 +7,6 @@ answers system messages (`otp.sys`), also while the server is suspended.
 
 from __future__ import annotations
 
-import ctypes
 import gc
 import os
 import sys
@@ -38,6 +37,7 @@ from otp.core.frames import (
     WorkerIgnored,
 )
 from otp.core.messages import NORMAL, SHUTDOWN, Exit, Reason, Timeout, parse_via, stop_reason
+from otp.core.system.linux import libc
 from otp.worker import process_end
 from otp.worker.gen_server import Forwarded, From, GenServer, NoReply
 from otp.worker.mailbox import ENVELOPE_BYTES
@@ -50,7 +50,7 @@ REASON_CHARS_MAX = 2_000
 REFUSED: Any = object()
 _HANDLER = "handler"
 """The key of the time limit for the running `handle_call`."""
-_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # only glibc has it
+_malloc_trim = getattr(libc, "malloc_trim", None)  # only glibc has it
 
 
 class ServerLoop:

@@ -1,0 +1,70 @@
+"""Takes from this Python what another operating system lacks. It runs as `sitecustomize`.
+
+So it also applies to the processes that a command starts.
+"""
+
+import ctypes
+import enum
+import importlib
+import os
+import select
+import selectors
+import signal
+import socket
+import sys
+import time
+
+ONLY_LINUX = {
+    os: "O_PATH EFD_ MFD_ eventfd memfd_ pidfd_ pipe2 posix_fa setres sched_ setxattr",
+    select: "EPOLL epoll POLLRDHUP",
+    signal: "SIGRT SIGPWR SIGSTKFLT pidfd_",
+    socket: "AF_NETLINK MSG_CMSG SO_PASSCRED SO_PEERCRED SOCK_CLO SOCK_NON TCP_KEEPIDLE TCP_USER",
+    time: "CLOCK_BOOTTIME",
+}
+"""How the missing names of each module begin."""
+ONLY_POSIX = {
+    os: "O_CLOEXEC O_DIRECTORY O_NO fork geteuid getuid nice register_at_fork sysconf",
+    select: "POLL poll",
+    signal: "SIGALRM SIGCHLD SIGCONT SIGHUP SIGKILL SIGQUIT SIGSTOP SIGUSR alarm pthread_",
+    socket: "CMSG_ MSG_DONTWAIT SCM_",
+}
+POSIX_MODULES = ("fcntl", "grp", "pty", "pwd", "resource", "termios", "tty")
+REAL_MODULES = "asyncio ctypes.util multiprocessing.connection psutil urllib.request uuid zoneinfo"
+"""These would choose code for the other system, which does not run here."""
+
+
+def remove(names):
+    for module, starts in names.items():
+        for name in dir(module):
+            if name.startswith(tuple(starts.split())):
+                delattr(module, name)
+    left = {name: int(getattr(signal, name, 0)) for name in signal.Signals.__members__}
+    signal.Signals = enum.IntEnum("Signals", {name: n for name, n in left.items() if n})
+
+
+def hide_proc(event, arguments):
+    if event in ("open", "os.listdir") and str(arguments[0]).startswith("/proc"):
+        raise FileNotFoundError(2, "No such file or directory", arguments[0])
+
+
+class NamedLibrary(ctypes.CDLL):
+    def __init__(self, name, *args, **options):
+        super().__init__(os.fspath(name), *args, **options)  # TypeError for None, as on Windows
+
+
+def pretend(system):
+    for name in REAL_MODULES.split():
+        importlib.import_module(name)
+    remove(ONLY_LINUX)
+    selectors.DefaultSelector = selectors.SelectSelector
+    sys.addaudithook(hide_proc)
+    sys.platform = "darwin"
+    if system == "windows":
+        sys.platform = "other"  # for "win32", libraries would import modules that Linux lacks
+        remove(ONLY_POSIX)
+        sys.modules.update(dict.fromkeys(POSIX_MODULES))
+        ctypes.CDLL = NamedLibrary
+
+
+if __name__ == "sitecustomize":
+    pretend(os.environ["PRETENDED_SYSTEM"])
