@@ -223,7 +223,8 @@ class Preload(Control, frozen=True):
 
     `path` becomes sys.path. `open_files` is the soft limit for children, and `oom_score` their
     score, since the node has changed its own, which they inherit. `merge_memory` is for the zygote
-    itself and its children.
+    itself and its children. `common` are the modules of the option `preload`, which a worker also
+    gets in a new interpreter.
     """
 
     modules: tuple[str, ...]
@@ -231,6 +232,7 @@ class Preload(Control, frozen=True):
     open_files: int = 0
     oom_score: int = 0
     merge_memory: bool = False
+    common: tuple[str, ...] = ()
 
 
 class PreloadFailed(Control, frozen=True):

@@ -196,7 +196,7 @@ class NodeProcess:
     def _start_zygote(self) -> None:
         tree, more = self._supervisors.tree, self._config.preload
         modules = preloaded_modules(self._services_spec, tree, more)
-        self._spawner.start_zygote(modules, self._config.sys_path)
+        self._spawner.start_zygote(modules, self._config.sys_path, common=more)
 
     def _zygote_ready(self) -> None:
         """Start the node's own processes. The user's tree follows when they are ready."""

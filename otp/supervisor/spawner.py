@@ -289,10 +289,12 @@ class Spawner:
 
     # ------------------------------------------------------------ the zygote
 
-    def start_zygote(self, modules: tuple[str, ...], path: tuple[str, ...]) -> None:
+    def start_zygote(
+        self, modules: tuple[str, ...], path: tuple[str, ...], common: tuple[str, ...] = ()
+    ) -> None:
         """Start a zygote, which imports these modules before its first fork."""
         self._preload = Preload(
-            modules, path, self._open_files, self._oom_score, merge_memory=merges_memory()
+            modules, path, self._open_files, self._oom_score, merges_memory(), common
         )
         if self._first_zygote is not None:
             self.zygote, self._first_zygote = self._first_zygote, None

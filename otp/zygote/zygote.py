@@ -180,11 +180,11 @@ class Zygote:
             return
         for frame in frames:
             match _decode(frame):
-                case Preload(modules, path, open_files, oom_score, merge):
+                case Preload(modules, path, open_files, oom_score, merge, common):
                     self._open_files, self._oom_score = open_files, oom_score
                     if merge:
                         merge_memory()
-                    common_modules[:] = modules
+                    common_modules[:] = common
                     self._preload(modules, path)
                 case Spawn() as spawn:
                     self._spawn(spawn, frame)

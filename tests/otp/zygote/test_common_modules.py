@@ -56,3 +56,8 @@ def test_a_later_pool_with_an_env_file_has_them(node, tmp_path):
 def test_a_worker_of_another_user_does_not_have_them(node):
     node.start_child("/", otp.ChildSpec("guest", Till, user="nobody"))
     assert payments(node, "guest") == []
+
+
+def test_a_new_interpreter_leaves_out_the_modules_of_other_workers(node):
+    assert node.ref(Till, "forked", timeout=SECONDS_MAX).has_imported("till_neighbour")
+    assert not node.ref(Till, "fresh", timeout=SECONDS_MAX).has_imported("till_neighbour")
