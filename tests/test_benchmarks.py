@@ -148,6 +148,7 @@ report.run("noisy", None, measure)
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "code", "shown"), [([], 0, False), (["--logs"], 0, True), (["--quick"], 1, True)]
 )

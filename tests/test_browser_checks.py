@@ -22,6 +22,7 @@ def test_a_test_leaves_no_context_and_no_running_event_loop() -> None:
         assert second is first and second.contexts == []
 
 
+@pytest.mark.long
 def test_check_page_finds_each_fault_also_after_it_has_checked_a_good_page(browser) -> None:
     page = browser.new_page(viewport={"width": PHONE, "height": 800})
     page.set_content(PAGE.format(""))

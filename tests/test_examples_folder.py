@@ -82,6 +82,7 @@ def test_the_job_queue_retries_jobs_of_crashed_workers(run: Run) -> None:
     assert len(re.findall("exited, pid .*, restarting", log)) == 7
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("store", [STORE])
 def test_the_stack_restarts_only_the_killed_process(store: str, run: Run) -> None:
     first = ports_in_a_row(2)
@@ -168,6 +169,7 @@ def test_the_web_app_streams_and_outlives_its_clients_and_workers(
     eventually(lambda: not any(map(alive, pids)))
 
 
+@pytest.mark.long
 def test_a_killed_web_server_leaves_no_orphans(
     web_app: tuple[subprocess.Popen[str], str],
 ) -> None:

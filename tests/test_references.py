@@ -250,6 +250,7 @@ def test_variables_are_found_however_they_are_used() -> None:
     assert variables_in(textwrap.dedent(code)) == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("package", "folder"), [("otp", "otp"), ("ballot", "elections")])
 def test_every_variable_is_in_a_page_or_internal(package: str, folder: str) -> None:
     """The importers are left out: their variables belong to the tools whose files they convert."""

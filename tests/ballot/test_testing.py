@@ -28,6 +28,7 @@ def test_good_projections_pass():
     check_projection(Summary)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("projection", "problem"),
     [

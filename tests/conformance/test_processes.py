@@ -84,6 +84,7 @@ def test_processes_do_what_the_state_machine_does(seed: int, world: Processes) -
     assert run(scenario, world) == "", as_line(scenario)
 
 
+@pytest.mark.long
 def test_what_differs_is_shown_and_the_next_scenario_runs(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

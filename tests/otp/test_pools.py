@@ -67,6 +67,7 @@ def test_a_customer_has_one_worker(node: otp.Node) -> None:
     assert otp.replica("by_key", "a", 3) == f"by_key/{numbers['a'].pop()}"
 
 
+@pytest.mark.long
 def test_a_pool_outlives_the_mailroom(otp_start: Start, tree: otp.Supervisor) -> None:
     node = otp_start(tree)
     restart_mailroom(node)
@@ -109,6 +110,7 @@ WRONG = [
 ]
 
 
+@pytest.mark.long
 def test_scale_explains_what_is_wrong(
     otp_main: Command, otp_start: Start, tree: otp.Supervisor
 ) -> None:

@@ -47,6 +47,7 @@ def test_help_lists_all_methods_of_a_node(node: type, names: str) -> None:
     ] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("module", ["aio", "sys", "testing"])
 def test_a_public_module_can_be_imported_by_its_name(module: str) -> None:
     code = f"import otp.{module}; assert otp.{module}.__name__ == 'otp.{module}'"

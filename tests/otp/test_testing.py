@@ -29,6 +29,7 @@ def test_eventually_names_the_condition_after_a_timeout() -> None:
         eventually(lambda: [], within=0)
 
 
+@pytest.mark.long
 def test_eventually_asks_less_often_in_a_long_wait() -> None:
     numbers = count()
     with pytest.raises(TimeoutError):

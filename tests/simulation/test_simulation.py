@@ -89,6 +89,7 @@ def test_seeds_draw_all_kinds_of_logs() -> None:
     assert drawn == {*itertools.starmap(Shape, itertools.product((1, 3, 5), *[(False, True)] * 2))}
 
 
+@pytest.mark.long
 def test_a_seed_reproduces_its_run() -> None:
     one, two, other = run(7, tracing=True), run(7, tracing=True), run(8, tracing=True)
     assert one == two

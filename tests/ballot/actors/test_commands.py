@@ -262,6 +262,7 @@ def test_a_confirmation_after_the_end_changes_nothing() -> None:
 # --- batches -----------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_batches_are_bounded_by_events_and_their_places_are_right() -> None:
     writer = opened()
     voters = [writer.take(cast(f"v{i}")) for i in range(module.BATCH_EVENTS_MAX + 3)]

@@ -198,6 +198,7 @@ def test_the_file_of_a_node_is_checked(
 # --- what cannot be done here: exit code 1 -----------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_taken_port_is_named_and_nothing_is_left(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]

@@ -78,6 +78,7 @@ def test_the_end_of_the_input_is_no_answer(folder: Path) -> None:
     assert code == 2 and "won" not in shown
 
 
+@pytest.mark.long
 def test_json_never_waits_for_a_key(folder: Path) -> None:
     code, shown = on_terminal(folder, b"", "--json")
     assert code == 2 and "--read 'count=Shares per flat' --json" in shown
@@ -91,6 +92,7 @@ def test_without_a_terminal_there_is_a_command_for_each_answer(folder: Path) -> 
     assert winners == [["Green"], ["Blue"]]
 
 
+@pytest.mark.long
 def test_an_answer_can_be_another_method(folder: Path) -> None:
     (folder / "my votes.csv").write_text(MARKS)
     done = in_shell(folder, "ballot count 'my votes.csv'")

@@ -137,6 +137,7 @@ def test_the_order_of_the_member_list_has_no_meaning(cluster: MemberList, key: s
     assert place(backwards, key) == place(cluster, key)
 
 
+@pytest.mark.long
 @given(clusters(6), KEYS, st.data())
 def test_removing_a_node_moves_only_what_it_held(
     cluster: MemberList, key: str, data: st.DataObject

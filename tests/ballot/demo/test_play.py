@@ -92,6 +92,7 @@ def test_other_pages_and_people_without_the_secret_kill_nothing(
     assert (answer.status_code, kills.nodes) == (status, [])
 
 
+@pytest.mark.long
 def test_the_secret_is_on_no_other_page(client: Any, game: Game) -> None:
     for path in ("/", "/api", "/api/openapi.json", "/play/", "/play/x"):
         assert game.secret not in client.get(path).text

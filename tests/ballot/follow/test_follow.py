@@ -56,6 +56,7 @@ def test_each_change_comes_once_and_a_failure_delays_the_others(tmp_path):
         follow(sites(site), again, lambda change: pytest.fail("again"), sleep=pauses.append)
 
 
+@pytest.mark.long
 def test_a_site_that_shows_an_old_status_is_asked_again(tmp_path):
     """Also by a program that starts after the last change."""
     with FakeSite() as site:
@@ -66,11 +67,13 @@ def test_a_site_that_shows_an_old_status_is_asked_again(tmp_path):
             assert (len(file.done), site.late) == (2, 0)
 
 
+@pytest.mark.long
 def test_a_site_without_a_copy_that_answers_ends_nothing(tmp_path):
     with FakeSite(0) as site:
         assert not sites(site).is_over(("id1",))
 
 
+@pytest.mark.long
 def test_wrong_answers_lead_to_the_next_site(tmp_path):
     reports = []
     with FakeSite() as first, FakeSite() as second, FakeSite() as third:
@@ -86,6 +89,7 @@ def test_wrong_answers_lead_to_the_next_site(tmp_path):
     assert "JSON is malformed" in reports[1]
 
 
+@pytest.mark.long
 def test_an_election_that_does_not_exist_yet(tmp_path):
     reports = []
     with FakeSite() as site:
@@ -144,6 +148,7 @@ def test_the_state_belongs_to_one_program_and_survives_a_full_disk(tmp_path, mon
         pass
 
 
+@pytest.mark.long
 def test_a_command_that_hangs_is_killed_with_all_that_it_has_started(capsysbinary):
     sleep = f"sleep {987_000_000 + os.getpid()}"  # other runs have their own
     with shell_command(f"cat; {sleep} & {sleep}", seconds_max=0.5) as run:
@@ -172,6 +177,7 @@ def test_files_for_a_web_site(tmp_path):
     assert (result["status"], result["result"]["winners"]) == ("certified", ["a"])
 
 
+@pytest.mark.long
 def test_files_of_another_vote_in_the_same_folder_disappear(tmp_path):
     """It had three questions. Files of other people stay."""
     old = [f"result-{number}.{kind}" for number in (1, 2, 3) for kind in ("json", "csv")]
@@ -183,6 +189,7 @@ def test_files_of_another_vote_in_the_same_folder_disappear(tmp_path):
     assert names(tmp_path) == {"index.html", "history.json", *kept}
 
 
+@pytest.mark.long
 def test_a_site_that_has_not_read_a_change_is_not_asked_about_it(tmp_path):
     """It would still name the winner of a vote that is void."""
     with FakeSite(2, "closed") as late, FakeSite(2, "closed") as site:

@@ -83,6 +83,7 @@ language("de").number(1000)
 """
 
 
+@pytest.mark.long
 def test_a_site_loads_the_rules_of_a_language_only_for_its_readers():
     """All of them would need 15 MB. A file without its name in the head loads them, too."""
     opened = subprocess.check_output([sys.executable, "-c", OPENED_RULES], text=True, timeout=60)
@@ -110,6 +111,7 @@ def test_a_closing_time(code, sentence):
         assert STAGES["open"].sentence(1_801_414_800_000, "Europe/Warsaw") == sentence
 
 
+@pytest.mark.long
 def test_codes_with_regions_or_three_letters_and_those_of_countries():
     written = {
         **{"es-419": "es", "ger": "de", "DEU": "de", "cz": "cs", "cze": "cs", "UA": "uk"},

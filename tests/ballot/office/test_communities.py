@@ -48,6 +48,7 @@ def test_the_definition_gets_the_keys_that_the_sites_show(sites):
     assert found[1].key == b"MI" * 16
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "answer", "text"),
     [

@@ -34,6 +34,7 @@ def test_only_invisible_characters_are_marked(text: str, shown: str) -> None:
     assert printable(shown) == shown.replace(ISOLATE, "").replace(END_ISOLATE, "")
 
 
+@pytest.mark.long
 def test_each_letter_from_the_right_is_isolated() -> None:
     letters = map(chr, range(0x110000))
     from_right = [c for c in letters if bidirectional(c) in ("R", "AL") and c.isprintable()]

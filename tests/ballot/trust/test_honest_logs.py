@@ -68,6 +68,7 @@ def test_votes_with_any_commands_in_between(seed):
     assert audit(KEY, world.log) == world.state
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("roll", ["open", "listed", "codes"])
 @settings(deadline=None, max_examples=settings().max_examples // 4)
 @given(st.integers(0, 1 << 32))

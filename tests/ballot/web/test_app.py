@@ -85,6 +85,7 @@ def let_it_fail(status: str, patch: pytest.MonkeyPatch) -> None:
         patch.setattr(ClusterReader, "paper", lambda *_: None)
 
 
+@pytest.mark.long
 def test_each_error_that_the_api_describes_is_what_the_site_answers(
     client: TestClient[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:

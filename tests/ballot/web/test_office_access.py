@@ -183,6 +183,7 @@ def test_an_officer_gets_what_the_others_do_not(closed, path):
     assert SECRETS.search(words(closed.send("Ann", path).text))
 
 
+@pytest.mark.long
 def test_nobody_gets_a_vote_while_one_of_its_questions_does_not_answer(closed, monkeypatch):
     monkeypatch.setattr(closed.writers[TREASURER], "silent", True)
     for route, answer in answers(closed, "Ann", OF_VOTE):

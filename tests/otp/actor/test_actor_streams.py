@@ -120,6 +120,7 @@ def test_other_iterators_and_items_that_cannot_be_sent(one, cls):
     assert shop.notes() == ["closed"]
 
 
+@pytest.mark.long
 def test_each_item_has_its_own_timeout_which_cancels_the_generator(one):
     node, model = one(Model)
     stream = node.ref(Model, "shop", timeout=1).stalls()
@@ -156,6 +157,7 @@ def test_in_a_pool_an_open_stream_counts_as_a_call(start):
     assert pool.pid() == busy
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cls", [Shop, Model])
 def test_at_a_shutdown_an_open_stream_is_read_to_its_end(start, threads, cls):
     node = start(otp.ChildSpec("shop", cls, shutdown=120))

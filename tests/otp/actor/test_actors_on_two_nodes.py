@@ -139,6 +139,7 @@ def test_in_a_pool_a_stream_keeps_its_worker_until_it_is_closed(pair):
     second.close()
 
 
+@pytest.mark.long
 def test_a_call_waits_for_a_restart(pair, far):
     _, b = pair
     with b.expect(otp.ChildStarted, "root/shop"):

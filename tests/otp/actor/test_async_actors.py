@@ -39,6 +39,7 @@ def test_at_most_so_many_methods_run_and_they_begin_in_order(one, gate, in_async
     assert (state["log"], state["most"]) == ([0, 1, 2, 3, 4, 5], concurrency)
 
 
+@pytest.mark.long
 def test_it_has_one_thread_and_answers_heartbeats_while_it_awaits(start):
     node = start(otp.ChildSpec("shop", Model, args={"concurrency": 2}, heartbeat=1.0))
     model = node.ref(Model, "shop")
@@ -78,6 +79,7 @@ def test_call_timeout_cancels_one_call_and_spares_the_others(one):
     assert (log(node), model.pid()) == (["cast", "call", "call cancelled"], pid)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cls", [Shop, Model])
 def test_a_method_that_does_not_end_is_killed(one, gate, cls):
     _, actor = one(cls, call_timeout=0.1)

@@ -231,6 +231,7 @@ def test_a_probe_names_a_method(start):
 # ---------------------------------------------------------------- restarts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("address", ["shop", "till", "pool"])
 def test_after_a_kill_a_call_waits_for_the_new_process(start, address):
     child = (
@@ -274,6 +275,7 @@ def test_the_wait_ends_with_the_timeout_and_says_that_nothing_ran(start, gate):
     assert isinstance(caught.value, otp.CallTimeout)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("child", [otp.ChildSpec("shop", Shop), otp.Pool("shop", Shop, size=1)])
 def test_a_call_waits_between_the_stop_and_the_start_of_otp_restart(start, child):
     node = start(child)

@@ -69,6 +69,7 @@ def test_after_a_failure_the_others_get_a_new_node(stays_broken: bool, tmp_path:
     assert web.problem.startswith("not measured: the tree did not start again") == stays_broken
 
 
+@pytest.mark.long
 def test_an_interruption_names_the_children_that_were_not_reached() -> None:
     tree = otp.Supervisor("root", [shell("db"), shell("web")], max_restarts=10)
     benchmark = Benchmark(tree, (), kills=1, settle=0, timeout=60)

@@ -117,6 +117,7 @@ def test_wrong_arguments(
     is_one_line(otp_main(*arguments.split()), code, message)
 
 
+@pytest.mark.long
 def test_a_taken_port(project: Path, home: Path) -> None:
     key = project / "key"
     key.write_text("secret")
@@ -129,6 +130,7 @@ def test_a_taken_port(project: Path, home: Path) -> None:
     is_one_line(done, 1, f"cannot listen on {address}: Address already in use", "choose another")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("child", "message"),
     [
@@ -151,6 +153,7 @@ def test_a_child_that_does_not_start(child: str, message: str, project: Path, ho
     assert done.stderr.splitlines()[-1].startswith(f"otp: node local: {message}")
 
 
+@pytest.mark.long
 def test_a_reader_that_leaves_is_no_failure_to_talk_about(on_shared_node: Grow) -> None:
     on_shared_node(programs.tree())
     read, write_end = os.pipe()
@@ -167,6 +170,7 @@ def test_a_reader_that_leaves_is_no_failure_to_talk_about(on_shared_node: Grow) 
     assert (process.returncode, process.stderr) == (1, b"")
 
 
+@pytest.mark.long
 def test_the_real_command_says_the_same(project: Path, home: Path) -> None:
     write(project, bad_yaml="id: root\nchild: []\n")
     done = run_otp("run", "bad.yaml", cwd=project)

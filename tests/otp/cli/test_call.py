@@ -152,6 +152,7 @@ class Stock(otp.Actor):
 """
 
 
+@pytest.mark.long
 def test_results_of_classes_that_the_command_cannot_import(
     home: None, otp_start: Start, otp_main: Command, tmp_path: Path
 ) -> None:
@@ -209,6 +210,7 @@ def test_code_in_a_shell(node: otp.Node, otp_main: Command) -> None:
     is_one_line(otp_main("shell", "--json"), 2, "--json requires -c EXPRESSION")
 
 
+@pytest.mark.long
 def test_a_prompt_that_reads_from_a_pipe(node: otp.Node) -> None:
     done = subprocess.run(
         programs.otp_command("shell"),

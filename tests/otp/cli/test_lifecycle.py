@@ -56,6 +56,7 @@ def test_stop_and_start(node: otp.Node, otp_main: Command) -> None:
     is_one_line(otp_main("start", "pool/w1"), 1, "root/pool/w1 is already running; `otp")
 
 
+@pytest.mark.long
 def test_children_that_are_started_by_hand(
     home: Path, otp_start: Start, otp_main: Command, tmp_path: Path
 ) -> None:
@@ -126,6 +127,7 @@ def test_rolling_restart(node: otp.Node, otp_main: Command) -> None:
     ]
 
 
+@pytest.mark.long
 def test_a_program_with_a_reload_signal_replaces_its_own_processes(
     otp_main: Command, on_shared_node: Grow, tmp_path: Path
 ) -> None:
@@ -217,6 +219,7 @@ def test_a_rolling_restart_fails_for_a_broken_program_however_it_is_named(
     assert pids(node)["root/web/1"] == before["root/web/1"]
 
 
+@pytest.mark.long
 def test_wait_says_why_a_program_does_not_run(otp_main: Command, on_shared_node: Grow) -> None:
     web = otp.ChildSpec("web", command=["false"], backoff={"initial": "9s"})
     on_shared_node(otp.Supervisor("root", [web]))
@@ -308,14 +311,12 @@ def test_stop_of_a_frozen_node_times_out(
         os.kill(detached, signal.SIGCONT)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "child",
     [
         "[false]",
-        *(
-            pytest.param(f"[sh, -c, 'sleep {s}; exit 1']", marks=pytest.mark.long)
-            for s in (0.3, 0.6)
-        ),
+        *(f"[sh, -c, 'sleep {s}; exit 1']" for s in (0.3, 0.6)),
     ],
 )
 def test_wait_reports_a_child_that_keeps_exiting(home: Path, project: Path, child: str) -> None:

@@ -70,6 +70,7 @@ def following(home: None, node: otp.Node) -> Iterator[subprocess.Popen[str]]:
         process.kill()
 
 
+@pytest.mark.long
 def test_what_happens_from_now_on(following: subprocess.Popen[str], node: otp.StartedNode) -> None:
     assert following.stdout is not None and following.stderr is not None
     assert "root/a: started" in following.stdout.readline()

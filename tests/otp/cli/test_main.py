@@ -273,6 +273,7 @@ def test_help_lists_the_commands_and_the_exit_codes(otp_main: Command) -> None:
     assert "exit codes:" in text
 
 
+@pytest.mark.long
 def test_looking_costs_no_more_than_it_must() -> None:
     """A glance must not take as long as an import of what only others need."""
     code = "import sys, otp.cli.main; print(*sys.modules)"
@@ -281,12 +282,13 @@ def test_looking_costs_no_more_than_it_must() -> None:
     assert not loaded & {"asyncio", "rich", "psutil", "multiprocessing", "pytest"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("environ", "is_coloured"),
     [
         ({"TERM": "xterm"}, True),
         ({"TERM": "xterm", "NO_COLOR": "1"}, False),
-        pytest.param({"TERM": "dumb"}, False, marks=pytest.mark.long),
+        ({"TERM": "dumb"}, False),
     ],
 )
 def test_colour_only_on_a_terminal_that_wants_it(

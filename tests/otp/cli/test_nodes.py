@@ -51,6 +51,7 @@ def test_no_node(command: str, home: None, otp_main: Command) -> None:
     is_one_line(done, 1, f"otp {command}: no node is running; start one with `otp run FILE`")
 
 
+@pytest.mark.long
 def test_several_nodes(
     home: None, otp_main: Command, otp_start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -275,6 +275,7 @@ def test_reload_restarts_only_changed_children(node: otp.Node, otp_main: Command
     assert otp_main("diff", "new.yaml").returncode == 0
 
 
+@pytest.mark.long
 def test_restarts_use_the_reloaded_tree(node: otp.Node, otp_main: Command) -> None:
     """After the fall of a supervisor, and of the whole tree."""
     assert otp_main("reload", "new.yaml").returncode == 0
@@ -293,6 +294,7 @@ def counter_add(n: int) -> Any:
     return counter.Add(n)
 
 
+@pytest.mark.long
 def test_a_failed_start_stops_the_reload(node: otp.Node, otp_main: Command, project: Path) -> None:
     write(project, bad_yaml=NEW.replace('[sleep, "60"], env', "[no-such-program], env"))
     before = pids(node)
@@ -318,6 +320,7 @@ def test_a_stopped_child_stays_stopped_after_a_failed_start(
     assert pids(node)["root/pool/w2"] == 0
 
 
+@pytest.mark.long
 def test_a_previous_version_that_does_not_start_either(
     node: otp.Node, otp_main: Command, project: Path
 ) -> None:
@@ -335,6 +338,7 @@ def test_a_previous_version_that_does_not_start_either(
     assert [row.restarts for row in node.processes() if row.path == "root/pool/w2"] == [0]
 
 
+@pytest.mark.long
 def test_children_added_at_run_time_stay(node: otp.Node, otp_main: Command) -> None:
     node.start_child("pool", otp.ChildSpec("added", command=["sleep", "60"]))
     before = pids(node)
@@ -366,6 +370,7 @@ def test_more_replicas(node: otp.Node, otp_main: Command, project: Path) -> None
     assert otp_main("diff", "more.yaml").returncode == 0
 
 
+@pytest.mark.long
 def test_a_reload_does_not_start_what_is_started_by_hand(
     node: otp.Node, otp_main: Command, project: Path
 ) -> None:
@@ -426,6 +431,7 @@ def test_a_file_that_cannot_be_reloaded_changes_nothing(
     assert pids(node) == before
 
 
+@pytest.mark.long
 def test_paths_among_the_node_options_do_not_depend_on_the_current_folder(
     otp_main: Command, project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -446,6 +452,7 @@ def test_paths_among_the_node_options_do_not_depend_on_the_current_folder(
         otp_main("stop", "--name", "a")
 
 
+@pytest.mark.long
 def test_paths_of_a_node_that_a_program_has_started_do_not_depend_on_the_current_folder(
     otp_main: Command, otp_start: Start, project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -519,6 +526,7 @@ def test_zygote_killed_during_a_reload(
     assert otp_main("diff", "old.yaml").returncode == 0
 
 
+@pytest.mark.long
 def test_the_environment_of_the_node_counts(
     otp_main: Command, project: Path, otp_start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -129,6 +129,7 @@ def test_calls_fail_when_the_mailroom_exits_and_the_next_one_reconnects(
     run(work)
 
 
+@pytest.mark.long
 def test_supervisor_requests_and_expect(on_shared_node: Grow) -> None:
     async def work() -> None:
         async with on_running_node(on_shared_node) as node:
@@ -148,6 +149,7 @@ def test_supervisor_requests_and_expect(on_shared_node: Grow) -> None:
     run(work)
 
 
+@pytest.mark.long
 def test_expect_can_be_cancelled_and_times_out(on_shared_node: Grow) -> None:
     async def wait(node: aio.AsyncNode, seconds: float) -> None:
         async with node.expect(otp.GaveUp, timeout=seconds):
@@ -210,6 +212,7 @@ def test_an_invalid_tree_is_rejected(home: Path) -> None:
         run(work)
 
 
+@pytest.mark.long
 def test_a_cancelled_start_leaves_no_process(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     begun, pids = threading.Event(), []
     real = start.launch
@@ -364,6 +367,7 @@ def test_two_tasks_close_a_client_whose_mailroom_does_not_read(
         run(work)
 
 
+@pytest.mark.long
 def test_senders_wait_for_a_mailroom_that_does_not_read(on_shared_node: Grow) -> None:
     """Unsent messages are limited: casts wait for the mailroom."""
     node = on_shared_node(TREE)
@@ -397,6 +401,7 @@ class Text(otp.Message, frozen=True):
     text: str
 
 
+@pytest.mark.long
 def test_import_otp_does_not_import_asyncio() -> None:
     code = "import sys, otp, otp.node.node, otp.zygote.child; print('asyncio' in sys.modules)"
     assert programs.run_python("-c", code).stdout == "False\n"

@@ -43,6 +43,7 @@ def test_another_loop_gets_an_error_that_names_both(node: otp.Node) -> None:
         second.close()
 
 
+@pytest.mark.long
 def test_a_node_that_another_thread_used_first() -> None:
     """The thread gets its result, the program an error, and the node stops."""
 

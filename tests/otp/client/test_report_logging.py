@@ -60,6 +60,7 @@ def test_levels_of_reports(report: Report, level: int) -> None:
     assert report_logging.level(report) == level
 
 
+@pytest.mark.long
 def test_all_reports_of_a_node_are_logged(
     otp_start: Start, caplog: pytest.LogCaptureFixture
 ) -> None:

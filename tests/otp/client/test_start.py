@@ -71,6 +71,7 @@ def test_arguments_override_options_of_the_tree(home: Path, otp_start: Start) ->
     assert otp_start(written, name="given").processes()[0].path == "given"
 
 
+@pytest.mark.long
 def test_a_node_that_is_not_closed_is_a_warning_and_stops(home: Path) -> None:
     node = start.start(tree())
     process, run_dir = node.process, node.run_dir
@@ -132,6 +133,7 @@ def test_a_node_exits_when_its_program_is_killed(home: Path) -> None:
 # ---------------------------------------------------------------- what does not start
 
 
+@pytest.mark.long
 def test_a_child_that_does_not_start_is_named(home: Path) -> None:
     broken = otp.Supervisor("root", children=[*tree().children, otp.ChildSpec("x", Exits)])
     with pytest.raises(otp.StartError, match=r"node local did not start: root/x: .*no licence"):

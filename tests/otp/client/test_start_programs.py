@@ -50,6 +50,7 @@ def forked(work: Any) -> int:
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
+@pytest.mark.long
 def test_a_forked_child_can_use_but_not_stop_the_node(on_shared_node: Grow) -> None:
     node = on_shared_node(TREE)
     assert node.call("one", Add(0)) == 1
@@ -202,6 +203,7 @@ except KeyboardInterrupt:
 """
 
 
+@pytest.mark.long
 def test_ctrl_c_during_the_start_leaves_no_process(program: Any, home: Path) -> None:
     process = program(STARTING)
     word, *numbers = process.stdout.readline().split()

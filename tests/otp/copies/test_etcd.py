@@ -195,6 +195,7 @@ def test_changes_are_complete_after_a_compaction(store: Records, client: Etcd3Cl
     assert store.changes(0).records == [("later", FIRST), (KEY, MOVING)]
 
 
+@pytest.mark.long
 @needs_etcd
 def test_the_store_continues_after_a_restart_of_etcd(etcd: EtcdMembers, store: Records) -> None:
     put(store, FIRST)
@@ -581,6 +582,7 @@ def test_options_that_cannot_work_say_why(options: dict[str, Any], problem: str)
     assert problem in found
 
 
+@pytest.mark.long
 def test_only_a_store_in_etcd_loads_its_client(tmp_path: Path) -> None:
     program = (
         "import sys; from otp.copies.coordination import open_records;"

@@ -280,6 +280,7 @@ def spawn() -> Iterator[Spawn]:
         yield start
 
 
+@pytest.mark.long
 def test_of_several_processes_exactly_one_wins_each_epoch(path: Path, spawn: Spawn) -> None:
     """They begin at once on a path without a file, so they also compete in making it."""
     owners = ["p", "q", "r", "s"]

@@ -182,6 +182,7 @@ while True:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("told", [1, 3, 8])
 def test_a_killed_process_leaves_whole_changes_only(tmp_path: Path, told: int) -> None:
     path = tmp_path / "copy"
@@ -226,6 +227,7 @@ except StoreFull as full:
 """
 
 
+@pytest.mark.long
 def test_no_room_for_a_change_is_said_and_the_rest_stays(tmp_path: Path) -> None:
     command = [sys.executable, "-c", FULL, str(tmp_path / "copy")]
     done = subprocess.run(

@@ -50,6 +50,7 @@ def test_large_and_small_messages_arrive_in_order(size: int) -> None:
     there.close()
 
 
+@pytest.mark.long
 def test_each_file_arrives_with_its_frame_however_the_stream_is_cut() -> None:
     """A read without room for a descriptor loses it."""
     here, there = pair()

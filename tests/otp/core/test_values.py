@@ -110,6 +110,7 @@ def test_most_types_need_no_check():
     assert values.loss_check(dict[str, list[int | None]]) is None
 
 
+@pytest.mark.long
 def test_a_reply_that_could_never_be_decoded_is_refused_before_the_call():
     class Either(otp.Request[list[Order | Refund]], frozen=True):
         pass

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from otp.core.messages import KILLED
 from otp.durable import call_queue
 from otp.durable.call_queue import CallQueue
@@ -78,6 +80,7 @@ def test_a_call_for_later_that_crashes_its_shard_pauses_although_its_sender_forg
     assert pauses == [0, 0, 1, 3.5, 13, 51.5, 60, 60]
 
 
+@pytest.mark.long
 def test_many_hanging_timers_leave_most_of_the_time_to_other_calls():
     queue, now, hung = CallQueue("front"), 1.0, 0.0
     while now < 3000:

@@ -57,6 +57,7 @@ def until_status(on, node, text):
 # ---------------------------------------------------------------- keys
 
 
+@pytest.mark.long
 @given(st.lists(st.text("abé", min_size=1, max_size=3), min_size=30), st.text("abé", max_size=3))
 def test_sorted_keys_agree_with_a_set(toggled, after):
     index, expected = SortedKeys(), set()
@@ -295,6 +296,7 @@ def test_children_that_call_each_other_are_restored_with_hold(grow, folder, on, 
     assert '"child":"orders"' in otp_main("durable", "--export", str(folder / "orders")).stdout
 
 
+@pytest.mark.long
 def test_calls_and_timers_wait_for_the_end_of_an_import_also_after_a_kill(grow, folder, on):
     def ask(request):
         return node.call("accounts/front", request, timeout=WAIT_SECONDS)

@@ -104,6 +104,7 @@ def test_a_call_whose_caller_has_gone_never_starts(grow, folder, gate):
     assert account(node).read() == 1
 
 
+@pytest.mark.long
 def test_a_call_is_not_repeated_after_its_timeout(grow, folder):
     node = grow(bank(folder))
     node.terminate_child("accounts", "0")

@@ -46,6 +46,7 @@ def test_another_user_is_not_let_in_even_where_the_folder_is_open(
     assert node.processes()
 
 
+@pytest.mark.long
 def test_reports_are_kept_for_those_who_come_later(home: Path, otp_start: Start) -> None:
     node = otp_start(programs.tree())
     reports = node.control.ask(RecentReports(2))

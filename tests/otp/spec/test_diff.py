@@ -129,11 +129,13 @@ def families(depth: int) -> st.SearchStrategy[tuple[Any, ...]]:
 TREES = supervisors("root", 2)
 
 
+@pytest.mark.long
 @given(TREES, TREES)
 def test_applying_a_plan_gives_the_new_tree(old: WireSupervisor, new: WireSupervisor) -> None:
     assert reduce(apply, plan(old, new), old) == new
 
 
+@pytest.mark.long
 @given(TREES, TREES)
 def test_equal_children_do_not_change(old: WireSupervisor, new: WireSupervisor) -> None:
     """Fields that only the supervisor uses do not restart a child."""

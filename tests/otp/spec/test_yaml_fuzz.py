@@ -94,6 +94,7 @@ VALUES: st.SearchStrategy[Any] = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.dictionaries(st.sampled_from(FIELDS), VALUES, max_size=5))
 def test_any_values_for_the_known_keys(fields: dict[str, Any]) -> None:
     root = {"id": "root", "children": [{"id": "a", "command": ["x"]} | fields, fields]} | fields

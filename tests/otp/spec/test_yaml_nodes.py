@@ -173,6 +173,7 @@ LAUGHS = "a0: &a0 [x, x]\n" + "".join(
 )
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("either_parser")
 @pytest.mark.parametrize(
     ("text", "expected"),
@@ -188,7 +189,7 @@ LAUGHS = "a0: &a0 [x, x]\n" + "".join(
 )
 @pytest.mark.parametrize(
     "either_parser",
-    ["as installed", pytest.param("pure Python", marks=pytest.mark.long)],
+    ["as installed", "pure Python"],
     indirect=True,
 )
 def test_endless_aliases_and_nesting_are_rejected(text: str, expected: str) -> None:

@@ -331,6 +331,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_functions_of_a_script_share_its_global_variables() -> None:
     """As with ProcessPoolExecutor. They cannot be imported, so they are pickled by value."""
     done = subprocess.run(

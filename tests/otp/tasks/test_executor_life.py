@@ -130,6 +130,7 @@ def test_calls_fail_while_processes_exit_at_their_start(
         assert executor.submit(square, 3).result(SECONDS_MAX) == 9
 
 
+@pytest.mark.long
 def test_one_kill_during_the_initializer_fails_no_call(gate: Gate) -> None:
     with otp.Executor(1, initializer=gate.wait) as executor:
         call = executor.submit(square, 3)
@@ -158,6 +159,7 @@ def test_cancelled_calls_are_done_and_never_run(on_shared_node: Grow, gate: Gate
     assert gate.arrived() == [pid, pid]
 
 
+@pytest.mark.long
 def test_processes_are_replaced_after_some_calls(on_shared_node: Grow) -> None:
     pool = otp.task_pool(size=1, max_tasks_per_child=2)
     node = on_shared_node(otp.Supervisor("root", [pool]))
@@ -168,6 +170,7 @@ def test_processes_are_replaced_after_some_calls(on_shared_node: Grow) -> None:
         assert list(executor.map(square, range(20), chunksize=3)) == [n * n for n in range(20)]
 
 
+@pytest.mark.long
 def test_a_process_with_too_much_memory_is_replaced_after_its_call(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.task_pool(size=1, memory_max="100M")]))
     with otp.Executor(node) as executor:
@@ -177,6 +180,7 @@ def test_a_process_with_too_much_memory_is_replaced_after_its_call(on_shared_nod
         assert executor.submit(os.getpid).result(SECONDS_MAX) != first
 
 
+@pytest.mark.long
 def test_a_worker_above_its_memory_max_leaves_its_pool_before_it_exits(
     on_shared_node: Grow, gate: Gate
 ) -> None:
@@ -302,6 +306,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_all_calls_run_before_the_program_exits(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, str(tmp_path)],
@@ -329,6 +334,7 @@ first = executor.submit(connect)
 """
 
 
+@pytest.mark.long
 def test_an_executor_that_a_module_calls_at_its_top_starts_no_others(tmp_path):
     """Each worker imports the module again, to find the function."""
     (tmp_path / "shop.py").write_text(USED_AT_ITS_TOP)
@@ -341,6 +347,7 @@ def test_an_executor_that_a_module_calls_at_its_top_starts_no_others(tmp_path):
     assert "this module is being imported by a worker" in done.stderr
 
 
+@pytest.mark.long
 def test_a_call_that_takes_too_long_is_killed(tmp_path: Path) -> None:
     with otp.Executor(1, call_timeout=2, finalizer=(tmp_path / "end").touch) as executor:
         late, next_ = executor.submit(wait_for_ever), executor.submit(square, 3)
@@ -352,6 +359,7 @@ def test_a_call_that_takes_too_long_is_killed(tmp_path: Path) -> None:
     assert (tmp_path / "end").exists()
 
 
+@pytest.mark.long
 def test_all_workers_can_be_killed(gate: Gate) -> None:
     executor = otp.Executor(1)
     calls = [executor.submit(gate.wait) for _ in range(3)]

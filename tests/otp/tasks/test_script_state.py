@@ -448,6 +448,7 @@ def run(program: str, how: str, folder: Path) -> subprocess.CompletedProcess[str
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "how"),
     [
@@ -511,6 +512,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_a_script_uses_modules_of_its_folder(tmp_path: Path) -> None:
     package = tmp_path / "shop"
     package.mkdir()

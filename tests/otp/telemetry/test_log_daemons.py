@@ -157,6 +157,7 @@ def test_lines_wait_for_a_daemon_that_is_away(place: Place) -> None:
     assert sender.reports[1] == "syslog is accepting lines again; 0 lines were lost"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_there", [True, False])
 def test_lines_beyond_the_limit_are_lost_and_reported_once(place: Place, is_there: bool) -> None:
     receiver = place.receiver() if is_there else None

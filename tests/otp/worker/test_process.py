@@ -252,6 +252,7 @@ def test_a_full_write_buffer_is_written_before_the_handler_returns(world: World)
     assert len(got) == 100
 
 
+@pytest.mark.long
 def test_a_call_times_out_when_the_mailroom_does_not_read(world: World) -> None:
     world.process.cast("x", Note("x" * 900_000))
     with pytest.raises(otp.CallTimeout):

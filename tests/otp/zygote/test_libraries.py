@@ -70,6 +70,7 @@ def test_libraries_that_start_threads_can_be_preloaded(module: str, otp_start: S
     assert module.partition(".")[0] in node.call("idle", Libraries())
 
 
+@pytest.mark.long
 def test_a_module_whose_threads_remain_is_imported_in_each_worker(
     otp_start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,6 +117,7 @@ def test_what_modules_do_at_their_import_does_not_disturb_the_node(
         os.kill(zygote, signal.SIGKILL)
 
 
+@pytest.mark.long
 def test_a_module_that_starts_a_node_at_its_import_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -51,6 +51,7 @@ def test_a_function_has_no_decoders() -> None:
     assert child.get_payload(encode.payload(print, {})).decoders is None
 
 
+@pytest.mark.long
 def test_a_payload_that_needs_an_import_is_not_preloaded(tmp_path: Path) -> None:
     (tmp_path / "starts_a_thread.py").write_text(
         "import threading\nthreading.Thread(target=threading.Event().wait, daemon=True).start()\n"

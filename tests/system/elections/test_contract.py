@@ -124,6 +124,7 @@ def test_a_vote_gets_the_same_answers(cluster: AnyCluster, nodes: str) -> None:
     cluster.run(as_officers)
 
 
+@pytest.mark.long
 @BOTH_KINDS
 def test_the_schedule_opens_an_election(cluster: AnyCluster, nodes: str) -> None:
     async def script(site: Elections) -> None:

@@ -281,6 +281,7 @@ def test_a_long_count_delays_nobody_else(cluster: RealCluster) -> None:
 # --- wrong input -------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @SHARED_NODES
 def test_wrong_commands_are_refused_with_their_reason(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:
@@ -368,6 +369,7 @@ class Junk(otp.Request[int], frozen=True):
     x: int
 
 
+@pytest.mark.long
 @SHARED_NODES
 def test_what_a_copy_does_not_understand_harms_nobody(cluster: RealCluster) -> None:
     async def test(elections: Elections) -> None:

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from ballot.cluster.embedded import FORKED_PACKAGE
 from ballot.requests import HOST
 from tests.system.elections.clusters import SHARED, RealCluster
@@ -21,6 +23,7 @@ print(*sys.modules)
 """
 
 
+@pytest.mark.long
 def test_a_node_imports_no_heavy_modules() -> None:
     loaded = {*subprocess.check_output([sys.executable, "-c", NODE], text=True).split()}
     assert "ballot.cluster.manager" in loaded

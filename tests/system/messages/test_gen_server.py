@@ -76,6 +76,7 @@ def test_ps_shows_the_name_of_a_worker(node: otp.Node) -> None:
     assert Path(f"/proc/{row(node, 'root/counter').pid}/comm").read_text() == "counter\n"
 
 
+@pytest.mark.long
 def test_an_endless_call_does_not_occupy_a_worker_for_ever(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.Pool("pool", odd.Slow, size=1)]))
     with pytest.raises(otp.ServerDown, match="killed: a call took longer than `call_timeout`"):
@@ -125,6 +126,7 @@ def test_casts_and_sends_arrive_in_order(node: otp.Node) -> None:
     assert node.call("counter", w.Noted()) == expected
 
 
+@pytest.mark.long
 def test_large_messages_go_through_in_both_directions(node: otp.Node) -> None:
     body = os.urandom(17 * 1024 * 1024)
     assert node.call("counter", w.Echo(body), timeout=20) == body

@@ -83,6 +83,7 @@ def test_one_message_goes_over_lanes_and_the_mailroom(node: otp.Node) -> None:
     eventually(lambda: node.call("counter", w.Noted()) == ["cast both"] * 2)
 
 
+@pytest.mark.long
 def test_a_lane_works_after_a_crash_of_the_mailroom(otp_start: Start) -> None:
     node = otp_start(way.TREE)
     node.call("laner", way.Open("counter"))
@@ -106,6 +107,7 @@ def test_a_pending_call_fails_when_the_server_of_the_lane_exits(
     assert node.call("laner", way.By(1)) == "11"
 
 
+@pytest.mark.long
 def test_calls_time_out_while_the_server_is_frozen(node: otp.Node) -> None:
     node.call("laner", way.Open("counter"))
     pid = freeze(node, "counter")
@@ -203,6 +205,7 @@ async def _async_lane_to_other_node(node: otp.Node) -> None:
         assert len(await lane.call(w.Echo(bytes(3_000_000)))) == 3_000_000
 
 
+@pytest.mark.long
 def test_lanes_to_other_nodes(pair: Pair, gate: Gate) -> None:
     a, b = pair
     assert a.call("laner", way.Open("counter@b")) == row(b, "root/counter").process

@@ -140,6 +140,7 @@ def test_a_postponed_call_can_be_refused(node: otp.Node) -> None:
     assert sorted(map(str, results)) == ["(-1,)", "7"]
 
 
+@pytest.mark.long
 def test_state_timeouts(node: otp.Node) -> None:
     node.call("shop", w.Go("open", timeout=0.02))
     eventually(lambda: node.call("shop", w.GetLog()) == ["open is over"])

@@ -200,6 +200,7 @@ def test_connections_that_are_reset_at_once(node: otp.Node, address: Address) ->
             raw.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, reset)
 
 
+@pytest.mark.long
 def test_silent_connections_are_limited_and_time_out(node: otp.Node, address: Address) -> None:
     started = time.monotonic()
     strangers = [Raw(address) for _ in range(HANDSHAKES_MAX + 10)]
@@ -302,6 +303,7 @@ def test_invalid_frames_at_the_control_socket(node: otp.Node) -> None:
         assert raw.ended()
 
 
+@pytest.mark.long
 def test_a_worker_that_sends_invalid_frames_to_its_node_is_killed(on_shared_node: Grow) -> None:
     tree = otp.Supervisor("root", max_restarts=9, children=[otp.ChildSpec("mad", w.Raves)])
     node = on_shared_node(tree)
@@ -330,6 +332,7 @@ def test_a_worker_that_does_not_read_is_overloaded(node: otp.Node) -> None:
     assert row(node, "root/victim").pid == before
 
 
+@pytest.mark.long
 def test_a_client_that_does_not_read_loses_its_connection(node: otp.Node) -> None:
     with Local(node) as raw:
         frame = envelope(CALL, frm=raw.pid, body=encode(w.Echo(bytes(1_000_000))))

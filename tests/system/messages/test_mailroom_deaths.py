@@ -20,6 +20,7 @@ from tests.system.help import PATIENCE_SECONDS, freeze, restart_mailroom, row
 from tests.system.messages.test_gen_server import seen
 
 
+@pytest.mark.long
 def test_a_pending_call_fails_and_is_not_repeated(otp_start: Start) -> None:
     node = otp_start(TREE)
     before = node.call("counter", w.Add(1))

@@ -155,6 +155,7 @@ def test_join_leave_and_monitor_a_group(node: otp.StartedNode) -> None:
     assert (node.call("two", w.Received()), node.pg.members("g")) == (received, [])
 
 
+@pytest.mark.long
 def test_from_asyncio(otp_start: Start) -> None:
     async def program() -> None:
         async with otp.aio.start(tree("lobby")) as node:

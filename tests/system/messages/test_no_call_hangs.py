@@ -152,6 +152,7 @@ async def large(node: otp.Node) -> str:
     return ",".join(words)
 
 
+@pytest.mark.long
 def test_an_asynchronous_call_does_not_hang_on_a_frozen_mailroom(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.ChildSpec("counter", w.Counter)]))
     assert asyncio.run(large(node)) == "CallTimeout"

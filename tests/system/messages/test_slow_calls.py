@@ -15,6 +15,7 @@ from tests.shared_node import Grow
 THREADS = 150
 
 
+@pytest.mark.long
 def test_a_server_cannot_switch_off_its_call_timeout(on_shared_node: Grow) -> None:
     """It changes the alarm of its process, as some libraries do."""
     node = on_shared_node(otp.Supervisor("root", [otp.Pool("pool", odd.Alarmed, size=1)]))

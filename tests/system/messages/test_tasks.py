@@ -71,6 +71,7 @@ def test_result_raises_the_reason_of_a_failure(node: otp.StartedNode) -> None:
         cancelled.result()
 
 
+@pytest.mark.long
 def test_a_failure_that_the_program_has_caught_is_not_printed(otp_start: Start, capfd) -> None:
     node = otp_start(otp.Supervisor("root", [otp.task_supervisor("tasks")]), log="none")
     with pytest.raises(otp.TaskFailed):
@@ -89,6 +90,7 @@ def test_threads_wait_for_tasks_of_one_program(node: otp.StartedNode, gate: Gate
     assert results == gate.arrived()
 
 
+@pytest.mark.long
 def test_many_threads_take_turns_in_reading(node: otp.StartedNode) -> None:
     results = list[list[int]]()
 
@@ -103,6 +105,7 @@ def test_many_threads_take_turns_in_reading(node: otp.StartedNode) -> None:
     assert results == [[0, 1, 4, 9, 16, 25]] * 4
 
 
+@pytest.mark.long
 def test_a_task_survives_a_restart_of_the_mailroom(otp_start: Start, gate: Gate) -> None:
     node = otp_start(TREE)
     task = node.start_task(gate.wait)
@@ -180,6 +183,7 @@ def test_a_stream_keeps_to_max_concurrency(node: otp.StartedNode) -> None:
         assert len(taken) - seen <= 2 * AHEAD_MAX
 
 
+@pytest.mark.long
 def test_a_stream_that_fails_or_is_closed_cancels_its_tasks(node: otp.StartedNode) -> None:
     with pytest.raises(otp.TaskFailed, match="ValueError: a"):
         list(node.async_stream(w.fails, "abc", max_concurrency=3))
@@ -224,6 +228,7 @@ def test_max_concurrency_must_be_positive(node: otp.StartedNode, most: int) -> N
 # ---------------------------------------------------------------- asyncio
 
 
+@pytest.mark.long
 def test_tasks_of_an_asyncio_program(otp_start: Start, gate: Gate) -> None:
     async def program() -> int:
         tree = otp.Supervisor("root", children=[otp.task_supervisor()])

@@ -97,6 +97,7 @@ class Talk(Raw):
         self.sock.settimeout(PATIENCE_SECONDS)
 
 
+@pytest.mark.long
 def test_any_program_with_a_certificate_may_call_but_is_no_node(
     cluster: Cluster, folder: Path
 ) -> None:

@@ -293,6 +293,7 @@ def test_a_node_that_nobody_named_is_answered(cluster: Cluster) -> None:
 # ---------------------------------------------------------------- peers that change
 
 
+@pytest.mark.long
 def test_a_server_changes_the_peers_of_its_node(cluster: Cluster) -> None:
     a, b = cluster.start("a", tree=w.NODE_WATCHERS, peers={}), cluster.start("b", peers={})
     a.call("watcher", w.WatchNodes(True))

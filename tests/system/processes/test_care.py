@@ -127,6 +127,7 @@ def test_a_job_that_takes_too_long_is_killed() -> None:
         otp.start(tree(job))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("how", "answer", "why"),
     [
@@ -154,6 +155,7 @@ def test_a_program_that_is_never_ready_says_why(
     assert "no answer" in text or answer != "silence"
 
 
+@pytest.mark.long
 def test_the_node_answers_while_what_it_probes_is_silent(
     on_shared_node: Grow, otp_expect: Expect, port: int, mood: Path
 ) -> None:
@@ -213,6 +215,7 @@ def test_a_worker_is_ready_when_it_says_so(on_shared_node: Grow, tmp_path: Path,
         file.touch()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root becomes another user")
 def test_another_user_can_say_that_it_is_ready(on_shared_node: Grow) -> None:
     """Who may not even look into the node's folder."""
@@ -230,6 +233,7 @@ def test_an_init_that_never_returns_is_ended(on_shared_node: Grow, gate: Gate) -
 # ---------------------------------------------------------------- alive
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["http", "exec", "call"])
 def test_what_is_not_alive_any_more_is_restarted(
     on_shared_node: Grow, way: str, port: int, mood: Path
@@ -278,6 +282,7 @@ def test_a_hung_worker_is_killed_and_restarted(
     assert exited.reason == otp.Reason("killed", "no heartbeat within 1 s")
 
 
+@pytest.mark.long
 def test_a_worker_that_waits_for_a_reply_is_not_hung(on_shared_node: Grow) -> None:
     """Its loop goes on, and its wait has a deadline of its own."""
     spec = otp.ChildSpec("x", care.Waits, heartbeat=1)
@@ -287,6 +292,7 @@ def test_a_worker_that_waits_for_a_reply_is_not_hung(on_shared_node: Grow) -> No
         assert node.call("x", care.Healthy(), timeout=PATIENCE_SECONDS) is False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("part", ["mailroom", "zygote"])
 def test_the_nodes_own_parts_are_looked_after(part: str, otp_expect: Expect) -> None:
     spec = tree(otp.ChildSpec("counter", w.Counter))

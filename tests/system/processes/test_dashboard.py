@@ -117,6 +117,7 @@ def test_buttons_stop_start_and_restart_a_child(node: otp.StartedNode) -> None:
     eventually(lambda: pid() not in (0, second))
 
 
+@pytest.mark.long
 def test_a_killed_dashboard_restarts_alone_with_the_same_token(node: otp.StartedNode) -> None:
     visitor = Visitor(node)
     before = {row.path: row.pid for row in node.processes()}

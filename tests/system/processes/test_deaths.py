@@ -62,6 +62,7 @@ def test_a_child_that_does_not_start_says_why(
     assert start_problem(node, otp.ChildSpec("bad", start)).startswith(reason)
 
 
+@pytest.mark.long
 def test_a_node_whose_child_does_not_start_says_why_and_leaves_nothing() -> None:
     with leaves_nothing(), pytest.raises(otp.StartError) as info:
         otp.start(tree(otp.ChildSpec("good", w.Counter), otp.ChildSpec("bad", odd.Raises)))
@@ -124,6 +125,7 @@ def test_children_stop_in_reverse_order(tmp_path: Path) -> None:
     assert list(lines(file)) == ["c shutdown", "b shutdown", "a shutdown"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("frozen", [False, True], ids=["deaf", "frozen"])
 def test_a_worker_that_does_not_stop_is_killed(on_shared_node: Grow, frozen: bool) -> None:
     node = on_shared_node(tree(otp.ChildSpec("deaf", w.Counter, shutdown=0.2)))
@@ -166,6 +168,7 @@ def test_a_terminate_that_fails_is_why_a_worker_ended(
     assert not exited.report.restart
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shutdown", [0.2, "brutal_kill"])
 def test_a_supervisor_that_does_not_stop_in_time_is_killed_with_all_below(
     on_shared_node: Grow, gate: Gate, shutdown: float | str
@@ -447,6 +450,7 @@ def debugged(on_shared_node: Grow) -> Iterator[tuple[otp.Node, subprocess.Popen[
         yield node, debugger
 
 
+@pytest.mark.long
 def test_a_process_that_cannot_exit_is_reported(
     debugged: tuple[otp.Node, subprocess.Popen[str]],
 ) -> None:

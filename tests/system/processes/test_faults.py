@@ -49,9 +49,10 @@ def test_freeze_and_thaw_a_worker_and_its_program(
         node.freeze("nobody")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "path",
-    ["counter", *(pytest.param(p, marks=pytest.mark.long) for p in ("mailroom", "zygote", "node"))],
+    ["counter", *(p for p in ("mailroom", "zygote", "node"))],
 )
 def test_frozen_processes_are_cleaned_up(path: str, otp_start: Start) -> None:
     node = otp_start(tree())
@@ -75,6 +76,7 @@ def test_a_hung_worker_is_restarted_once_it_is_killed(
     assert [type(report).__name__ for report in seen.reports] == ["ChildExited", "ChildStarted"]
 
 
+@pytest.mark.long
 def test_heartbeat_detects_a_hung_worker(on_shared_node: Grow) -> None:
     child = otp.ChildSpec("counter", w.Parent, heartbeat="1s")
     node = on_shared_node(otp.Supervisor("root", max_restarts=3, children=[child]))

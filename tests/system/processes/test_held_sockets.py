@@ -87,6 +87,7 @@ def test_a_taken_port_is_a_failed_start(on_shared_node: Grow) -> None:
     assert problem.startswith(f"root/web: crash: cannot listen on {address}: the port is in use")
 
 
+@pytest.mark.long
 def test_the_node_passes_on_no_listen_variables_and_leaves_no_file(
     otp_start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -82,8 +82,9 @@ def test_a_program_finds_what_its_spec_says(on_shared_node: Grow, tmp_path: Path
     assert (seen["stdin"], seen["session"], seen["death"]) == ("what it reads", True, 9)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(odd.merges_memory() < 0, reason="needs Linux 6.4 and KSM")
-@pytest.mark.parametrize("merge", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("merge", [True, False])
 def test_the_kernel_may_merge_the_memory_of_workers(otp_start: Start, merge: bool) -> None:
     children = [otp.ChildSpec("a", odd.Mergeable)]
     node = otp_start(otp.Supervisor("root", children=children), merge_memory=merge)
@@ -178,6 +179,7 @@ def test_what_cannot_be_put_on_is_said(
     assert problem.startswith(f"root/x: crash: {reason}")
 
 
+@pytest.mark.long
 @ROOT
 def test_only_root_becomes_another_user(on_shared_node: Grow) -> None:
     spec = otp.ChildSpec("x", odd.becomes_root, user=str(NOBODY))

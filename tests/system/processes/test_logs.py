@@ -159,6 +159,7 @@ def test_the_log_files_of_a_run_are_removed_at_its_end(otp_start: Start) -> None
     assert not os.path.exists(node.run_dir)
 
 
+@pytest.mark.long
 def test_the_output_of_workers_and_their_subprocesses_is_captured(
     grow: Grow, logged: Logged
 ) -> None:
@@ -184,6 +185,7 @@ def test_another_user_can_open_the_output(grow: Grow, logged: Logged, way: str) 
     assert {("stdout", "65534"), ("stderr", "problem")} <= found
 
 
+@pytest.mark.long
 def test_without_capture_there_is_no_logger(otp_start: Start) -> None:
     for logs in (None, otp.LogOptions(output="inherit")):
         node = otp_start(tree(otp.ChildSpec("c", w.Counter)), logs=logs)
@@ -210,6 +212,7 @@ def test_a_flood_and_an_endless_line_do_not_affect_other_children(
     eventually(lambda: len(logged.texts("root/quiet")) > 2)
 
 
+@pytest.mark.long
 def test_the_start_of_a_program_comes_before_its_first_line(grow: Grow, logged: Logged) -> None:
     names = [f"quick{number}" for number in range(12)]
     grow(
@@ -233,6 +236,7 @@ def test_a_raw_file_has_only_what_the_program_writes(
     assert {*logged.texts("root/access")} == {"GET /", r"\xc3", "ready now"}
 
 
+@pytest.mark.long
 def test_a_flood_is_completely_in_the_log_file(grow: Grow, logged: Logged) -> None:
     grow(tree(program("flood", "seq 1 20000")))
     logged.ended("root/flood")
@@ -280,6 +284,7 @@ def test_earlier_lines_stay_when_the_zygote_is_killed(otp_start: Start, tmp_path
     assert logged.texts("root/a") == [str(before), str(row(node, "root/a").pid)]
 
 
+@pytest.mark.long
 def test_a_line_up_to_the_limit_is_one_record(grow: Grow, logged: Logged) -> None:
     code = "head -c 1000000 /dev/zero | tr '\\0' x; echo; head -c 1100000 /dev/zero | tr '\\0' y"
     grow(tree(program("long", code)))
@@ -371,6 +376,7 @@ def test_the_last_output_comes_before_the_report_of_the_exit(
 READY = {"log": r"listening on \d+", "timeout": 10}
 
 
+@pytest.mark.long
 def test_a_readiness_probe_waits_for_a_line(grow: Grow, logged: Logged, tmp_path: Path) -> None:
     code = "echo starting; read x <gate; echo listening on 80 >&2; echo more; sleep 1000"
     os.mkfifo(tmp_path / "gate")
@@ -409,6 +415,7 @@ def test_a_log_readiness_probe_works_without_captured_output(
         plain.start_child("/", program("late", "true", ready=READY))
 
 
+@pytest.mark.long
 def test_a_start_fails_if_the_line_does_not_come(grow: Grow) -> None:
     child = program("never", "echo down; sleep 1000", ready={"log": "up", "timeout": "200ms"})
     assert "no line matched 'up'" in start_problem(grow(tree()), child)

@@ -36,9 +36,8 @@ def start_until_refused(node: otp.Node) -> int:
     raise AssertionError("the node refuses no worker")
 
 
-@pytest.mark.parametrize(
-    "victim", ["root/w0", pytest.param("otp/mailroom", marks=pytest.mark.long)]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("victim", ["root/w0", "otp/mailroom"])
 def test_a_restart_at_the_limit_leaves_the_others_alone(otp_start: Start, victim: str) -> None:
     node = otp_start(POOL)
     limit_open_files(node.pid, LIMIT)
@@ -51,6 +50,7 @@ def test_a_restart_at_the_limit_leaves_the_others_alone(otp_start: Start, victim
     assert [node.call(f"w{number}", w.Add(1)) for number in range(count)] == [1] * count
 
 
+@pytest.mark.long
 def test_as_many_children_start_at_a_time_as_there_are_descriptors_for(otp_start: Start) -> None:
     node = otp_start(otp.Supervisor("root"), logs=otp.LogOptions(output="none"))
     limit_open_files(node.pid, 2 * LIMIT)  # 3 for each child, and more for a moment at its start

@@ -204,13 +204,14 @@ time.sleep(3600)
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("started_by", "isolation"),
     [
         ("itself", "none"),
-        pytest.param("itself", "pidns", marks=pytest.mark.long),
-        pytest.param("su", "none", marks=pytest.mark.long),
-        pytest.param("su", "pidns", marks=pytest.mark.long),
+        ("itself", "pidns"),
+        ("su", "none"),
+        ("su", "pidns"),
     ],
 )
 def test_a_daemon_lives_as_long_as_the_program_that_started_it(

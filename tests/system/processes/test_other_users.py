@@ -53,6 +53,7 @@ sys.exit("joined: %r" % receive(node))
 """
 
 
+@pytest.mark.long
 def test_a_user_on_the_port_of_a_dead_node_cannot_relay_the_handshake(
     otp_start: Start, tmp_path: Path
 ) -> None:
@@ -253,6 +254,7 @@ def test_a_program_cannot_read_a_file_of_root_as_its_env_file(app: App, otp_star
         seen.unlink()
 
 
+@pytest.mark.long
 def test_a_program_enters_its_folder_with_its_own_rights(app: App, otp_start: Start) -> None:
     (app.folder / "cwd").symlink_to("../secret")
     spec = otp.ChildSpec("web", command=["pwd"], cwd=str(app.folder / "cwd"), user="65534")

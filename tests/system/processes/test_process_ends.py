@@ -44,6 +44,7 @@ def test_a_function_ends_in_order(
     assert w.left_in(tmp_path) == ALL
 
 
+@pytest.mark.long
 def test_the_workers_of_an_executor_end_in_order(tmp_path: Path) -> None:
     with otp.Executor(1) as executor:
         executor.submit(w.register, str(tmp_path)).result()
@@ -78,6 +79,7 @@ def test_a_fork_of_a_server_answers_nothing(on_shared_node: Grow, tmp_path: Path
     assert not list(tmp_path.iterdir())  # `terminate` has not run
 
 
+@pytest.mark.long
 def test_a_fork_of_a_task_gives_no_result(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.task_supervisor("tasks")]))
     assert node.start_task(w.forks, "raises").result(30) == 1

@@ -94,6 +94,7 @@ def test_a_lost_zygote_ends_the_waiting(otp_start: Start) -> None:
         assert row(node, "root/a").state == "running"
 
 
+@pytest.mark.long
 def test_give_up_can_wait(on_shared_node: Grow, otp_expect: Expect) -> None:
     children = [otp.ChildSpec("a", w.Counter), otp.ChildSpec("b", w.Counter)]
     pool = otp.Supervisor("pool", children, max_restarts=0, give_up="wait 200ms")
@@ -179,6 +180,7 @@ def test_an_essential_supervisor_that_gives_up_ends_the_node(tmp_path: Path) -> 
 # ---------------------------------------------------------------- replicas
 
 
+@pytest.mark.long
 def test_replicas_know_which_they_are_and_keys_lead_to_them(
     otp_start: Start, otp_expect: Expect, tmp_path: Path
 ) -> None:

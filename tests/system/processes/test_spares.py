@@ -75,6 +75,7 @@ def test_a_spare_that_is_killed_is_replaced(node: otp.Node) -> None:
     assert restarted(node, "counter") == next_one.pid
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", ["counter", "sleep"])
 def test_a_job_that_a_dead_spare_had_not_read_is_done_by_another(node: otp.Node, path: str) -> None:
     spare = warmed(node)
@@ -89,6 +90,7 @@ def test_a_job_that_a_dead_spare_had_not_read_is_done_by_another(node: otp.Node,
     assert psutil.pid_exists(row(node, "root/sleep").pid)
 
 
+@pytest.mark.long
 def test_no_start_is_lost_while_spares_are_killed(node: otp.Node) -> None:
     before = row(node, "root/counter").restarts
     for count in range(1, 31):

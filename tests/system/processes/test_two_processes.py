@@ -102,6 +102,7 @@ def test_both_processes_are_logged_and_measured_as_one_child(overlap: Overlap) -
     assert (found["otp_child_up", "root/web"], found["otp_child_processes", "root/web"]) == (1, 2)
 
 
+@pytest.mark.long
 def test_a_failed_version_does_not_keep_its_log_file(overlap: Overlap, tmp_path: Path) -> None:
     file = tmp_path / "new.log"
     overlap.begin(logs=LogFile(file=str(file), format="raw"))

@@ -18,6 +18,7 @@ from tests.system.visitors.officers import Browser, officer, seen
 pytestmark = IN_MEMORY
 
 
+@pytest.mark.long
 def test_wrong_lists_of_members(cluster: AnyCluster) -> None:
     ann = Browser(cluster, "TX", officer(cluster, "Ann"))
     path = ann.new_vote("Lists")
@@ -66,6 +67,7 @@ def test_wrong_officers(cluster: AnyCluster) -> None:
     assert "Votes of this community" not in stranger.send("/office").text
 
 
+@pytest.mark.long
 def test_two_officers_seal_once_and_not_what_they_did_not_see(cluster: AnyCluster) -> None:
     ann = Browser(cluster, "TX", officer(cluster, "Ann"))
     ben = Browser(cluster, "TX", officer(cluster, "Ben"))
@@ -129,6 +131,7 @@ def test_two_officers_who_share_the_work_learn_how_to_seal(cluster: AnyCluster) 
     assert "31 January 2099, 18:00" in letters.text
 
 
+@pytest.mark.long
 def test_a_change_counts_when_the_whole_form_has_arrived(cluster: AnyCluster) -> None:
     ann, ben = (Browser(cluster, "TX", officer(cluster, name)) for name in ("Ann", "Ben"))
     path = ann.new_vote("Slow")
@@ -147,6 +150,7 @@ def test_a_change_counts_when_the_whole_form_has_arrived(cluster: AnyCluster) ->
     assert "Zoe" in ben.send(f"{path}/members").text
 
 
+@pytest.mark.long
 def test_sealing_continues_after_a_kill(cluster: AnyCluster) -> None:
     ann, ben = (Browser(cluster, "TX", officer(cluster, name)) for name in ("Ann", "Ben"))
     path = ann.new_vote("Interrupted")

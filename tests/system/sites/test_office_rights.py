@@ -7,6 +7,7 @@ import secrets
 from typing import Any
 
 import msgspec
+import pytest
 
 from ballot.office import backup
 from tests.system.elections.clusters import (
@@ -62,6 +63,7 @@ def test_a_site_takes_only_members_from_a_backup(board: Board) -> None:
     assert "Ready to open" in guest.send(path).text  # and it is no draft now
 
 
+@pytest.mark.long
 def test_a_backup_of_a_vote_that_the_cluster_does_not_have_is_refused(board: Board) -> None:
     file = backup_of(board, board.vote("Another"), vote={"key": "ny/dissolution"})
     guest = restore(board, file, site="NY")
@@ -110,6 +112,7 @@ def test_a_changed_text_with_links_leaves_when_a_second_officer_agrees(board: Bo
     assert "Mia and Max sent the invitation, in their own words, to 2 members" in history
 
 
+@pytest.mark.long
 def test_a_request_waits_on_after_another_one_was_agreed(board: Board) -> None:
     """The other officer gets a mail about each, and the history says how the backup was made."""
     done = board.cluster.ballot("officer", "Moe", "--community", "MI", "--email", "moe@x.example")

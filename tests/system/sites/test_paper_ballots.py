@@ -124,6 +124,7 @@ def test_a_meeting_with_paper_browsers_and_a_lot(board: Board, tmp_path: Path) -
     assert text in minutes
 
 
+@pytest.mark.long
 @IN_MEMORY
 def test_a_member_on_paper_gets_a_new_link_only_for_a_returned_ballot(board: Board) -> None:
     hall = Hall(board)

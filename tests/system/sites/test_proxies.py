@@ -56,6 +56,7 @@ def test_all_members_in_a_hall_see_their_ballot(cluster: AnyCluster, proxy: str)
     assert texts.IN_THE_BOX in member.send(path, {**hidden(check), "action": "cast"}).page
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("proxy", [pytest.param("nginx", marks=SHARED), CADDY], indirect=True)
 def test_a_large_list_arrives(cluster: AnyCluster, proxy: str) -> None:
     ann = Browser(cluster, SITE, officer(cluster, "Ann", SITE), proxy=proxy)

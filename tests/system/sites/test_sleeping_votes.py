@@ -110,6 +110,7 @@ def test_a_void_election_is_shown_at_once_when_it_wakes_and_opens_again(
     assert request(f"{site}api/elections/{key}").json["election"]["status"] == "open"
 
 
+@pytest.mark.long
 @IN_MEMORY
 def test_a_site_without_its_file_has_the_page_of_a_sleeper(
     cluster: MemoryCluster, tmp_path: Path

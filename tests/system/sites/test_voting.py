@@ -51,6 +51,7 @@ def test_members_who_saw_their_ballot_in_the_box_are_counted_once(cluster: AnyCl
     members[0].send(members[0].sent[-1], texts.IN_THE_BOX)  # it was there before the close
 
 
+@pytest.mark.long
 @IN_MEMORY
 def test_bad_requests_get_one_clear_answer_and_reveal_nothing(cluster: AnyCluster) -> None:
     made, other = Box(cluster).open(2), Box(cluster).open(1)

@@ -7,6 +7,7 @@ from collections import Counter
 from hashlib import sha256
 
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -65,6 +66,7 @@ def test_equal_choices_are_added_up():
     assert Choice("r", (("b",),)) not in choices
 
 
+@pytest.mark.long
 def test_a_different_choice_needs_about_100_bytes():
     tracemalloc.start()
     choices = Choices(

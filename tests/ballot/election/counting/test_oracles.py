@@ -65,6 +65,7 @@ def test_irv_as_pyrankvote_counts_it() -> None:
     assert compared > COMPARED_MIN
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["stv-scottish-wigm", "stv-portland"])
 def test_stv_as_votelib_counts_it(method: str) -> None:
     sequential: Any = pytest.importorskip("votelib.evaluate.sequential")

@@ -60,6 +60,7 @@ def boxes(method: str) -> Any:
     return st.dictionaries(choices(what), st.integers(1, 40), min_size=3, max_size=9)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", KIND_OF_METHOD)
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(data=st.data())

@@ -105,6 +105,7 @@ def test_the_sheet_with_ballots_is_counted(tmp_path, write, name):
     )
 
 
+@pytest.mark.long
 def test_of_two_sheets_with_ballots_a_person_chooses_one(tmp_path):
     file = tmp_path / "votes.xlsx"
     write_xlsx(file, Paper=VOTES, Online=[["Ann", "Ben"], [1, 2], [1, 2]])
@@ -158,9 +159,8 @@ def test_a_small_workbook_cannot_take_all_memory(tmp_path, read, write, name, ro
         read(tmp_path / name)
 
 
-@pytest.mark.parametrize(
-    "line", [50_000, pytest.param(1_048_576, marks=pytest.mark.long)], ids=["near", "last line"]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("line", [50_000, 1_048_576], ids=["near", "last line"])
 def test_a_stray_space_below_a_list_does_no_harm(tmp_path, line):
     write_xlsx(tmp_path / "list.xlsx", List=[*PEOPLE, xlsx_space(f"B{line}")])
     write_ods(tmp_path / "list.ods", List=[*PEOPLE, ods_spaces(line - 2, 2)])
@@ -207,6 +207,7 @@ def write_hidden(folder, kind):
     return folder / f"list.{kind}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["xlsx", "ods"])
 def test_people_in_hidden_rows_are_known(tmp_path, kind):
     file = write_hidden(tmp_path, kind)
@@ -223,6 +224,7 @@ def test_hidden_ballots_count_as_before(tmp_path):
     assert load_election(tmp_path / "votes.xlsx").count == 95
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "start",
     [

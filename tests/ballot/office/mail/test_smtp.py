@@ -138,6 +138,7 @@ def test_links_leave_first_and_receipts_last_but_not_never(tmp_path):
     assert sorted(last, key=last.get) == ["new link", "invitation", "reminder", "receipt"]
 
 
+@pytest.mark.long
 def test_what_the_server_refuses(tmp_path):
     store = store_with(tmp_path, *map(member, range(1, 6)), member(6, email="no address"))
     invite(store)
@@ -203,6 +204,7 @@ def test_a_daily_limit_of_the_provider_only_delays_mails(tmp_path, answer):
     assert inbox.refused > 5 * TRIES_MAX / 2
 
 
+@pytest.mark.long
 def test_a_limit_in_unknown_words_refuses_nobody_when_it_is_reached_again(tmp_path):
     store = store_with(tmp_path, *map(member, range(1, 13)))
     invite(store)
@@ -211,6 +213,7 @@ def test_a_limit_in_unknown_words_refuses_nobody_when_it_is_reached_again(tmp_pa
     assert Counter(mail.state for mail in mails.values()) == {"sent": 8, "waiting": 4}
 
 
+@pytest.mark.long
 def test_mails_that_wait_for_ever_keep_no_others_waiting(tmp_path):
     store = store_with(tmp_path, *map(member, range(1, 8)))
     invite(store)
@@ -244,6 +247,7 @@ def test_wrong_addresses_in_a_row_are_final_if_the_server_names_them(tmp_path):
     ]
 
 
+@pytest.mark.long
 def test_wrong_addresses_in_a_row_are_tried_once_more_if_others_work(tmp_path):
     store = store_with(tmp_path, *map(member, range(1, 8)))
     invite(store)
@@ -274,6 +278,7 @@ class Odd(Inbox):
         return "221 Bye"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("replies", "state", "tries"),
     [
@@ -313,6 +318,7 @@ def test_the_domain_of_an_address_stays_the_same(tmp_path):
     assert inbox.addresses() == inbox.receivers == wanted
 
 
+@pytest.mark.long
 def test_a_server_that_is_down_for_a_day_delays_the_queue(tmp_path, capsys):
     store = store_with(tmp_path, *map(member, range(1, 4)))
     invite(store)

@@ -132,6 +132,7 @@ def test_father_and_son_have_different_member_numbers(tmp_path):
             members(tmp_path, f"{heading},name,email\n7,{same}\n{number},{same}\n")
 
 
+@pytest.mark.long
 def test_a_long_line_is_read_in_one_go(tmp_path):
     began = thread_time()
     for part in ("x", ".", "@ ", "a@.", "<"):

@@ -113,6 +113,7 @@ def boxes(method: str) -> st.SearchStrategy[dict[Choice, int]]:
     return st.dictionaries(accepted, st.integers(1, 9))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["irv", "approval", "plurality", "star", "schulze"])
 @settings(max_examples=50, suppress_health_check=list(HealthCheck))
 @given(data=st.data())

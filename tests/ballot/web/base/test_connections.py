@@ -51,6 +51,7 @@ def test_silent_connections_never_keep_others_from_voting(port: int) -> None:
         assert silent[0].recv(1) == b""  # the oldest ones had to go
 
 
+@pytest.mark.long
 def test_a_ballot_that_arrives_keeps_its_place(port: int) -> None:
     body = b"code=x"
     head = f"POST {VOTE} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"

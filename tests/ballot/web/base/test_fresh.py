@@ -198,6 +198,7 @@ def test_a_form_of_officers_finds_a_vote_that_another_site_has_just_sealed(nodes
     nodes.run(test)
 
 
+@pytest.mark.long
 def test_concurrent_requests_share_a_question_but_not_one_from_before_them(nodes):
     async def test():
         early = asyncio.create_task(nodes.status())

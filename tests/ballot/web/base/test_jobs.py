@@ -57,6 +57,7 @@ def test_each_job_has_a_new_process_with_its_modules_and_no_web_framework():
     eventually(lambda: not psutil.pid_exists(first), within=SECONDS_MAX)
 
 
+@pytest.mark.long
 def test_a_caller_learns_why_a_job_has_failed_but_not_the_text_of_a_crash():
     def refuse():
         raise JobError("not now")
@@ -89,6 +90,7 @@ def test_a_job_is_killed_after_its_time_and_when_nobody_waits_for_it(monkeypatch
     assert not running()
 
 
+@pytest.mark.long
 def test_a_dead_node_is_started_again_and_an_idle_one_stops(monkeypatch):
     dead = NODE.running()
 
@@ -108,6 +110,7 @@ def test_a_dead_node_is_started_again_and_an_idle_one_stops(monkeypatch):
     assert node is not dead and not Path(dead.run_dir).exists()
 
 
+@pytest.mark.long
 def test_a_new_node_deletes_the_folders_of_killed_sites_and_no_others():
     living = Path(NODE.running().run_dir)
     left = Path(tempfile.mkdtemp(dir=living.parent))

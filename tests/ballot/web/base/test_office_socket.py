@@ -181,6 +181,7 @@ def test_forms_that_never_end_keep_no_officer_out(sent):
     assert while_others_wait(silent, b"127.0.0.1") == 303
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("address", "status"), [(b"192.0.2.7", 303), (b"127.0.0.1", 503)])
 def test_one_visitor_cannot_take_all_places(address, status):
     slow = [Browser() for _ in range(office_process.REQUESTS_MAX)]

@@ -88,6 +88,7 @@ def test_a_request_that_does_not_end_is_too_slow(monkeypatch: pytest.MonkeyPatch
     asyncio.run(run())
 
 
+@pytest.mark.long
 def test_a_client_that_does_not_read_its_answer_is_too_slow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -89,6 +89,7 @@ def test_what_is_told_about_another_format_gets_a_warning(page):
     assert "--read last was ignored" in answer_to(page, "3:Ann>Ben\n", read="last")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("out", ["withdrawn=Ann", "ignore=Ann"])
 def test_a_menu_changes_what_a_column_is(page, out):
     table = "Ann,Ben,Carla\n1,2,3\n1,2,3\n2,1,3\n"

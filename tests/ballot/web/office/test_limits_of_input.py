@@ -176,6 +176,7 @@ LISTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sentence", LISTS)
 def test_a_list_beyond_a_limit_is_refused(ann, monkeypatch, sentence):
     client, store = ann
@@ -186,6 +187,7 @@ def test_a_list_beyond_a_limit_is_refused(ann, monkeypatch, sentence):
     assert store.members(KEY) == [member(1), member(2)]
 
 
+@pytest.mark.long
 def test_addresses_in_one_line_are_no_columns():
     line = ", ".join(f"m{number}@lake.example" for number in range(1_200))
     assert len(new_list.read_list(line.encode(), "list.csv", []).members) == 1_200
@@ -238,6 +240,7 @@ def test_a_backup_with_all_ballots_of_10000_members_and_a_very_long_name_is_read
     assert restored == members
 
 
+@pytest.mark.long
 def test_after_sealing_a_long_mail_fits_and_a_long_name_does_not(tmp_path):
     with board_site(tmp_path) as board:
         mail = {

@@ -108,6 +108,7 @@ def test_an_owner_with_several_lines_is_one_for_the_limit_of_a_proxy(page):
     assert page.members() == [("Hans", 3_500, 2), ("Ann", 4_000, None)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lines", "problem"),
     [
@@ -147,6 +148,7 @@ def test_a_proxy_who_is_no_member_is_refused_until_the_column_is_left_out(page):
     assert page.members() == [("Ann", 5_000, None), ("Bo", 5_000, None)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "proxy"),
     [

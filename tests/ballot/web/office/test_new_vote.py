@@ -70,6 +70,7 @@ def test_nobody_can_guess_a_key_on_a_site_that_lists_no_votes(board, monkeypatch
     assert key_fault(question_key(first, QUESTIONS_MAX)) is None
 
 
+@pytest.mark.long
 def test_the_pages_of_one_server_name_no_community_node_or_second_link(board, monkeypatch):
     monkeypatch.setattr(board.office.reader, "installation", ALONE)
     draft = f"/office/{new_vote(board, copy=KEY, members='1')}"

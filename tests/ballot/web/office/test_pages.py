@@ -71,6 +71,7 @@ def site(tmp_path, monkeypatch):
         yield client, office
 
 
+@pytest.mark.long
 def test_a_backup_is_reported_if_the_vote_is_sealed_while_the_form_arrives(site, monkeypatch):
     client, office = site
     reported = []
@@ -123,6 +124,7 @@ def test_a_list_that_a_full_disk_refused_can_be_sent_again(site, monkeypatch):
     assert [each.name for each in office.store.members(KEY)] == ["Zoe"]
 
 
+@pytest.mark.long
 def test_a_workbook_with_a_cell_far_away_is_refused(site, tmp_path):
     client, _ = site
     write_xlsx(tmp_path / "list.xlsx", List=[*PEOPLE, xlsx_space("CV990000")])
@@ -319,6 +321,7 @@ def test_addresses_and_times_fit_into_their_columns(site):
             assert page.locator(f"#{name}").bounding_box()["width"] >= 240
 
 
+@pytest.mark.long
 def test_the_passphrase_is_typed_twice_but_a_program_can_send_it_once(site):
     client, _ = site
     phrase = "four odd little words"
@@ -396,6 +399,7 @@ def test_officers_see_who_waits_for_them_and_write_their_addresses(site, monkeyp
     assert office.store.officer_emails() == {}
 
 
+@pytest.mark.long
 def test_the_list_of_votes_does_not_wait_for_writers_that_do_not_answer(site, monkeypatch):
     client, office = site
     office.store.save(sample_vote())
@@ -446,6 +450,7 @@ def test_a_run_off_has_only_the_tied_candidates(site, monkeypatch):
     assert "nothing to hold a run-off for" in client.post("/office", data=form).text
 
 
+@pytest.mark.long
 def test_a_new_vote_has_the_language_of_its_officer(site):
     client, office = site
     office.language = "fr"
@@ -618,6 +623,7 @@ def test_a_link_in_webmail_finds_the_officer_signed_in_but_a_foreign_form_does_n
     assert office.store.vote(KEY) is not None
 
 
+@pytest.mark.long
 def test_officers_count_ballots_on_paper_and_nobody_else_does(site):
     client, _ = site
     sent = {"files": {"file": ("paper.csv", "Ann,Ben\n1,2\n2,1\n1,2\n")}}

@@ -214,6 +214,7 @@ def test_a_motion_that_becomes_an_election_loses_the_rules_that_the_page_hides(s
     assert "Seal the vote" in save(site, method1="irv", candidates1="Ann\nBo")
 
 
+@pytest.mark.long
 def test_a_field_is_folded_away_unless_it_is_set_or_wrong(site):
     of_question = {
         "about": "Why",

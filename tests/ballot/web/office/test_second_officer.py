@@ -153,6 +153,7 @@ def hide_a_request(board):
     board.command("Ann", TREASURER, m.WithdrawCandidate, command_id=ID, candidate="lea")
 
 
+@pytest.mark.long
 def test_each_of_two_requests_with_one_id_is_shown_and_answered_by_itself(board):
     hide_a_request(board)
     (first, correction), (second, _) = board.requests("Bob")
@@ -181,6 +182,7 @@ def test_a_form_cannot_use_the_id_of_another_request(board):
     assert LOOK_AGAIN in answer.text and not board.state(TREASURER).requests
 
 
+@pytest.mark.long
 def test_a_form_without_the_hash_agrees_only_to_a_request_that_is_clear(board):
     hide_a_request(board)
     assert LOOK_AGAIN in board.press("Bob", id=ID.hex(), action="confirm").text
@@ -209,6 +211,7 @@ def test_nobody_agrees_to_a_request_that_has_spread_since_the_page_was_shown(boa
 # ------------------------------------------------------------ what only the site's file has
 
 
+@pytest.mark.long
 def test_nobody_agrees_to_a_new_link_whose_address_has_changed_since_then(board):
     (mark,) = re.findall(r'name="member1" value="(\w+)"', board.send("Ann", f"{PATH}/members").text)
     board.press("Ann", f"{PATH}/members", action="new-link", member1=mark, address="z@lake.example")
@@ -225,6 +228,7 @@ def test_nobody_agrees_to_a_new_link_whose_address_has_changed_since_then(board)
     assert board.press("Bob", action="confirm", **fields).status_code == 303
 
 
+@pytest.mark.long
 def test_the_page_says_that_a_proxy_gets_the_new_links_of_others(board):
     zoe, yan, _ = board.store.members(KEY)
     board.store.save_members(KEY, [replace(yan, proxy=Proxy(zoe.number, zoe.name, zoe.email))])
@@ -233,6 +237,7 @@ def test_the_page_says_that_a_proxy_gets_the_new_links_of_others(board):
     assert "Yan Rook. Zoe Quill votes for this member." in board.requests("Bob")[0][0]
 
 
+@pytest.mark.long
 def test_a_member_who_waits_to_be_added_gets_no_proxy_meanwhile(board):
     def add(proxy, **form):
         text = f"name,email,proxy\nKim,kim@lake.example,{proxy}"
@@ -244,6 +249,7 @@ def test_a_member_who_waits_to_be_added_gets_no_proxy_meanwhile(board):
     assert "Kim. The link will be sent to kim@lake.example." in board.requests("Bob")[0][0]
 
 
+@pytest.mark.long
 def test_the_hash_fits_in_each_language(board):
     board.press("Ann", f"{PATH}/members", action="add", text="name,proxy\nKim,Zoe Quill")
     ((english, _),) = board.requests("Bob")
@@ -264,6 +270,7 @@ def mails(board):
     return len(board.store.mails(KEY))
 
 
+@pytest.mark.long
 def test_a_changed_text_leaves_only_when_each_question_has_recorded_it(board):
     ask_for_mail(board)
     (id,) = board.state(CHAIR).requests
@@ -283,6 +290,7 @@ def test_a_changed_text_does_not_leave_under_the_id_of_a_harmless_mail(board):
     assert mails(board) == 0
 
 
+@pytest.mark.long
 def test_nobody_agrees_to_another_text_than_the_site_would_send(board):
     ask_for_mail(board)
     vote = board.store.vote(KEY)
@@ -315,6 +323,7 @@ def enter_box(board):
     assert answer.headers["location"] == PATH
 
 
+@pytest.mark.long
 def test_the_second_officer_sees_the_number_and_the_totals_of_the_box(board):
     board.both(action="open")
     enter_box(board)
@@ -327,6 +336,7 @@ def test_the_second_officer_sees_the_number_and_the_totals_of_the_box(board):
     assert "Write this down" not in board.send("Ann").text
 
 
+@pytest.mark.long
 def test_the_minutes_have_the_numbers_that_the_officer_has_written_down(board):
     board.both(action="open")
     enter_box(board)
@@ -355,6 +365,7 @@ def test_one_officer_gets_the_number_of_the_form_whatever_the_writer_records(tmp
         assert f"Treasurer: The ballot box number is {NUMBERS[1]}. Write this down" in page
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "kind", "totals"),
     [("irv", "r", "First choices: A 14, B 14, C 14"), ("star", "s", "Totals: A ")],
@@ -380,6 +391,7 @@ def test_no_ballot_of_the_box_is_left_out_or_cut(tmp_path, method, kind, totals)
 # ------------------------------------------------------------ the list before sealing
 
 
+@pytest.mark.long
 def test_the_list_has_further_pages_and_all_proxies(board):
     path = board.press("Ann", "/office", title="Roof").headers["location"].removesuffix("/paper")
     lines = [f"Member {n},{'Member 1' if n > 400 else ''}" for n in range(1, 461)]
@@ -403,6 +415,7 @@ def test_the_list_has_further_pages_and_all_proxies(board):
     assert all(LOOK_AGAIN in board.send("Bob", unescape(each)).text for each in (turn, done))
 
 
+@pytest.mark.long
 def test_the_list_of_a_sealed_vote_has_further_pages(board):
     board.store.save_members(KEY, [member(n, f"Member {n}", code="") for n in range(4, 202)])
     assert "Member 201" not in board.send("Bob", f"{PATH}/members").text

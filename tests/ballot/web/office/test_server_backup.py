@@ -63,6 +63,7 @@ def test_after_a_restore_officers_are_asked_to_tell_the_members(board):
     assert "Later ballots and changes are missing. Tell all members" in page
 
 
+@pytest.mark.long
 def test_after_a_restore_the_ballot_and_the_page_of_the_vote_say_so_first(board):
     board.both(action="open")
     assert "was restored" not in board.send("", f"/vote/{CHAIR}").text

@@ -73,6 +73,7 @@ def test_with_one_vote_each_a_quorum_counts_members(open_vote):
     assert "2 ballots. This has been reached." in open_vote(2, members, "codes", quorum="50%")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("quorum", "says"),
     [
@@ -89,6 +90,7 @@ def test_a_quorum_by_share_that_nobody_can_reach_gets_a_warning(site, quorum, sa
     assert says in page and ("Is this what you want?" in page) == bool(says)
 
 
+@pytest.mark.long
 def test_pages_promise_only_the_copies_that_exist(site, open_vote):
     client, office = site
 

@@ -65,6 +65,7 @@ def test_the_minutes_name_proxies_who_have_voted_and_others_only_on_request(boar
     assert "Who took part Yan Rook" in with_names and "Xia" not in with_names
 
 
+@pytest.mark.long
 def test_the_minutes_have_the_text_below_a_question(tmp_path):
     questions = (QUESTIONS[0], replace(QUESTIONS[1], about="For <two> years.\nUnpaid."))
     with board_site(tmp_path, questions=questions) as board:
@@ -73,6 +74,7 @@ def test_the_minutes_have_the_text_below_a_question(tmp_path):
         assert "For &lt;two&gt; years.<br>Unpaid." in board.send("Ann", f"{PATH}/minutes").text
 
 
+@pytest.mark.long
 def test_a_new_owner_reads_the_language_of_the_vote_or_a_chosen_one(board):
     def new_link(**form):
         page = board.send("Ann", f"{PATH}/members").text
@@ -88,6 +90,7 @@ def test_a_new_owner_reads_the_language_of_the_vote_or_a_chosen_one(board):
     assert refused.status_code == 400
 
 
+@pytest.mark.long
 def test_without_the_history_of_a_question_the_page_says_so_and_there_are_no_minutes(
     board, monkeypatch
 ):

@@ -146,6 +146,7 @@ def test_ballot_pages_do_not_wait_while_others_read_a_result_with_1000_candidate
     assert len(process.tasks) == 2  # also after new events
 
 
+@pytest.mark.long
 def test_a_page_has_the_last_event_although_it_is_not_made_again(
     process: Process, reader: StillReader
 ) -> None:
@@ -158,6 +159,7 @@ def test_a_page_has_the_last_event_although_it_is_not_made_again(
     assert len(process.tasks) == 2
 
 
+@pytest.mark.long
 def test_equal_files_are_made_once_and_results_do_not_wait_for_them(
     process: Process, reader: StillReader
 ) -> None:
@@ -181,6 +183,7 @@ def test_equal_files_are_made_once_and_results_do_not_wait_for_them(
     assert sorted(files) == ["ballots.blt", "ballots.csv"]
 
 
+@pytest.mark.long
 def test_a_large_answer_has_an_etag(process: Process, reader: StillReader) -> None:
     path = f"/api/elections/{BOARD}/results"
     with running(reader) as port:

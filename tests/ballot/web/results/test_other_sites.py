@@ -111,6 +111,7 @@ def test_a_difference_is_said_in_a_few_words(changes: dict[str, Any], text: str)
     assert difference(RESULT, replace(RESULT, **changes), NAMES) == text
 
 
+@pytest.mark.long
 def test_another_process_finds_the_difference() -> None:
     encode = msgspec.json.encode
     assert mark(http(encode(answer())), own()).differs == ""

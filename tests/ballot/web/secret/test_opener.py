@@ -247,6 +247,7 @@ def test_four_sites_open_a_vote_whatever_happens_to_their_messages(cluster, caps
         assert capsys.readouterr().err == ""
 
 
+@pytest.mark.long
 def test_the_partner_records_the_list_if_the_first_community_does_not(cluster):
     hold(cluster)
     cluster.run(lambda: "CA" in cluster.vote.state.opening.outer.reports, ["CA"])
@@ -258,6 +259,7 @@ def test_the_partner_records_the_list_if_the_first_community_does_not(cluster):
 # --- what other communities say ------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_no_site_makes_a_key_if_a_community_has_another_key_than_the_vote_says(cluster):
     cluster.keys["TX"] = "00" * 32
     cluster.run(names=NAMES[:3])
@@ -269,6 +271,7 @@ def test_no_site_makes_a_key_if_a_community_has_another_key_than_the_vote_says(c
     hold(cluster)
 
 
+@pytest.mark.long
 def test_no_site_makes_a_key_before_all_communities_have_shown_theirs(cluster):
     key, cluster.keys["TX"] = cluster.keys["TX"], None
     cluster.run(names=NAMES[:3])
@@ -299,6 +302,7 @@ def test_a_site_asks_nobody_for_the_key_of_a_vote_with_a_result(cluster):
     assert cluster.asked == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "at_the_close", "names_ballots"),
     [(LEVEL, None, True), (6, None, False), (6, 6, False), (6, LEVEL, True)],
@@ -319,6 +323,7 @@ def test_reports_name_their_ballots_unless_a_site_may_be_older(
 # --- the file ------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("status", "days", "is_kept"),
     [

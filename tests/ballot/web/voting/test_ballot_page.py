@@ -263,6 +263,7 @@ def test_the_next_link_in_the_same_tab_votes_with_its_own_code(
     assert set(answers.codes) == {OTHER_CODE}
 
 
+@pytest.mark.long
 def test_the_link_to_the_content_keeps_the_step(site: tuple[Page, Answers]) -> None:
     page, answers = site
     page.goto(f"{ADDRESS}#{CODE}")
@@ -372,6 +373,7 @@ def test_phones_show_whole_words(browser: Browser, method: str) -> None:
     page.close()
 
 
+@pytest.mark.long
 def test_the_ballot_comes_when_voting_opens(site: tuple[Page, Answers]) -> None:
     page, answers = site
     answers.status = "sealed"
@@ -420,6 +422,7 @@ def test_the_back_button_does_not_offer_a_ballot_that_was_cast(site: tuple[Page,
     assert not page.locator("input:checked").count()
 
 
+@pytest.mark.long
 def test_the_writer_knows_first_that_voting_has_closed(site: tuple[Page, Answers]) -> None:
     page, answers = site
     answers.writers.statuses = dict.fromkeys(KEYS, "closed")

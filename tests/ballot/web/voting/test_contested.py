@@ -41,6 +41,7 @@ def test_all_pages_refuse_an_address_that_two_votes_claim(key):
         assert status == 200 and "The real vote" in page and "Another" not in page
 
 
+@pytest.mark.long
 def test_a_site_that_has_not_read_the_real_vote_shows_no_other():
     class Late(StillReader):
         def election(self, key):

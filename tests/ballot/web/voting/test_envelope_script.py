@@ -93,12 +93,14 @@ def test_the_same_seeds_give_the_known_envelope(browser):
     assert opened(ballot) == MARKS
 
 
+@pytest.mark.long
 def test_a_browser_of_2021_signs_a_ballot():
     voter = f"(await envelopes.voterOf('{CODE}')).secret"
     signature = in_node(OF_2021 + SCRIPT, f"await envelopes.signBallot({voter}, '{KEY}', '', 'ab')")
     assert signature == voter_key(CODE).sign(ballot_text(KEY, b"", b"\xab")).hex()
 
 
+@pytest.mark.long
 def test_the_rule_of_safari_refuses_a_key_without_its_point():
     """Otherwise the test with this rule could not fail."""
     bare = "3041020100301306072a8648ce3d020106082a8648ce3d030107042730250201010420" + "07" * 32
@@ -108,6 +110,7 @@ def test_the_rule_of_safari_refuses_a_key_without_its_point():
     assert "lacks its public point" in in_node(SAFARI, f"await {imported}.catch(String)")
 
 
+@pytest.mark.long
 def test_the_browser_and_the_sites_give_a_ballot_the_same_number():
     number = in_node(SCRIPT, f"envelopes.shortNumber('{KNOWN_ID}')")
     assert number == short_number(bytes.fromhex(KNOWN_ID))

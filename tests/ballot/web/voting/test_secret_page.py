@@ -129,6 +129,7 @@ def rank_two(page):
 FAILS = "() => { throw new Error('a test') }"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "text"),
     [
@@ -171,6 +172,7 @@ def test_choices_stay_until_they_are_cast(site):
     assert ranked(page) == 0
 
 
+@pytest.mark.long
 def test_a_vote_that_closes_meanwhile_says_so(site):
     page, answers = site
     open_link(page)

@@ -77,6 +77,7 @@ def test_the_table_and_exit_code_0(otp_main: Command) -> None:
     assert summary.endswith("no process was left behind")
 
 
+@pytest.mark.long
 def test_json_says_why_the_tree_does_not_start(otp_main: Command, project: Path) -> None:
     programs.write(project, web_sh="echo no disk; exit 1")
     done = otp_main("bench", "--yes", "--json")

@@ -35,6 +35,7 @@ def test_how_a_value_is_written(value: object, text: str) -> None:
     assert flow(value) == text
 
 
+@pytest.mark.long
 @given(st.dictionaries(TEXTS.filter(lambda key: key != "<<"), st.lists(TEXTS)))
 def test_what_is_written_is_what_is_read(value: dict[str, list[str]]) -> None:
     escaped = {key: [literal(one) for one in items] for key, items in value.items()}

@@ -386,6 +386,7 @@ def test_json_with_comments() -> None:
     }
 
 
+@pytest.mark.long
 @needs_node
 @pytest.mark.parametrize(
     ("name", "text", "message"),

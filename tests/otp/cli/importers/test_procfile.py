@@ -143,6 +143,7 @@ def test_release_can_run_before_the_others() -> None:
 STDIN_ENDS = "from multiprocessing.connection import wait; print(bool(wait([0], 0.2)))"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "ends"),
     [

@@ -92,6 +92,7 @@ def terminal(node: otp.StartedNode) -> Iterator[Terminal]:
         made.close()
 
 
+@pytest.mark.long
 def test_kill_what_is_selected_and_leave(terminal: Terminal, node: otp.StartedNode) -> None:
     terminal.type("G")
     terminal.type("k")

@@ -100,6 +100,7 @@ def noted(path: Path) -> dict[str, Any]:
     return facts
 
 
+@pytest.mark.long
 def test_a_fork_observes_and_ends_as_an_executed_program(shop: Path) -> None:
     found = {}
     with start() as host:
@@ -127,6 +128,7 @@ def test_a_restart_loads_new_code(shop: Path) -> None:
         assert (facts["forked"], facts["version"]) == (False, 22)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("file", ["shop/broken.py", "new.pth"])
 def test_a_mended_or_new_plug_in_ends_the_forks(shop: Path, file: str) -> None:
     with start() as host:
@@ -135,6 +137,7 @@ def test_a_mended_or_new_plug_in_ends_the_forks(shop: Path, file: str) -> None:
         assert not noted(shop / "p")["forked"]
 
 
+@pytest.mark.long
 def test_a_program_with_variables_of_its_own_is_executed(shop: Path) -> None:
     with start(program(shop / "p", "wait", env={"PYTHONHASHSEED": "1"})):
         assert not noted(shop / "p")["forked"]

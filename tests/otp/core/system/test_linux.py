@@ -69,10 +69,12 @@ def run(*arguments: str) -> None:
     assert done.returncode == 0, done.stderr.decode()
 
 
+@pytest.mark.long
 def test_orphans_are_children_that_are_not_known() -> None:
     run()
 
 
+@pytest.mark.long
 def test_orphans_without_the_list_of_the_kernel() -> None:
     run("plain")
 
