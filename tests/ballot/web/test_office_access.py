@@ -159,7 +159,14 @@ def test_each_route_is_known(closed):
 
 
 @pytest.mark.parametrize(
-    ("name", "status"), [("Cat", 403), ("Dan", 403), ("Eve", 403), ("Gus", 404), ("", 303)]
+    ("name", "status"),
+    [
+        ("Cat", 403),
+        pytest.param("Dan", 403, marks=pytest.mark.long),
+        pytest.param("Eve", 403, marks=pytest.mark.long),
+        pytest.param("Gus", 404, marks=pytest.mark.long),
+        ("", 303),
+    ],
 )
 def test_no_route_gives_a_vote_to_who_is_not_its_officer(closed, monkeypatch, capsys, name, status):
     async def guest(office, token):

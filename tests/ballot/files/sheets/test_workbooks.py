@@ -147,7 +147,7 @@ def ods_spaces(rows, columns):
 @pytest.mark.parametrize(
     ("write", "name", "row"),
     [
-        (write_xlsx, "list.xlsx", xlsx_space("CV990000")),
+        pytest.param(write_xlsx, "list.xlsx", xlsx_space("CV990000"), marks=pytest.mark.long),
         (write_xlsx, "list.xlsx", xlsx_space("XFD1048576")),
         (write_ods, "list.ods", ods_spaces(1_000_000, 16_000)),
     ],

@@ -233,7 +233,14 @@ def messages(cluster):
 
 
 @pytest.mark.parametrize(
-    "fault", ["", "lost", "unanswered", "twice", "killed before", "killed after"]
+    "fault",
+    [
+        "lost",
+        *(
+            pytest.param(fault, marks=pytest.mark.long)
+            for fault in ("", "unanswered", "twice", "killed before", "killed after")
+        ),
+    ],
 )
 def test_four_sites_open_a_vote_whatever_happens_to_their_messages(cluster, capsys, fault):
     cluster.fault = fault

@@ -100,20 +100,20 @@ def pages():
         yield TEMPLATES.fill("secrecy.html", site=Site("MI"), warning=warning, alone=alone)
 
 
-def test_members_read_one_language_and_officers_texts():
+@pytest.mark.parametrize("width", [PHONE, pytest.param(DESKTOP, marks=pytest.mark.long)])
+def test_members_read_one_language_and_officers_texts(width):
     known = {"English"}
     with speaking(MadeUp()):
         shown = [*pages()]
     with chromium() as browser:
         page = browser.new_page()
-        for width in (PHONE, DESKTOP):
-            page.set_viewport_size({"width": width, "height": 800})
-            for content in shown:
-                page.set_content(re.sub(r"<script.*?</script>", "", content, flags=re.DOTALL))
-                check_page(page)
-                texts = map(outside, page.evaluate(OUTSIDE))
-                left = {each.strip(" .:") for each in texts if re.search("[A-Za-z]{2}", each)}
-                assert left <= known | OFFICERS, left
+        page.set_viewport_size({"width": width, "height": 800})
+        for content in shown:
+            page.set_content(re.sub(r"<script.*?</script>", "", content, flags=re.DOTALL))
+            check_page(page)
+            texts = map(outside, page.evaluate(OUTSIDE))
+            left = {each.strip(" .:") for each in texts if re.search("[A-Za-z]{2}", each)}
+            assert left <= known | OFFICERS, left
 
 
 def result_pages():
