@@ -318,7 +318,12 @@ def launch(
     ours, theirs = socket.socketpair()
     with theirs:
         process, lifeline = start_process(config, environ, theirs)
-    log_thread = LogThread(ours, config.name)
+    try:
+        log_thread = LogThread(ours, config.name)
+    except BaseException:  # nobody would get the node, so nobody could stop it
+        lifeline.close()
+        _wait_for_exit(process, config.run_dir)
+        raise
     wait_until_started(config, process, lifeline)
     return kind(config.run_dir, process, lifeline, log_thread)
 

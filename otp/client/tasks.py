@@ -38,8 +38,8 @@ WAIT_SECONDS_MAX = 1.0
 
 
 def print_error(error: BaseException) -> None:
-    """Prints a traceback. It never raises, even if the program has closed or replaced stderr."""
-    with suppress(BaseException):
+    """Prints a traceback. A program may have closed or removed its stderr: that is no error."""
+    with suppress(OSError, ValueError, AttributeError):
         traceback.print_exception(error)
 
 

@@ -48,11 +48,14 @@ class DnsLookup:
         reactor.read(self._result, self._read)
         import threading  # the zygote imports this module, and `threading` slows down each fork
 
-        if sum(thread.name == __name__ for thread in threading.enumerate()) < LOOKUPS_MAX:
+        if sum(thread.name == __name__ for thread in threading.enumerate()) >= LOOKUPS_MAX:
+            result.close()
+            return
+        try:
             threading.Thread(
                 target=_look_up, args=(host, result), name=__name__, daemon=True
             ).start()
-        else:
+        except RuntimeError:  # no more threads: this lookup fails, and the mailroom carries on
             result.close()
 
     def _read(self) -> None:

@@ -144,6 +144,8 @@ class Top:
                     message = f"{action.name} {action.path}: done"
         except (OtpError, EOFError, OSError) as error:
             message = str(error) or NODE_EXITED
+        except Exception as error:  # otherwise the screen would show it as running for ever
+            message = f"{action.name} {action.path} failed: {error!r}"
         self._updates.put(message)
 
 

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from unittest.mock import Mock, patch
 
+import psutil
 import pytest
 
 import otp
@@ -155,3 +156,14 @@ def test_the_exporter_exits_with_the_thread_of_its_server(tmp_path, monkeypatch)
         done = run_python("-c", EXPORTER, "control", cwd=tmp_path)
     assert done.returncode == 0
     assert "MemoryError" in done.stderr
+
+
+def test_no_node_is_left_if_the_thread_for_its_reports_cannot_start(monkeypatch):
+    def refuse(thread):
+        raise RuntimeError("can't start new thread")
+
+    before = set(psutil.Process().children())
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    with pytest.raises(RuntimeError):
+        otp.start(otp.Supervisor("root", children=[]), log="logging")
+    assert set(psutil.Process().children()) <= before
