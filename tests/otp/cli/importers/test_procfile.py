@@ -3,8 +3,10 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
 import signal
 import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -140,6 +142,7 @@ def test_release_can_run_before_the_others() -> None:
     assert [child.id for child in others] == ["web", "worker"]
 
 
+PYTHON = shlex.quote(sys.executable)
 STDIN_ENDS = "from multiprocessing.connection import wait; print(bool(wait([0], 0.2)))"
 
 
@@ -147,9 +150,9 @@ STDIN_ENDS = "from multiprocessing.connection import wait; print(bool(wait([0], 
 @pytest.mark.parametrize(
     ("command", "ends"),
     [
-        (f"python -c '{STDIN_ENDS}'", "True"),
-        (f"python -c '{STDIN_ENDS}' --watch", "False"),
-        (f"cd / && python -c '{STDIN_ENDS}' css:watch", "False"),
+        (f"{PYTHON} -c '{STDIN_ENDS}'", "True"),
+        (f"{PYTHON} -c '{STDIN_ENDS}' --watch", "False"),
+        (f"cd / && {PYTHON} -c '{STDIN_ENDS}' css:watch", "False"),
     ],
 )
 def test_stdin_of_a_watcher_does_not_end(command: str, ends: str) -> None:
