@@ -12,9 +12,13 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c r
 ARGS ?=
 # The demo needs jinja2 for the page of its result, and a web server for its map.
 DEMO := .venv/.installed-$(if $(findstring --play,$(ARGS)),play,demo)
-# How many tests run at the same time.
-JOBS ?= $(shell nproc)
-PYTEST := $(BIN)/python -m pytest -n $(JOBS) --dist loadgroup
+# How many tests run at the same time. Tests often wait for processes, so the quick ones get more
+# jobs than there are cores. Long ones start whole clusters, and get one job for each core.
+JOBS ?= $(shell expr $$(nproc) + 1)
+ifeq ($(origin JOBS),file)
+test-long soak: JOBS = $(shell nproc)
+endif
+PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadgroup
 LINT_LOG := .venv/lint.log
 # How many runs of the simulator, each from its own seed.
 SEEDS ?= 2000
@@ -65,8 +69,10 @@ $(VENV):
 	$(INSTALL) -e '.[web]'
 	@touch $@
 
+# Compiling all of scipy, pandas and the like takes longer than installing them. Python compiles
+# the few modules that the tests import.
 $(READY): $(VENV) pyproject.toml requirements.lock
-	$(INSTALL) -e '.[test,examples]'
+	$(INSTALL) --no-compile -e '.[test,examples]'
 	@touch $@ .venv/.installed-demo .venv/.installed-play
 
 .venv: $(READY)
