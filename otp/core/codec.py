@@ -190,11 +190,18 @@ def encode_frame(envelope: Envelope) -> bytes:
     """Encodes a message. The body of a large one stays in its file."""
     body = envelope.body
     if not isinstance(body, LargeBody):
-        return encode(envelope)
+        return _encode_envelope(envelope)
     envelope.body = b""
-    frame = LargeFrame(encode(envelope), body.file)
+    frame = LargeFrame(_encode_envelope(envelope), body.file)
     envelope.body = body
     return frame
+
+
+def _encode_envelope(e: Envelope) -> bytes:
+    if e.origin or e.member is not None:
+        return encode(e)
+    # Clients that are written without otp expect exactly these nine fields.
+    return encode((e.kind, e.to, e.frm, e.ref, e.ttl, e.hops, e.codec, e.via, e.body))
 
 
 def decode_frame(frame: bytes) -> Envelope:
@@ -220,7 +227,7 @@ def in_one_piece(frame: bytes, envelope: Envelope | None = None) -> bytes:
     if frame.file.size > BODY_BYTES_MAX:
         where = "without shared memory (to other nodes, and to node processes)"
         raise ValueError(too_long(frame.file.size, BODY_BYTES_MAX, where))
-    return encode(msgspec.structs.replace(envelope, body=frame.file.read()))
+    return _encode_envelope(msgspec.structs.replace(envelope, body=frame.file.read()))
 
 
 def without_pickle(envelope: Envelope) -> Envelope | None:

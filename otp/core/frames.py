@@ -77,7 +77,7 @@ NEEDS_TRUST = frozenset({PICKLE, TRUSTED})
 """Bodies that can run code. They are refused from the network and from workers of other users."""
 REMOTE, OTHER_USER, SAVED = 1, 2, 4
 """The flags in the `origin` of a message: it has crossed the network, a worker of another user has
-sent it, or it was read from a shard's log. Each takes rights away, and nothing ever clears one."""
+sent it, or it was read from a shard's log. Each takes rights away, and forwarding keeps it."""
 HOPS_MAX = 3
 """How often a message may be passed on because its key has moved. This stops routing loops."""
 

@@ -14,7 +14,7 @@ import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from otp.core.codec import decode_envelope, decode_failure, encode
+from otp.core.codec import decode_envelope, decode_failure, encode, encode_frame
 from otp.core.frames import (
     ERROR,
     HELLO,
@@ -232,7 +232,7 @@ class LanesBetweenNodes:
             reply = Envelope(HELLO, frm, pid)
             if isinstance(result, Failure):
                 reply = Envelope(ERROR, frm, self._config.node, body=encode(result))
-            channel.send(encode(reply))
+            channel.send(encode_frame(reply))
             with contextlib.suppress(EOFError):  # the relay closes a lost connection
                 channel.flush()
             if isinstance(result, Failure):

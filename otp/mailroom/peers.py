@@ -12,7 +12,7 @@ import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from otp.core.codec import decode_envelope, encode
+from otp.core.codec import decode_envelope, encode_frame
 from otp.core.frames import CALL, HELLO, Envelope, MailroomConfig
 from otp.core.reactor import Reactor, Timer
 from otp.core.text import is_id, split_host_port
@@ -83,7 +83,7 @@ def hello(frm: str, to: str, listen: str = "") -> bytes:
 
     It contains the name or pid of each side, and the address where the sender listens.
     """
-    return encode(Envelope(HELLO, to, frm, body=listen.encode()))
+    return encode_frame(Envelope(HELLO, to, frm, body=listen.encode()))
 
 
 def _parse_hello(frame: bytes) -> tuple[str, str]:

@@ -104,6 +104,13 @@ def _mark_origin(envelope: Envelope, source: Endpoint) -> None:
         envelope.member = source.member
 
 
+def _without_origin(envelope: Envelope) -> bytes:
+    """Returns the frame for a client, which grants no rights and may not know these fields."""
+    envelope.origin = 0
+    envelope.member = None
+    return encode_frame(envelope)
+
+
 class Router:
     """Holds all local addresses, and the calls that wait for a reply."""
 
@@ -364,6 +371,8 @@ class Router:
         if not endpoint.open:
             self._no_process(envelope)
             return
+        if endpoint.kind == "client" and (envelope.origin or envelope.member is not None):
+            frame = _without_origin(envelope)
         if endpoint.remote and not (frame := self._in_one_piece(envelope, frame)):
             return
         if envelope.kind == CALL and not self._remember_call(envelope, endpoint):
@@ -541,7 +550,7 @@ class Router:
 
     def _reply_error(self, caller: str, ref: int, failure: Failure) -> None:
         error = Envelope(ERROR, caller, f"mailroom@{self.node}", ref, body=encode(failure))
-        self.route(error, encode(error), None)
+        self.route(error, encode_frame(error), None)
 
     def _in_one_piece(self, envelope: Envelope, frame: bytes) -> bytes:
         """Puts a large body into its frame. If it is too long, the caller gets an error: b""."""

@@ -11,7 +11,7 @@ import itertools
 import socket
 from collections.abc import Callable
 
-from otp.core.codec import encode
+from otp.core.codec import encode, encode_frame
 from otp.core.frames import (
     ERROR,
     HELLO,
@@ -118,7 +118,7 @@ class LaneBroker:
         with sock:
             sock.setblocking(False)
             with contextlib.suppress(OSError):  # closed already: the other end notices
-                sock.send(with_length(encode(reply)))  # it fits into the buffer, which is empty
+                sock.send(with_length(encode_frame(reply)))  # it fits into the empty buffer
             if not isinstance(target, Failure):
                 self._spawner.send(target, LaneOffered(frm, remote=remote), (sock.fileno(),))
 

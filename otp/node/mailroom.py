@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from otp.core.codec import decode_envelope, encode, encode_answer
+from otp.core.codec import decode_envelope, encode_answer, encode_frame
 from otp.core.frames import (
     CALL,
     GROUPS,
@@ -404,7 +404,7 @@ class MailroomManager:
         def respond(answer: Any) -> None:
             kind, body = encode_answer(answer)
             reply = Envelope(kind, envelope.frm, self._config.name, envelope.ref, body=body)
-            self.send(Post(encode(reply)))
+            self.send(Post(encode_frame(reply)))
 
         address = local_address(envelope.to, self._config.name)
         if address == NODE:

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from otp.core import frames as f
+from otp.core.codec import encode_frame
 from otp.core.frames import NodeConfig
 from otp.core.messages import NORMAL
 from otp.core.tree import WireSupervisor
@@ -17,8 +18,9 @@ ENVELOPE_BYTES = b"\x99\x01\xa9counter@b\xa7<c.1@a>\x07\xcd\x13\x88\x01\x00\xa7v
 
 
 def test_an_envelope_is_an_array_in_this_order() -> None:
-    """ENVELOPE_BYTES are those of 0.2.0, which skips the two fields at the end."""
-    assert msgspec.msgpack.encode(ENVELOPE) == b"\x9b" + ENVELOPE_BYTES[1:] + b"\x00\xc0"
+    assert encode_frame(ENVELOPE) == ENVELOPE_BYTES
+    marked = msgspec.structs.replace(ENVELOPE, origin=f.SAVED)
+    assert encode_frame(marked) == b"\x9b" + ENVELOPE_BYTES[1:] + b"\x04\xc0"
     assert msgspec.msgpack.decode(ENVELOPE_BYTES, type=f.Envelope) == ENVELOPE
     fields = [1, "counter@b", "<c.1@a>", 7, 5000, 1, 0, "via:e:9", b"\x01"]
     assert msgspec.msgpack.decode(ENVELOPE_BYTES) == fields
