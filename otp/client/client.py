@@ -59,8 +59,9 @@ CONNECT_PAUSE_SECONDS_MAX."""
 CONNECT_PAUSE_SECONDS_MAX = 0.1
 SEND_SECONDS_MAX = 30.0
 """Timeout for sending a message without a timeout of its own, if the mailroom does not read."""
-POLL_SECONDS_MAX = 60.0
-"""The longest wait in one `poll`, whose argument has a limit. Longer waits call it again."""
+POLL_SECONDS_MAX = 1.0
+"""The longest wait in one `poll`; longer waits call it again. A Ctrl-C that arrives just before
+`poll`, or in another thread, does not interrupt it: Python raises it only when `poll` returns."""
 RESOLUTION_SECONDS = 0.001
 """The resolution of `poll`. Waits are rounded up to it, so that they never end early."""
 
