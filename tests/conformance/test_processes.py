@@ -103,6 +103,7 @@ def test_what_differs_is_shown_and_the_next_scenario_runs(
     assert '+   ["start", "root/a", 1]' in printed["failures"][0]["failure"]
 
 
+@pytest.mark.long
 def test_scenarios_that_kill_a_supervisor_are_left_out_and_counted(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -116,6 +117,7 @@ def test_scenarios_that_kill_a_supervisor_are_left_out_and_counted(
     ]
 
 
+@pytest.mark.long
 def test_a_world_that_loses_its_zygote_says_so() -> None:
     with Processes() as doomed:
         os.kill(doomed.zygote_pid, signal.SIGKILL)

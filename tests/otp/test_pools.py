@@ -48,6 +48,7 @@ def test_a_slow_call_blocks_nobody_else(node: otp.Node, gate: Gate) -> None:
         assert numbers | {slow.result()} == {0, 1}
 
 
+@pytest.mark.long
 def test_a_crash_costs_one_call_and_starts_one_worker(node: otp.Node, log: Path) -> None:
     for _ in range(6):  # more than the default `max_restarts`
         with pytest.raises(otp.ServerDown):

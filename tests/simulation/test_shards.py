@@ -45,6 +45,7 @@ def test_every_guarantee_holds_for_shards(copies: int | str, seeds: range) -> No
     assert [event for event in (*EVENTS, *rare) if not seen[event]] == []
 
 
+@pytest.mark.long
 def test_a_seed_reproduces_its_run() -> None:
     one, two = run(7, copies=1, tracing=True), run(7, copies=1, tracing=True)
     assert one == two

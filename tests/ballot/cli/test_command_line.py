@@ -231,6 +231,7 @@ def test_help_is_the_same_whether_a_command_is_loaded_or_not() -> None:
     assert _parser("").format_help() == _parser().format_help()
 
 
+@pytest.mark.long
 def test_a_command_loads_no_other_one() -> None:
     """`ballot count` must be quick, and must work where no cluster is installed."""
     code = "import sys, ballot.cli.command_line as c; c._parser('count'); print(*sys.modules)"
@@ -248,6 +249,7 @@ def test_every_command_has_help(command: list[str], capsys: pytest.CaptureFixtur
     assert "usage: ballot" in capsys.readouterr().out
 
 
+@pytest.mark.long
 def test_output_that_nobody_takes_is_one_line_and_a_failure() -> None:
     argv = ["node", "--config", "x"]
     patch = "from ballot.cli import main, node; node._node = lambda _: print('x') or 0"

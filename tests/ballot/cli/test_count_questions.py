@@ -73,6 +73,7 @@ def test_one_key_answers(folder: Path) -> None:
     assert "Blue won" in in_shell(folder, again).stdout
 
 
+@pytest.mark.long
 def test_the_end_of_the_input_is_no_answer(folder: Path) -> None:
     code, shown = on_terminal(folder, b"\x04")
     assert code == 2 and "won" not in shown

@@ -321,6 +321,7 @@ def test_what_older_signatures_do_not_find_is_said(
     assert accepted == {*lower_ranks, "election.json eligible", "election.json lot"}
 
 
+@pytest.mark.long
 def test_each_signature_that_is_left_out_is_found_or_said(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -81,6 +81,7 @@ def test_a_start_without_enough_memory_keeps_the_copies(
     assert read(ram) == {"MI-A-1": "first"}
 
 
+@pytest.mark.long
 def test_many_sleepers_return_with_their_marks_but_without_locks(
     folders: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:

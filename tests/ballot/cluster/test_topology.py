@@ -102,6 +102,7 @@ def test_fewer_than_five_nodes_is_an_error_that_says_what_to_do(count: int) -> N
         place(cluster, "elections/7")
 
 
+@pytest.mark.long
 @given(clusters(), KEYS)
 def test_five_different_live_nodes_whatever_is_left(cluster: MemberList, key: str) -> None:
     members = place(cluster, key)
@@ -109,6 +110,7 @@ def test_five_different_live_nodes_whatever_is_left(cluster: MemberList, key: st
     assert set(members) <= set(cluster.nodes)
 
 
+@pytest.mark.long
 @given(clusters(), KEYS)
 def test_a_copy_in_each_data_centre_and_two_zones_of_the_writers(
     cluster: MemberList, key: str
@@ -131,6 +133,7 @@ def test_whole_clusters_need_no_substitute(count: int) -> None:
         assert sorted(centres.values()) == [1, 1, 1]
 
 
+@pytest.mark.long
 @given(clusters(), KEYS)
 def test_the_order_of_the_member_list_has_no_meaning(cluster: MemberList, key: str) -> None:
     backwards = MemberList(cluster.nodes[::-1], cluster.version)

@@ -98,6 +98,7 @@ def test_the_secret_is_on_no_other_page(client: Any, game: Game) -> None:
         assert game.secret not in client.get(path).text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("node", ["", "host", "../MI-A-1", "XX-A-1"])
 def test_what_is_no_node_of_this_demo_is_not_killed(
     client: Any, game: Game, kills: Kills, node: str

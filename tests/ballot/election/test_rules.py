@@ -293,6 +293,7 @@ def long_log() -> tuple[Election, list[Event]]:
     return state, events
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", ["0", "1", "4711"])
 def test_a_replayed_log_gives_the_same_bytes_under_any_hash_seed(seed: str) -> None:
     state, events = long_log()

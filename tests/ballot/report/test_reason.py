@@ -127,6 +127,7 @@ def test_who_has_missed_the_quorum_or_the_majority_of_schulze(
     assert "nobody beat every other" not in text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["plurality", "approval", "irv", "stv-minneapolis", "schulze"])
 def test_a_result_that_names_no_lot_is_the_same_with_each_lot(method: str) -> None:
     random, kind, decided = Random(7), KIND_OF_METHOD[method], 0

@@ -128,6 +128,7 @@ def test_without_the_extra_the_error_says_what_to_install(
         render(page_of("runoff"))
 
 
+@pytest.mark.long
 def test_sentences_do_not_load_jinja2() -> None:
     code = "import sys, ballot.report.sentences; sys.exit('jinja2' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
@@ -157,6 +158,7 @@ def test_the_title_and_the_preview_in_a_chat_have_the_question_and_the_date() ->
     assert "Voting closed: Sunday, 31 January 2027, 18:00 (UTC)." in html
 
 
+@pytest.mark.long
 def test_many_candidates_have_one_table_with_their_first_and_last_votes() -> None:
     definition, result = results.many()
     table = summary_table(continuing(result), candidate_names(definition.contest))

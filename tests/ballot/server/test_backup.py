@@ -320,6 +320,7 @@ def test_two_backups_never_write_the_same_file(server, tmp_path):
     assert (tmp_path / "votes.backup").stat().st_size < 100_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("harm", ["bit", "short", "folder", "emptied", "record"])
 def test_a_damaged_server_does_not_replace_the_last_backup(server, file, harm):
     before, log = file.read_bytes(), log_folder(server.node, OPEN)
@@ -358,6 +359,7 @@ BAD_FILES = {
 }
 
 
+@pytest.mark.long
 def test_a_bad_file_gets_its_own_error_and_restores_nothing(file, tmp_path):
     content = file.read_bytes()
     for error, change in BAD_FILES.items():
@@ -444,6 +446,7 @@ def test_nobody_must_vote_again_if_all_unfinished_votes_have_lost_their_keys(tmp
     assert "vote again" not in " ".join(backup._report(lost, tmp_path))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("other", ["officer.token", "community-CLUB.key"])
 def test_a_restored_server_does_not_start_beside_the_old_one(server, monkeypatch, other):
     new = restored(server)

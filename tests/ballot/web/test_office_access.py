@@ -150,6 +150,7 @@ def test_a_new_route_cannot_forget_the_check(closed, monkeypatch):
         assert found == statuses
 
 
+@pytest.mark.long
 def test_each_route_is_known(closed):
     found = routes(closed)
     public = {(method, path) for method, path in found if path in PUBLIC}

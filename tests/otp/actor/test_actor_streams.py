@@ -30,6 +30,7 @@ def test_a_generator_runs_as_far_as_it_is_read_and_other_calls_run_between(one, 
     assert list(getattr(shop, name)(3)) == [0, 1, 2]
 
 
+@pytest.mark.long
 @kinds
 def test_break_closes_a_stream_in_asyncio(one, in_asyncio, cls, name):
     node, shop = one(cls)
@@ -43,6 +44,7 @@ def test_break_closes_a_stream_in_asyncio(one, in_asyncio, cls, name):
     assert in_asyncio(node, main) == [0, 1]
 
 
+@pytest.mark.long
 @kinds
 def test_an_exception_is_raised_in_the_loop(one, cls, name):
     _, shop = one(cls)
@@ -111,6 +113,7 @@ def test_a_stream_that_nobody_reads_is_closed(one, cls, name):
         next(stream)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cls", [Shop, Model])
 def test_other_iterators_and_items_that_cannot_be_sent(one, cls):
     _, shop = one(cls)
@@ -137,6 +140,7 @@ def test_a_timeout_of_the_generator_itself_arrives_at_the_next_read(one):
         next(stream)
 
 
+@pytest.mark.long
 def test_an_actor_reads_the_stream_of_another(start):
     node = start(otp.ChildSpec("shop", Shop), otp.ChildSpec("model", Model))
     stream = node.ref(Model, "model", timeout=60).relay("shop", 100)

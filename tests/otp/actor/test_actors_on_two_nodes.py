@@ -166,6 +166,7 @@ def test_a_request_to_a_server_travels_with_its_declared_types(pair):
         assert lane.call(Booked(), timeout=60) == [declared] * 3
 
 
+@pytest.mark.long
 def test_a_stream_raises_node_down_when_the_connection_is_lost(pair, far, gate, threads):
     stream = far.pids_after(gate)
     next(stream)

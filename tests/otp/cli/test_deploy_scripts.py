@@ -47,6 +47,7 @@ def test_a_pattern_restarts_what_it_has_stopped_except_kept_children_and_jobs(si
     assert statuses(site, "w-kept", "w-manual", "w-nightly") == ["stopped"] * 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pattern", ["work*", "worker/*"])
 def test_a_pattern_restarts_the_replicas_that_it_has_stopped(site, pattern):
     site.start(site.child("worker", replicas=2))
@@ -55,6 +56,7 @@ def test_a_pattern_restarts_the_replicas_that_it_has_stopped(site, pattern):
     assert statuses(site, "worker/0", "worker/1") == ["running"] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("paths", [("w*",), ("web", "work*")])
 def test_a_restart_that_has_other_work_only_names_a_stopped_child(site, paths):
     site.start(site.child("web"), site.child("worker"))
@@ -137,6 +139,7 @@ def drains(key, **fields):
     return job(key, "mkdir done-$KEY-$OTP_REPLICA 2>/dev/null || exec sleep 1000", **fields)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before", [None, "stop", "restart"])
 def test_a_worker_that_exits_when_it_is_done_passes_its_trial(site, before):
     reload(site, drains("old"))
@@ -149,6 +152,7 @@ def test_a_worker_that_exits_when_it_is_done_passes_its_trial(site, before):
         eventually(lambda key=key: (site.folder / "runs").read_text().endswith(f"{key}\n{key}\n"))
 
 
+@pytest.mark.long
 def test_one_replica_shows_that_all_exit_when_they_are_done(site):
     (site.folder / "done-old-0").mkdir()
     reload(site, drains("old", replicas=2))
@@ -156,6 +160,7 @@ def test_one_replica_shows_that_all_exit_when_they_are_done(site):
     assert reload(site, drains("new", replicas=2)).returncode == 0
 
 
+@pytest.mark.long
 def test_such_a_worker_is_replaced_during_its_backoff_but_not_by_one_that_crashes(site):
     backoff = {"initial": "10m", "max": "10m"}
     reload(site, job("old", backoff=backoff))
@@ -164,6 +169,7 @@ def test_such_a_worker_is_replaced_during_its_backoff_but_not_by_one_that_crashe
     fails(reload(site, job("bad", "exit 3", backoff=backoff)), "exit code 3; its previous version")
 
 
+@pytest.mark.long
 def test_an_early_exit_fails_again_once_the_worker_has_become_a_server(site):
     reload(site, drains("old"))
     eventually(lambda: site.row("job").restarts)
@@ -172,6 +178,7 @@ def test_an_early_exit_fails_again_once_the_worker_has_become_a_server(site):
     site.await_programs()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restart", ["never", "temporary"])
 def test_a_reload_says_how_to_run_a_finished_job_again(site, restart):
     with site.node.expect(otp.ChildExited, "shop/job"):
@@ -183,6 +190,7 @@ def test_a_reload_says_how_to_run_a_finished_job_again(site, restart):
     assert (site.folder / "runs").read_text() == "old\nnew\n"
 
 
+@pytest.mark.long
 def test_ready_exit_is_not_suggested_for_a_job_that_people_start(site):
     reload(site, job("old", restart="never", autostart=False))
     with site.node.expect(otp.ChildExited, "shop/job"):

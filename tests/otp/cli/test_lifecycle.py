@@ -103,6 +103,7 @@ def test_restart_does_not_affect_other_children(node: otp.Node, otp_main: Comman
     assert [path for path in before if before[path] != after[path]] == ["root/pool/w1"]
 
 
+@pytest.mark.long
 def test_only_unplanned_restarts_are_counted(node: otp.Node, otp_main: Command) -> None:
     for command in ("restart", "stop", "start"):
         assert otp_main(command, "pool/w1").returncode == 0
@@ -152,6 +153,7 @@ def test_rolling_restart_with_pauses(node: otp.Node, otp_main: Command) -> None:
     )
 
 
+@pytest.mark.long
 def test_several_paths(node: otp.Node, otp_main: Command) -> None:
     for command, what in (("stop", "stopped"), ("start", "started")):
         done = otp_main(command, "pool/w3", "pool/w1")
@@ -159,6 +161,7 @@ def test_several_paths(node: otp.Node, otp_main: Command) -> None:
         assert said == [f"root/pool/w3: {what}", f"root/pool/w1: {what}"]
 
 
+@pytest.mark.long
 def test_rolling_restart_stops_at_the_first_failure(
     node: otp.Node, otp_main: Command, tmp_path: Path
 ) -> None:

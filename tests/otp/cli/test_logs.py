@@ -191,6 +191,7 @@ def test_what_cannot_be_shown(
     assert done.stderr.startswith(problem)
 
 
+@pytest.mark.long
 def test_a_node_that_keeps_nothing_says_so(otp_main: Command, on_shared_node: Grow) -> None:
     on_shared_node(otp.Supervisor("root"))
     done = otp_main("logs")

@@ -233,6 +233,7 @@ def pids(node: otp.Node) -> dict[str, int]:
     return {row.path: row.pid for row in rows[root:]}
 
 
+@pytest.mark.long
 def test_no_changes(node: otp.Node, otp_main: Command) -> None:
     done = otp_main("diff", "old.yaml")
     assert done.returncode == 0
@@ -310,6 +311,7 @@ def test_a_failed_start_stops_the_reload(node: otp.Node, otp_main: Command, proj
     assert otp_main("diff", "new.yaml").returncode == 0
 
 
+@pytest.mark.long
 def test_a_stopped_child_stays_stopped_after_a_failed_start(
     node: otp.Node, otp_main: Command, project: Path
 ) -> None:
@@ -347,6 +349,7 @@ def test_children_added_at_run_time_stay(node: otp.Node, otp_main: Command) -> N
     assert list(pids(node))[-1] == "root/pool/added"
 
 
+@pytest.mark.long
 def test_more_replicas(node: otp.Node, otp_main: Command, project: Path) -> None:
     group = "  - {id: g, command: [sleep, '60'], replicas: %d}\n"
     for text in (OLD + group % 2, OLD.replace("id: root", "id: root\nmax_restarts: 8") + group % 2):
@@ -385,6 +388,7 @@ def test_a_reload_does_not_start_what_is_started_by_hand(
     assert pids(node)["root/tool"] != 0
 
 
+@pytest.mark.long
 def test_a_reload_leaves_a_child_waiting_for_a_broken_one(
     node: otp.Node, otp_main: Command, project: Path
 ) -> None:
@@ -406,6 +410,7 @@ def test_a_reload_leaves_a_child_waiting_for_a_broken_one(
     eventually(lambda: pids(node)["root/shop/web"])
 
 
+@pytest.mark.long
 def test_reload_of_a_stopped_supervisor(node: otp.Node, otp_main: Command) -> None:
     node.terminate_child("/", "pool")
     assert otp_main("reload", "new.yaml").returncode == 0
@@ -420,6 +425,7 @@ WRONG = [
 ]
 
 
+@pytest.mark.long
 def test_a_file_that_cannot_be_reloaded_changes_nothing(
     node: otp.Node, otp_main: Command, project: Path
 ) -> None:
@@ -466,6 +472,7 @@ def test_paths_of_a_node_that_a_program_has_started_do_not_depend_on_the_current
         assert "node.logs has changed" in otp_main("diff", f"{project.name}/moved.yaml").stderr
 
 
+@pytest.mark.long
 def test_changed_node_options_are_reported(
     node: otp.Node, otp_main: Command, project: Path
 ) -> None:

@@ -213,6 +213,7 @@ def test_the_node_finishes_a_restart_whose_command_has_ended(site):
     site.await_programs()
 
 
+@pytest.mark.long
 def test_an_update_waits_only_for_one_with_the_same_child(site):
     site.start(site.child("a"), site.child("b"), site.child("c", shutdown="brutal_kill"))
     site.hold_jobs()
@@ -226,6 +227,7 @@ def test_an_update_waits_only_for_one_with_the_same_child(site):
     site.await_programs()
 
 
+@pytest.mark.long
 def test_scaling_waits_only_for_updates_of_the_same_child(site):
     site.start(site.child("a", replicas=3), site.child("b", replicas=1))
     site.hold_jobs()
@@ -239,6 +241,7 @@ def test_scaling_waits_only_for_updates_of_the_same_child(site):
     assert running == [len(group.children) for group in declared] == [3, 2]
 
 
+@pytest.mark.long
 def test_a_child_that_restarts_with_its_siblings_still_has_its_trial(site):
     env = site.folder / "app.env"
     env.write_text("KEY=good\n")
@@ -258,6 +261,7 @@ def test_a_child_that_restarts_with_its_siblings_still_has_its_trial(site):
     assert site.row("worker").restarts == 0
 
 
+@pytest.mark.long
 def test_cancel_ends_an_update_after_its_current_process(site):
     site.start(site.child("worker", replicas=2))
     other = site.row("worker/1").pid
@@ -288,6 +292,7 @@ def test_ctrl_c_cancels_an_update_and_a_lost_terminal_does_not(site, number, sta
     site.await_programs()
 
 
+@pytest.mark.long
 def test_a_pause_is_a_field_that_the_option_overrides(site):
     site.start(site.child("worker", replicas=2, update={"pause": "10m"}))
     assert site.otp("restart", "worker", "--rolling", "--pause", "0").returncode == 0
@@ -447,6 +452,7 @@ def test_a_restart_of_the_root_leaves_no_child_stopped_behind_a_failed_one(site)
 # ---------------------------------------------------------------- start_first
 
 
+@pytest.mark.long
 def test_the_old_process_stops_after_the_new_one_has_started(site, address):
     site.start(site.child("web", socket=address))
     old = site.row("web").pid
@@ -484,6 +490,7 @@ def test_a_broken_version_leaves_the_old_processes_alone(site, address):
     assert [site.row(f"web/{n}").pid for n in (0, 1)] == before and not site.log("web", "told")
 
 
+@pytest.mark.long
 def test_the_old_process_restarts_during_the_trial_and_a_stop_ends_both(site, address):
     site.start(site.child("web", socket=address, update=LONG_TRIAL))
     id = site.begin("web")
@@ -513,6 +520,7 @@ def test_the_port_stays_open_during_a_pause_and_closes_for_a_child_that_is_given
         assert not is_open(address)
 
 
+@pytest.mark.long
 def test_the_port_closes_while_its_child_waits_for_one_that_is_given_up(site, address):
     group = {"id": "group", "strategy": "rest_for_one", "max_restarts": 0, "give_up": "wait 1h"}
     site.start({**group, "children": [site.child("db"), site.child("web", socket=address)]})
@@ -543,6 +551,7 @@ def test_a_reload_moves_a_socket_to_another_address_with_the_same_port(site, add
     assert not is_open(address) and is_open(address.replace("127.0.0.1", "127.0.0.2"))
 
 
+@pytest.mark.long
 def test_nothing_outlives_a_node_that_is_killed_during_a_trial(
     otp_start, otp_main, project, address
 ):
@@ -595,6 +604,7 @@ def test_a_program_must_be_ready_again_after_its_reload_signal(site):
 # ---------------------------------------------------------------- what must not start
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", [("*",), ("*", "--rolling"), ("shop",), ("shop", "--rolling")])
 def test_a_restart_of_many_leaves_kept_children_and_jobs_alone(site, words):
     by_hand = {"restart": "never", "autostart": False}
@@ -610,6 +620,7 @@ def test_a_restart_of_many_leaves_kept_children_and_jobs_alone(site, words):
     site.await_programs()
 
 
+@pytest.mark.long
 def test_a_restart_of_many_leaves_alone_what_a_person_is_stopping(site, address):
     site.start(site.child("worker"), site.child("web", socket=address, replicas=2))
     site.otp("stop", "web/1")
@@ -623,6 +634,7 @@ def test_a_restart_of_many_leaves_alone_what_a_person_is_stopping(site, address)
     eventually(lambda: site.row("worker").status == site.row("web/1").status == "stopped")
 
 
+@pytest.mark.long
 def test_the_replicas_of_a_job_end_their_run(site):
     fields = {"autostart": False, "restart": "never", "replicas": 2}
     site.start(site.child("batch", **fields))

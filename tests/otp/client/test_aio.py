@@ -109,6 +109,7 @@ def test_errors_of_a_call(on_shared_node: Grow) -> None:
     run(work)
 
 
+@pytest.mark.long
 def test_calls_fail_when_the_mailroom_exits_and_the_next_one_reconnects(
     on_shared_node: Grow,
 ) -> None:
@@ -262,6 +263,7 @@ def test_starting_and_stopping_does_not_block_the_loop(home: Path) -> None:
     assert len(gaps) > 5
 
 
+@pytest.mark.long
 def test_a_client_without_a_node(on_shared_node: Grow) -> None:
     node = on_shared_node(TREE)
     path = os.path.join(node.run_dir, "mailroom.sock")

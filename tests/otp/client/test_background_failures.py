@@ -158,6 +158,7 @@ def test_the_exporter_exits_with_the_thread_of_its_server(tmp_path, monkeypatch)
     assert "MemoryError" in done.stderr
 
 
+@pytest.mark.long
 def test_no_node_is_left_if_the_thread_for_its_reports_cannot_start(monkeypatch):
     def refuse(thread):
         raise RuntimeError("can't start new thread")

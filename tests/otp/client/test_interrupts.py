@@ -129,6 +129,7 @@ def in_wait() -> Iterator[Callable[[], None]]:
     signal.signal(signal.SIGUSR1, before)
 
 
+@pytest.mark.long
 def test_tasks_and_executors_work_after_an_interrupt(
     on_shared_node: Grow, in_wait: Callable[[], None]
 ) -> None:

@@ -262,6 +262,7 @@ def test_a_node_imports_this_package(monkeypatch: pytest.MonkeyPatch) -> None:
 # ---------------------------------------------------------------- a tree that gave up
 
 
+@pytest.mark.long
 def test_errors_say_why_the_tree_gave_up(home: Path, caplog: pytest.LogCaptureFixture) -> None:
     why = "root gave up: a: more than 0 restarts in 5 s"
     children = [otp.ChildSpec("a", programs.Idle)]

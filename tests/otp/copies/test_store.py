@@ -332,6 +332,7 @@ def test_an_emptied_file_is_a_copy_without_a_say(tmp_path: Path) -> None:
         copy.close()
 
 
+@pytest.mark.long
 def test_no_flipped_bit_changes_what_is_read(tmp_path: Path) -> None:
     """Not in the log, and not in the state. Most bits are in unused parts of the file."""
     data = filled(tmp_path / "copy", entries=8)

@@ -257,6 +257,7 @@ def test_nothing_is_dropped_before_the_mark_is_committed(shard):
 ACTIONS = st.sampled_from(["deposit", "deposit", "close", "once", "restart", "retry"])
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(ACTIONS, st.sampled_from("abcde")), min_size=30, max_size=80))
 def test_restarts_at_any_point_of_a_sweep_lose_nothing(steps):
     with pytest.MonkeyPatch.context() as patch:

@@ -119,6 +119,7 @@ def test_a_wrong_key_or_request_id_gives_no_handle(cls, to, options, text):
         Handle(HandleOwner(None, None, None, None), cls, to, None, **options)
 
 
+@pytest.mark.long
 def test_a_program_does_not_load_the_store():
     code = (
         "import otp, sys; before = set(sys.modules); otp.Durable\n"

@@ -144,6 +144,7 @@ def test_a_slow_receiver_delays_no_timer(shard, gate, monkeypatch):
     assert len(due(shard)) == 1
 
 
+@pytest.mark.long
 def test_calls_for_later_are_limited(shard, monkeypatch):
     for count, size in ((1001, 0), (2, 600_000)):
         with raises(ValueError, "1000 calls", "1048576 bytes"):
@@ -255,6 +256,7 @@ def test_a_quick_receiver_soon_gets_many_calls_at_a_time():
     assert counts == [2, 4, 8, 16, 32, 64]
 
 
+@pytest.mark.long
 def test_the_id_of_a_call_outlasts_a_long_stop_of_its_receiver():
     rows = table.Table(0, 60.0, started=1e6)
     rows.write(Remembered("key", "call", 0.0, b"", Answer()))

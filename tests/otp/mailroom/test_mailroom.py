@@ -93,6 +93,7 @@ def test_a_new_mailroom_routes_only_when_it_knows_all_processes(node: Node) -> N
             assert (envelope.kind, envelope.frm) == (CALL, ONE)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kinds", [(LANE, LANE), (LANE, CAST), (LANE, HELLO), (HELLO, LANE)])
 def test_after_a_request_for_a_lane_nothing_else_is_routed(
     node: Node, tmp_path: Path, kinds: tuple[int, ...]

@@ -154,6 +154,7 @@ def test_equal_children_do_not_change(old: WireSupervisor, new: WireSupervisor) 
                 spec_at(old, (*here, change.spec.id))
 
 
+@pytest.mark.long
 @given(TREES)
 def test_equal_trees_have_an_empty_plan(tree: WireSupervisor) -> None:
     assert plan(tree, tree) == []

@@ -196,6 +196,7 @@ def test_endless_aliases_and_nesting_are_rejected(text: str, expected: str) -> N
     assert expected in problem(text)
 
 
+@pytest.mark.long
 def test_sizes_are_limited() -> None:
     assert (
         problem("a" * (FILE_BYTES_MAX + 1))

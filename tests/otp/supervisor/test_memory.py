@@ -46,6 +46,7 @@ def test_memory_is_counted() -> None:
     assert count == 1
 
 
+@pytest.mark.long
 def test_what_a_child_shares_counts_once() -> None:
     size, count = measured(PARENT, 64 * MEGABYTE)
     assert 64 * MEGABYTE < size < 96 * MEGABYTE

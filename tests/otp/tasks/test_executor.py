@@ -182,6 +182,7 @@ def test_chunks(executor: otp.Executor) -> None:
         executor.map(square, [1], chunksize=0)
 
 
+@pytest.mark.long
 def test_large_functions_are_sent_again_to_a_process_that_has_forgotten_them(
     executor: otp.Executor,
 ) -> None:

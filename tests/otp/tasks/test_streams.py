@@ -87,6 +87,7 @@ def test_the_error_of_a_late_item_says_that_its_process_was_killed(on_shared_nod
     assert info.value.killed
 
 
+@pytest.mark.long
 def test_a_task_is_done_when_its_node_was_stopped(home: Path) -> None:
     """So it can be cancelled after the block, and nobody waits for it without end."""
 

@@ -253,6 +253,7 @@ def test_a_slow_client_delays_no_scrape_and_is_closed(
     assert capfd.readouterr() == ("", "")
 
 
+@pytest.mark.long
 def test_a_client_that_does_not_read_is_closed_without_a_traceback(
     server: MetricsServer, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -108,6 +108,7 @@ def test_a_block_of_lines_fills_several_files(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("format", ["json", "text"])
 def test_a_file_that_begins_with_a_very_long_line_is_found_and_removed(
     tmp_path: Path, format: log_files.LogFormat

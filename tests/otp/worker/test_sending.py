@@ -107,6 +107,7 @@ def test_the_messages_of_each_thread_keep_their_order(node):
     assert [numbers_of(source, notes) for source in range(5)] == [list(range(100))] * 5
 
 
+@pytest.mark.long
 def test_a_signal_handler_does_not_write_in_the_middle_of_a_message(node):
     node.call("server", Do("cast_from_signals", size=40), timeout=LONG)
     notes = node.call("sink", Notes())

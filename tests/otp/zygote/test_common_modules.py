@@ -58,6 +58,7 @@ def test_a_worker_of_another_user_does_not_have_them(node):
     assert payments(node, "guest") == []
 
 
+@pytest.mark.long
 def test_a_new_interpreter_leaves_out_the_modules_of_other_workers(node):
     assert node.ref(Till, "forked", timeout=SECONDS_MAX).has_imported("till_neighbour")
     assert not node.ref(Till, "fresh", timeout=SECONDS_MAX).has_imported("till_neighbour")

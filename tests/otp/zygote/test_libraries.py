@@ -57,6 +57,7 @@ def test_a_generator_with_a_seed_draws_the_same_numbers_in_each_worker(node: otp
     assert node.call("a", DrawSeeded()) == node.call("b", DrawSeeded())
 
 
+@pytest.mark.long
 def test_each_worker_has_its_number_of_threads(node: otp.Node) -> None:
     assert set(node.call("limited", Threads())) == {3}
     assert set(node.call("a", Threads())) == {len(os.sched_getaffinity(0))}

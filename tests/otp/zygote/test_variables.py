@@ -37,6 +37,7 @@ def test_only_a_worker_whose_env_a_module_has_read_is_no_fork(node: otp.Node) ->
         assert node.call(name, GetSettings()) == Settings("default", is_fork=True)
 
 
+@pytest.mark.long
 def test_a_later_pool_of_actors_sees_its_env_file(node: otp.Node, tmp_path: Path) -> None:
     (file := tmp_path / "shop.env").write_text("SHOP_DATABASE=b{replica}")
     node.start_child("/", otp.Pool("shops", Shop, size=1, env_file=str(file)))

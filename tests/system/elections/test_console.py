@@ -54,6 +54,7 @@ def test_without_a_cluster_a_command_says_how_to_start_one(tmp_path: Path) -> No
     assert "no cluster is running; start one with `ballot cluster`" in error
 
 
+@pytest.mark.long
 @SHARED_NODES
 def test_the_next_command_finds_its_cluster(
     cluster: RealCluster, monkeypatch: pytest.MonkeyPatch

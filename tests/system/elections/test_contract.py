@@ -185,6 +185,7 @@ def check_a_sleeper(cluster: MemoryCluster | SleepyCluster) -> None:
     cluster.run(read)
 
 
+@pytest.mark.long
 @IN_MEMORY
 def test_a_sleeper_in_memory(cluster: MemoryCluster) -> None:
     check_a_sleeper(cluster)

@@ -201,6 +201,7 @@ def test_a_wrong_list_is_one_clear_error(
     assert not (tmp_path / "members-links.csv").exists()
 
 
+@pytest.mark.long
 @IN_MEMORY
 def test_what_create_and_add_voters_refuse(cluster: AnyCluster, tmp_path: Path) -> None:
     file = paper(tmp_path, "refused")
@@ -227,6 +228,7 @@ def test_what_create_and_add_voters_refuse(cluster: AnyCluster, tmp_path: Path) 
     )
 
 
+@pytest.mark.long
 @SHARED
 def test_nodes_and_sites_tell_what_they_can_do(cluster: RealCluster) -> None:
     """An older node does not know the question, as here another one."""

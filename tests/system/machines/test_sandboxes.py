@@ -135,6 +135,7 @@ def test_only_the_feature_that_needs_a_call_fails(folder, call):
     assert f"{call} is not available" in done.stderr.splitlines()[-1], done.stderr
 
 
+@pytest.mark.long
 def test_a_node_runs_without_the_optional_files_of_proc(folder):
     names = ("oom_score_adj", "boot_id", "cmdline", "children", "smaps_rollup", "limits", "mounts")
     (folder / "sitecustomize.py").write_text(HIDE.format(names=names))
@@ -164,5 +165,6 @@ for _ in range(2):
 """
 
 
+@pytest.mark.long
 def test_the_check_does_not_change_whether_a_program_adopts_orphans(folder):
     assert python(folder, "-c", SUBREAPER).stdout.split() == ["0", "1"]

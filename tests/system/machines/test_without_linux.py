@@ -102,6 +102,7 @@ def test_unit_tests_pass_and_each_way_to_a_node_names_linux(python, tmp_path):
     assert "13 passed" in python("-m", "pytest", *options, "test_user.py")
 
 
+@pytest.mark.long
 def test_a_tree_for_linux_can_be_checked(python, tmp_path):
     (tmp_path / "web.env").write_text("PORT=1\n")
     fields = "env_file: web.env, stop_signal: SIGPWR, reload_signal: SIGHUP, user: '1234'"

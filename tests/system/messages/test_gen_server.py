@@ -84,6 +84,7 @@ def test_an_endless_call_does_not_occupy_a_worker_for_ever(on_shared_node: Grow)
     assert node.call("pool", False) is False
 
 
+@pytest.mark.long
 def test_a_reply_that_cannot_be_pickled_can_be_refused(on_shared_node: Grow) -> None:
     node = on_shared_node(otp.Supervisor("root", [otp.ChildSpec("locks", odd.Locks)]))
     for _ in range(2):
@@ -163,6 +164,7 @@ def test_a_caller_gets_the_reason_of_a_crash(node: otp.Node) -> None:
     assert node.call("counter", w.Add(0)) == 10
 
 
+@pytest.mark.long
 def test_a_long_or_undecodable_exception_text(node: otp.Node) -> None:
     with pytest.raises(otp.ServerDown) as info:
         node.call("counter", w.Crash("x" * 1_000_000))
@@ -343,6 +345,7 @@ def test_dynamic_children(node: otp.Node) -> None:
     assert plain.process not in {info.process for info in started}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["a\0b", "a\nb", "\x1b[2J", "a b", "a@b", "x" * 201])
 def test_new_children_need_a_valid_name(node: otp.Node, name: str) -> None:
     """With a NUL byte in it, the first report about the child crashed every logger."""
@@ -361,6 +364,7 @@ def test_new_children_need_a_valid_name(node: otp.Node, name: str) -> None:
     assert "is not a valid id" in node.control.ask(Reload(new, digest(tree))).problem
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "child",
     [
@@ -391,6 +395,7 @@ def test_only_dynamic_children_are_terminated_by_pid(
     node.terminate_child("jobs", job.process)  # again: it has already exited
 
 
+@pytest.mark.long
 def test_the_specification_of_a_child(node: otp.Node) -> None:
     spec = node.get_childspec("/", "pool")
     assert isinstance(spec, WireSupervisor) and spec.strategy == "one_for_one"

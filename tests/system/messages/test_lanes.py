@@ -117,6 +117,7 @@ def test_calls_time_out_while_the_server_is_frozen(node: otp.Node) -> None:
     assert eventually(lambda: node.call("laner", way.By(1), timeout=20)) == "12"
 
 
+@pytest.mark.long
 def test_messages_before_the_end_of_a_lane_arrive(node: otp.Node) -> None:
     before = open_files(row(node, "root/laner").pid)
     node.call("laner", way.Open("counter"))
@@ -129,6 +130,7 @@ def test_messages_before_the_end_of_a_lane_arrive(node: otp.Node) -> None:
     eventually(lambda: open_files(row(node, "root/laner").pid) <= before)
 
 
+@pytest.mark.long
 def test_closed_lanes_leave_no_open_files(node: otp.Node) -> None:
     node.call("laner", way.Open("counter"))
     node.call("laner", way.Close())
@@ -187,6 +189,7 @@ def test_a_program_with_asyncio_can_open_a_lane(node: otp.Node) -> None:
     asyncio.run(program())
 
 
+@pytest.mark.long
 def test_a_forwarded_call_over_a_lane_fails_at_once(node: otp.Node) -> None:
     with node.lane("forwarder") as lane, pytest.raises(otp.NoProcess):
         lane.call(w.Add(1), timeout=60)

@@ -121,6 +121,7 @@ def test_postponed_messages_are_handled_in_order_after_a_state_change(node: otp.
     assert node.call("shop", w.GetLog()) == ["0", "1", "2", "3"]
 
 
+@pytest.mark.long
 def test_a_postponed_call_can_be_refused(node: otp.Node) -> None:
     results: list[object] = []
 

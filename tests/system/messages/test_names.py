@@ -135,6 +135,7 @@ def test_whereis(node: otp.StartedNode) -> None:
 # ---------------------------------------------------------------- groups
 
 
+@pytest.mark.long
 def test_join_leave_and_monitor_a_group(node: otp.StartedNode) -> None:
     one, two = pid(node, "one"), pid(node, "two")
     assert node.call("two", w.Group("monitor", "g")) == []

@@ -220,6 +220,7 @@ def test_a_trace_on_stderr(capfd: pytest.CaptureFixture[str]) -> None:
     assert "diary: <- call <" in lines and "diary: <- timer <" in lines and "unseen" not in lines
 
 
+@pytest.mark.long
 def test_a_call_that_is_passed_on_is_answered_by_another_server(on_shared_node: Grow) -> None:
     children = [
         otp.ChildSpec("front", w.Receptionist, args={"to": "middle"}),

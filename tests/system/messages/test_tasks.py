@@ -51,6 +51,7 @@ def test_a_task_runs_in_another_process(node: otp.StartedNode) -> None:
         node.start_task(w.square, 1, supervisor="nobody")
 
 
+@pytest.mark.long
 def test_result_raises_the_reason_of_a_failure(node: otp.StartedNode) -> None:
     with pytest.raises(otp.TaskFailed, match=r"task fails failed: crash: ValueError: no ") as info:
         node.start_task(w.fails, "no").result()
@@ -80,6 +81,7 @@ def test_a_failure_that_the_program_has_caught_is_not_printed(otp_start: Start, 
     assert capfd.readouterr().err == ""
 
 
+@pytest.mark.long
 def test_threads_wait_for_tasks_of_one_program(node: otp.StartedNode, gate: Gate) -> None:
     slow, results = node.start_task(gate.wait), list[int]()
     waiting = threading.Thread(target=lambda: results.append(slow.result()))
@@ -119,6 +121,7 @@ def test_a_task_survives_a_restart_of_the_mailroom(otp_start: Start, gate: Gate)
 # ---------------------------------------------------------------- links
 
 
+@pytest.mark.long
 def test_a_server_starts_tasks(node: otp.StartedNode) -> None:
     assert node.call("foreman", w.Work("square", 7)) == 49
     assert node.call("foreman", w.Work("stream", 7)) == [n * n for n in range(7)]
@@ -160,6 +163,7 @@ def wait_in_vain(task: otp.Task[int], errors: list[str]) -> None:
 # ---------------------------------------------------------------- streams
 
 
+@pytest.mark.long
 def test_a_stream_keeps_the_order_of_its_items(node: otp.StartedNode, gate: Gate) -> None:
     assert list(node.async_stream(w.square, range(20), max_concurrency=3)) == [
         n * n for n in range(20)
@@ -219,6 +223,7 @@ def test_a_stream_retries_requests_when_the_mailroom_restarts(
         task.result()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("most", [0, -1])
 def test_max_concurrency_must_be_positive(node: otp.StartedNode, most: int) -> None:
     with pytest.raises(ValueError, match=f"max_concurrency: {most}"):

@@ -152,6 +152,7 @@ def test_a_supervisor_far_away_is_asked_but_starts_no_foreign_code(pair: Pair) -
 # ---------------------------------------------------------------- links and monitors
 
 
+@pytest.mark.long
 def test_a_monitor_hears_of_a_death_far_away(pair: Pair) -> None:
     a, b = pair
     ref = a.call("watcher", w.Watch("counter@b"))
@@ -168,6 +169,7 @@ def test_a_monitor_hears_of_a_death_far_away(pair: Pair) -> None:
     assert seen(a, "watcher", 3)[2:] == [f"down {unknown} counter@z noconnection"]
 
 
+@pytest.mark.long
 def test_a_link_is_felt_far_away(pair: Pair) -> None:
     a, b = pair
     counter, frail = row(b, "root/counter").process, row(b, "root/frail").process
@@ -189,6 +191,7 @@ def test_a_link_is_felt_far_away(pair: Pair) -> None:
     assert seen(a, "watcher", 3)[2:] == [f"down {gone} nobody@b noproc"]
 
 
+@pytest.mark.long
 def test_groups_and_exit_signals_reach_other_nodes(pair: Pair) -> None:
     a, b = pair
     for node in pair:
@@ -336,6 +339,7 @@ def test_a_key_leads_to_the_server_that_its_manager_names(pair: Pair) -> None:
         a.call(otp.Via("keys", "nobody"), w.Add(1))
 
 
+@pytest.mark.long
 def test_a_monitor_by_key_asks_the_topology(pair: Pair) -> None:
     a, b = pair
     gone = a.call("watcher", w.WatchVia("nobody"))

@@ -114,6 +114,7 @@ def test_an_injected_crash_is_like_any_crash(on_shared_node: Grow, tmp_path: Pat
     assert file.read_text(encoding="utf-8").startswith("crash: InjectedCrash")
 
 
+@pytest.mark.long
 def test_hang_and_crash_a_function(on_shared_node: Grow, gate: Gate) -> None:
     child = otp.ChildSpec("loop", w.compute, args={"gate": gate}, shutdown="brutal_kill")
     node = on_shared_node(otp.Supervisor("root", max_restarts=3, children=[child]))

@@ -69,6 +69,7 @@ def test_listen_pid_is_that_of_the_program_with_daemon(on_shared_node: Grow, add
     assert found["LISTEN_PID"] == str(found["pid"]) and found["fds"] == [3]
 
 
+@pytest.mark.long
 def test_replicas_share_a_socket_or_have_one_each(on_shared_node: Grow, address: str) -> None:
     with tempfile.TemporaryDirectory() as folder:
         shared = otp.ChildSpec("shared", command=["sleep", "1000"], socket=address, replicas=2)

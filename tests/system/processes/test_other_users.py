@@ -157,6 +157,7 @@ def test_invented_nodes_are_not_reported(confined: otp.Node) -> None:
         assert confined.call("guarded", u.Ask()) == 1
 
 
+@pytest.mark.long
 def test_a_running_worker_that_says_it_does_not_start_is_killed(confined: otp.Node) -> None:
     """The node would wait for ever for the exit of a child that it no longer knows."""
     started = confined.expect(otp.ChildStarted, "root/attacker")

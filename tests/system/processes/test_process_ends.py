@@ -51,6 +51,7 @@ def test_the_workers_of_an_executor_end_in_order(tmp_path: Path) -> None:
     assert w.left_in(tmp_path) == ALL
 
 
+@pytest.mark.long
 def test_no_worker_removes_what_a_preloaded_module_has_made(otp_start: Start) -> None:
     children = [otp.ChildSpec(name, w.UsesShared) for name in ("a", "b")]
     node = otp_start(otp.Supervisor("root", children), preload=[w.__name__])
@@ -70,6 +71,7 @@ def test_a_function_that_hangs_at_the_end_of_a_crash_delays_the_restart_only(
     assert eventually(lambda: node.whereis("hangs") not in (None, before))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["returns", "raises"])
 def test_a_fork_of_a_server_answers_nothing(on_shared_node: Grow, tmp_path: Path, how: str) -> None:
     child = otp.ChildSpec("forking", w.Forking, args={"folder": str(tmp_path)})

@@ -118,6 +118,7 @@ def test_a_program_is_started_when_it_says_so(on_shared_node: Grow) -> None:
 ROOT = pytest.mark.skipif(os.getuid() != 0, reason="only root can change its user")
 
 
+@pytest.mark.long
 @ROOT
 @pytest.mark.parametrize("sender", ["itself", "child"])
 def test_a_program_that_gives_up_the_rights_of_root_can_be_ready(
@@ -129,6 +130,7 @@ def test_a_program_that_gives_up_the_rights_of_root_can_be_ready(
     assert psutil.Process(row(node, "root/server").pid).uids().real == 65534
 
 
+@pytest.mark.long
 @ROOT
 def test_only_the_program_itself_can_say_that_it_is_ready(
     on_shared_node: Grow, tmp_path: Path

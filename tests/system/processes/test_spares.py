@@ -68,6 +68,7 @@ def test_a_restart_takes_the_spare(node: otp.Node, path: str) -> None:
     assert node.call("counter", w.Add(1)) == 1
 
 
+@pytest.mark.long
 def test_a_spare_that_is_killed_is_replaced(node: otp.Node) -> None:
     spare = warmed(node)
     spare.kill()

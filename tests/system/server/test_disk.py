@@ -159,6 +159,7 @@ def test_commands_find_the_server_without_options(traced, monkeypatch) -> None:
     assert link.startswith(f"{server.url}office#")
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("traced-server")
 def test_a_confirmation_names_the_disk_and_no_nodes(traced) -> None:
     server, _ = traced

@@ -35,6 +35,7 @@ def test_choices_equal_a_dict(ballots):
     assert list(choices.in_order()) == ordered
 
 
+@pytest.mark.long
 @given(st.dictionaries(CHOICES, st.integers(1, 300), max_size=20))
 def test_the_hash_is_that_of_a_sorted_list(ballots):
     ordered = sorted((choice.kind, choice.marks, n) for choice, n in ballots.items())

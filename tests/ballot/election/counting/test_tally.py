@@ -352,6 +352,7 @@ def test_the_sample_has_the_result_that_the_naive_count_found() -> None:
     assert compare(counted(SAMPLE), expected) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["election.json", "ballots.jsonl", "result.json"])
 def test_the_sample_is_what_its_maker_makes(name: str) -> None:
     assert (SAMPLE / name).read_text(encoding="utf-8") == make_sample.files()[name]

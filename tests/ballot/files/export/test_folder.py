@@ -131,6 +131,7 @@ def test_ballots_come_one_by_one_shuffled_by_the_seed() -> None:
     assert sum(ballot.choice == first[most].choice for ballot in first[:500]) < 100
 
 
+@pytest.mark.long
 def test_the_sample_is_cast_and_counted_as_its_result_says() -> None:
     read = load(SAMPLE)
     state: Election = opened(read.definition)

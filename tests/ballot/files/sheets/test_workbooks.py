@@ -114,6 +114,7 @@ def test_of_two_sheets_with_ballots_a_person_chooses_one(tmp_path):
     assert load_election(file, told=told(["sheet=online"])).count == 2
 
 
+@pytest.mark.long
 def test_a_damaged_workbook_is_one_clear_error(tmp_path):
     file = tmp_path / "votes.xlsx"
     write_xlsx(file, Paper=VOTES)
@@ -169,6 +170,7 @@ def test_a_stray_space_below_a_list_does_no_harm(tmp_path, line):
         assert zoe.cells == {"name": "Zoe", "email": "zoe@lake.example"}
 
 
+@pytest.mark.long
 def test_a_table_may_begin_anywhere(tmp_path):
     rows = "".join(
         f'<row r="{line}"><c r="C{line}" t="inlineStr"><is><t>{text}</t></is></c></row>'
@@ -179,6 +181,7 @@ def test_a_table_may_begin_anywhere(tmp_path):
     assert (zoe.line, zoe.cells["name"]) == (6, "Zoe")
 
 
+@pytest.mark.long
 def test_a_hidden_sheet_is_no_list(tmp_path):
     write_xlsx(tmp_path / "list.xlsx", List=PEOPLE, Hidden=[["name"], ["Member"], ["Guest"]])
     (zoe,) = read_people(tmp_path / "list.xlsx").people
@@ -218,6 +221,7 @@ def test_people_in_hidden_rows_are_known(tmp_path, kind):
     assert "the hidden rows 4, 5 also count as members" in note
 
 
+@pytest.mark.long
 def test_hidden_ballots_count_as_before(tmp_path):
     rows = [f'<row hidden="1">{"".join(map(xlsx_cell, row))}</row>' for row in VOTES[1:]]
     write_xlsx(tmp_path / "votes.xlsx", Paper=[VOTES[0], *rows])

@@ -67,6 +67,7 @@ def test_a_question_has_a_button_for_each_answer_and_the_table_beside_it(page):
     assert menus(text)["Shares"][0] == yes  # so the next request says it again
 
 
+@pytest.mark.long
 def test_shape_columns_and_words_can_be_told(page):
     table = "Name,Ann,Ben,Guest\nJo,Good,Bad,Good\nAl,Good,Good,Good\nMo,Bad,Bad,Good\n"
     assert '<option value="shape=words">' in answer_to(page, table, method="approval")
@@ -77,6 +78,7 @@ def test_shape_columns_and_words_can_be_told(page):
     assert "--read shape=words --read columns=2-3 --read words=Good" in text
 
 
+@pytest.mark.long
 def test_one_button_can_say_several_things(page):
     table = "Judge,Cake,Score\nUma,Plum,5\nUma,Nut,2\nVic,Plum,4\nVic,Nut,3\n"
     sent = page.post(PATH, data={"method": "star"}, files={"file": ("votes.csv", table)})
@@ -102,6 +104,7 @@ def test_a_menu_changes_what_a_column_is(page, out):
     assert "Ann wins" in answer_to(page, table, read=[out], anew="1")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("content", "fields", "expected"),
     [

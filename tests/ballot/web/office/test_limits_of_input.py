@@ -96,6 +96,7 @@ def test_each_field_has_a_limit(part):
             definitions(paper, KEY)
 
 
+@pytest.mark.long
 def test_all_questions_can_have_long_texts_in_any_script(ann):
     question = QuestionForm(title="問" * 200, about="Ж" * 2_000)
     paper = paper_with(*[question] * QUESTIONS_MAX)
@@ -103,6 +104,7 @@ def test_all_questions_can_have_long_texts_in_any_script(ann):
     assert ann[1].vote(KEY).paper == paper
 
 
+@pytest.mark.long
 def test_no_question_is_added_to_fifty_and_a_stored_one_can_be_removed(ann):
     client, store = ann
     assert "at most 50 questions" in send(ann, paper_with(*[MOTION] * 50), "add").text

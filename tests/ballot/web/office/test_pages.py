@@ -102,6 +102,7 @@ def test_the_mail_page_says_how_long_all_mails_need_and_what_the_server_has_said
     assert "“550 relay not permitted”" in page
 
 
+@pytest.mark.long
 def test_a_list_that_a_full_disk_refused_can_be_sent_again(site, monkeypatch):
     client, office = site
 
@@ -157,6 +158,7 @@ def test_an_officer_decides_about_hidden_rows(site, tmp_path, kind, answer, memb
     assert [each.name for each in office.store.members(KEY)] == members
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("total", ["2,", ",2", "Total: 2,", "Summe,2"])
 def test_a_total_below_the_list_has_a_button_to_leave_it_out(site, total):
     client, office = site
@@ -249,6 +251,7 @@ def test_the_first_page_names_what_was_set_aside(site):
     assert "Vote lake/odd: cannot be read" in page and "Votes of this community" in page
 
 
+@pytest.mark.long
 def test_a_backup_without_links_does_not_count(site):
     """Mails need one that has them: it is made after sealing."""
     client, office = site
@@ -257,6 +260,7 @@ def test_a_backup_without_links_does_not_count(site):
     assert not office.store.vote(KEY).backup_at
 
 
+@pytest.mark.long
 def test_the_table_of_links_is_a_workbook(site, monkeypatch, tmp_path):
     """Excel shows a CSV file as one column in countries that write semicolons."""
     client, office = site
@@ -476,6 +480,7 @@ def test_a_copy_of_a_vote_by_share_is_one_and_no_run_off(site):
     assert "In a vote by share, a run-off would reveal" in answer.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", ["9" * 30, "9" * 5_000])
 def test_a_page_with_an_odd_revision_changes_nothing(site, number):
     client, office = site
@@ -596,6 +601,7 @@ def test_a_mail_of_a_lost_site_has_no_text_here(site):
     assert "This email was sent from another community" in page and "Pay" not in page
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("closes", "can_vote"), [(0, True), (1, False)])
 def test_officers_learn_who_can_vote_beside_those_on_paper(site, monkeypatch, closes, can_vote):
     client, office = site

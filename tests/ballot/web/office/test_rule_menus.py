@@ -132,6 +132,7 @@ def test_menus_mean_the_same_as_the_formula_that_they_show(name, shares):
         assert meaning(name, formula_of(name, menus), shares) == meaning(name, text, shares), text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("shares", "changes", "says"),
     [
@@ -165,6 +166,7 @@ def test_menus_write_the_rule_without_a_script(site, shares, changes, says):
     assert says in " ".join(unescape(save(site, **changes)).split())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("shares", "changes", "says"),
     [
@@ -199,6 +201,7 @@ def test_formulas_count_alone_and_beside_menus(site):
     assert (question.majority, question.quorum) == ("2/3", "25%")
 
 
+@pytest.mark.long
 def test_a_rule_that_menus_cannot_show_keeps_its_text_until_it_is_emptied(site):
     three = f"{GERMAN}; 1/4 of all members"
     draft(site[1], QuestionForm(majority=three))

@@ -113,6 +113,7 @@ def test_the_list_of_votes_has_the_status_of_the_question_that_is_behind(board):
     assert words(board.send("Ann", "/office").text) == before
 
 
+@pytest.mark.long
 def test_the_page_names_a_community_whose_copy_of_question_2_does_not_answer(board, monkeypatch):
     async def copy(reader, key, node):
         return key != TREASURER

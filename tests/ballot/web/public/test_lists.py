@@ -164,6 +164,7 @@ def test_after_a_change_nobody_gets_a_count_that_began_before_it(site: Site, mon
     asyncio.run(look())
 
 
+@pytest.mark.long
 def test_the_page_for_programs_has_a_command_for_each_address(
     site: Site, client: TestClient[Any]
 ) -> None:

@@ -120,6 +120,7 @@ def test_another_process_finds_the_difference() -> None:
     assert mark(http(spaces), own()).differs == ""
 
 
+@pytest.mark.long
 def test_a_site_that_has_not_read_the_whole_log_is_no_wrong_count() -> None:
     late = answer(winners=("a",))
     late = replace(late, count=replace(late.count, position=1))
@@ -199,6 +200,7 @@ VOTES = f'"a":{FIRST.tally["a"]}'
 LARGE = ANSWER_BYTES_MAX
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "sent",
     [

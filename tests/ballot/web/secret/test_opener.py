@@ -438,6 +438,7 @@ def test_a_site_that_goes_on_reads_the_log_again_after_a_recovery(cluster):
     assert reported_again() == Report(refused="others")
 
 
+@pytest.mark.long
 def test_a_copy_that_is_behind_opens_nothing(cluster):
     hold(cluster)
     cluster.run(lambda: cluster.vote.state.opening.outer.complete, NAMES[:2])

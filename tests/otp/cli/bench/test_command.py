@@ -101,6 +101,7 @@ def test_wrong_arguments(arguments: list[str], problem: str, otp_main: Command) 
     is_one_line(otp_main("bench", *arguments, "--yes"), 2, problem)
 
 
+@pytest.mark.long
 def test_a_tree_that_is_running_is_refused(otp_main: Command, otp_start: Start) -> None:
     with otp_start(otp.Supervisor("shop"), name="shop", log="none"):
         is_one_line(otp_main("bench", "--yes"), 1, "this tree is already running as node shop")

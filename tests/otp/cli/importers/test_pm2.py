@@ -234,6 +234,7 @@ def test_python_may_have_its_other_name(tmp_path: Path, monkeypatch: pytest.Monk
     assert tree(found)["a"].command == ("python3", "a.py")
 
 
+@pytest.mark.long
 @needs_node
 def test_an_app_can_send_messages_to_pm2(tmp_path: Path) -> None:
     """A library has its own check whether there is somebody who reads them."""
@@ -379,6 +380,7 @@ def test_json_has_a_line_in_errors(monkeypatch: pytest.MonkeyPatch) -> None:
         pm2.evaluate("file", "/x.js")
 
 
+@pytest.mark.long
 @needs_node
 def test_json_with_comments() -> None:
     assert read_json("{apps: [{script: 'a.js',}] /* as in PM2 */} // end") == {
@@ -441,6 +443,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.dictionaries(FIELDS, JSON))
 def test_whatever_is_written_there_is_yaml(fields: dict[str, Any]) -> None:
     """A value may be wrong for otp, but never for YAML."""

@@ -312,6 +312,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.dictionaries(KEYS, VALUES))
 def test_whatever_is_written_there_is_yaml_or_told(fields: dict[str, Any]) -> None:
     """A value may be wrong for otp, but never for YAML."""
