@@ -43,6 +43,7 @@ LEVELS: Final = {
     SLEEP: 8,
     ONE_HOLDER: 9,
     BACKUP_RESTORED: 9,
+    "contest.rules.casting_vote": 10,
     **{
         name: rule.level
         for action, rule in ACTION_RULES.items()

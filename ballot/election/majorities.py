@@ -51,6 +51,11 @@ class Majority(msgspec.Struct, frozen=True):
     of_members: bool
     written: str = ""
 
+    @property
+    def is_simple(self) -> bool:
+        """Whether one more yes than no is always enough, so that a casting vote is, too."""
+        return not self.of_all and self.part * 2 <= self.whole
+
     def has(self, number: int, of: int) -> bool:
         """Returns whether a number is this part of another one. Nothing is no part."""
         have, need = number * self.whole, of * self.part
@@ -94,7 +99,11 @@ def fault(majorities: Sequence[str], quorums: Sequence[str]) -> str | None:
 
 
 def reaches_quorum(text: str, votes: MotionVotes, members: MotionVotes, unit: int = 1) -> bool:
-    """Returns whether enough have voted for a quorum. Arguments and errors: see `missed`."""
+    """Returns whether enough have voted for a quorum.
+
+    `unit` is how many of `votes` are one vote. Raises LookupError with the rule if it needs to know
+    how many may vote.
+    """
     needed, of_members = quorum(text)
     figures, one = (members, 1) if of_members else (votes, unit)
     if isinstance(needed, int):
@@ -102,30 +111,3 @@ def reaches_quorum(text: str, votes: MotionVotes, members: MotionVotes, unit: in
     if figures.everybody is None:
         raise LookupError(text)
     return needed.has(figures.voted, figures.everybody)
-
-
-def missed(
-    majorities: Sequence[str],
-    quorums: Sequence[str],
-    votes: MotionVotes,
-    members: MotionVotes,
-    unit: int = 1,
-) -> tuple[list[str], list[str]]:
-    """Returns the quorums and the majorities that a motion has not reached.
-
-    `unit` is how many of `votes` are one vote, for quorums that are a number. Raises LookupError
-    with a rule that needs to know how many may vote.
-    """
-    short = [text for text in quorums if not reaches_quorum(text, votes, members, unit)]
-    lost, rules = [], [majority(text) for text in majorities]
-    for text, rule in zip(majorities, rules, strict=True):
-        figures = members if rule.of_members else votes
-        of = figures.everybody if rule.of_all else figures.yes + figures.no
-        if of is None:
-            raise LookupError(text)
-        lost += [] if rule.has(figures.yes, of) else [text]
-    of_members = bool(rules) and all(rule.of_members for rule in rules)
-    figures = members if of_members else votes
-    if not lost and figures.yes <= figures.no:  # such as 1/3 of all votes, against more for "no"
-        lost = [SIMPLE["members" if of_members else "votes"]]
-    return short, lost

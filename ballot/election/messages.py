@@ -147,6 +147,11 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     quorums: tuple[str, ...] | UnsetType = UNSET
     """Motion: the turnout that is needed, such as `1/2 of all votes` or `20 members`. Every quorum
     in the list must be reached. Cannot be combined with `threshold` or `quorum`."""
+    casting_vote: Literal["after-majorities"] | UnsetType = UNSET
+    """Motion with `tie: officers` and `majorities` or `quorums`: officers decide a tie only if no
+    quorum or majority has settled the motion. The officers' form sets this rule, and a program that
+    creates such a vote must set it too. Without it, the signed result of a tie can be wrong, and
+    pages show a correction. It has no effect on other votes."""
 
 
 class Contest(msgspec.Struct, frozen=True):

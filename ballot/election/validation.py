@@ -7,7 +7,7 @@ with these checks, and `ballot.files` checks files with them.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Final
 
 from ballot.election import majorities
 from ballot.election import messages as m
@@ -67,6 +67,7 @@ PUBLIC_KEY_BYTES = 32
 
 OFFICERS_DECIDE_TIES = ("plurality", "approval", "motion")
 """Methods for which the rule `tie` can be `officers`."""
+CASTING_VOTE: Final = "after-majorities"
 ONE_SEAT = ("irv", "star", "motion")
 """Methods that always fill one seat."""
 
@@ -95,7 +96,19 @@ def new_rules(method: str, given: Mapping[str, Any]) -> dict[str, Any]:
     An election that exists keeps the rules of its definition. They are complete: what is not set
     there must not be filled in.
     """
-    return {**PRESCRIBED_RULES.get(method, {}), **given}
+    rules = {**PRESCRIBED_RULES.get(method, {}), **given}
+    if needs_casting_vote(method, rules):
+        rules.setdefault("casting_vote", CASTING_VOTE)
+    return rules
+
+
+def needs_casting_vote(method: str, rules: Mapping[str, Any]) -> bool:
+    """Returns whether the rule `casting_vote` can change a result.
+
+    No other vote gets it, so their hashes stay the same, and older nodes can still hold them.
+    """
+    has_lists = bool(rules.get("majorities") or rules.get("quorums"))
+    return method == "motion" and rules.get("tie") == "officers" and has_lists
 
 
 def name_fault(what: str, name: str) -> str | None:

@@ -62,10 +62,24 @@ def conditions(definition: Definition, eligible: int | None = None) -> tuple[str
         needed = current().listing(map(majority_text, rules))
         quorums = map(quorum_text, contest.rules.quorums or ())
         said = [say("Quorum: {quorum}.", quorum=each) for each in quorums]
-        return (*said, say("Carried if “yes” receives {majority}.", majority=needed))
+        carried = say("Carried if “yes” receives {majority}.", majority=needed)
+        return (*said, " ".join((carried, *_casting_vote(contest))))
     if contest.method == "motion":
         return (*_quorum(definition, eligible), *_simple_majority(contest))
     return (*_over_default_option(definition, eligible), _seats(contest), _ties(contest))
+
+
+def _casting_vote(contest: Contest) -> tuple[str, ...]:
+    """Returns when officers decide a motion with `majorities` or `quorums`, if they ever do."""
+    needed = map(majorities.majority, contest.rules.majorities or ())
+    strict = [rule for rule in needed if not rule.is_simple]
+    # In a tie, "yes" has at most one half of anything.
+    if contest.rules.tie != "officers" or not all(rule.has(1, 2) for rule in strict):
+        return ()
+    if not strict:
+        return (say(TIE_DECIDED),)
+    text = later("The officers decide a tie only if “yes” receives {majority}.")
+    return (say(text, majority=current().listing(map(_majority, strict))),)
 
 
 def _simple_majority(contest: Contest) -> tuple[str, ...]:

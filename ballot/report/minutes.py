@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result
 from ballot.election.messages import Definition
 from ballot.report import sentences
@@ -13,7 +14,7 @@ from ballot.report.history import Line
 from ballot.report.html import TEMPLATES
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.report.notes import note_texts
-from ballot.report.reason import headline_with_reason
+from ballot.report.reason import correction, headline_with_reason
 from ballot.report.rounds import continuing
 from ballot.report.shares import has_no_figures, in_votes, members_sentence
 from ballot.report.tables import Table, pairwise_table, round_tables, tally_table
@@ -31,6 +32,7 @@ class MinutesQuestion(msgspec.Struct, frozen=True):
     rules: Sequence[str]
     definition: str
     about: str = ""
+    correction: str = ""
 
 
 def question(
@@ -45,13 +47,15 @@ def question(
     `eligible` is the number who could vote, and `about` the text that they read below the question.
     """
     definition = with_usual_answers(definition)
-    result = continuing(in_votes(definition, counted))
+    signed = continuing(in_votes(definition, counted))
+    result = corrected(definition, signed, eligible) or signed
     names = candidate_names(definition.contest)
     votes = None if result.method == "motion" or not result.tally else tally_table(result, names)
     others = (votes, pairwise_table(result, names))
     return MinutesQuestion(
         title=definition.title,
-        headline=headline_with_reason(definition, result, status, eligible),
+        headline=headline_with_reason(definition, signed, status, eligible),
+        correction=correction(definition, signed, status, eligible),
         outcome=sentences.outcome(definition, result),
         ballots=members_sentence(result.ballots, eligible)
         if has_no_figures(definition, result)

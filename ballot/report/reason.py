@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result, Tie, TieRuleUsed, Undecided
 from ballot.election.messages import Definition
 from ballot.election.quorum import quorum_number, ratio
@@ -31,8 +32,30 @@ def headline_with_reason(
 ) -> str:
     """Returns who has won, and why: "Ann and Bo win; the lot decided between Bo and Cy".
 
-    `eligible` is the number of people who could vote, if it is known.
+    `eligible` is the number of people who could vote, if it is known. If the signed result is
+    wrong, this is the correct one, and says so: see `correction`.
     """
+    if right := corrected(definition, result, eligible):
+        return say("{text} (corrected result)", text=_headline(definition, right, status, eligible))
+    return _headline(definition, result, status, eligible)
+
+
+def correction(definition: Definition, result: Result, status: Status, eligible: int | None) -> str:
+    """Returns why the headline differs from the signed result, or nothing if it does not."""
+    right = corrected(definition, result, eligible)
+    if right is None:
+        return ""
+    why = say(
+        "This vote was sealed with an older counting rule that handles ties incorrectly. The "
+        "result shown here is the correct one, and differs from the signed result."
+    )
+    signed = _headline(definition, result, status, eligible)
+    if signed == _headline(definition, right, status, eligible):  # it has both answers as winners
+        return why
+    return why + " " + say("The signed result reads: {text}.", text=signed)
+
+
+def _headline(definition: Definition, result: Result, status: Status, eligible: int | None) -> str:
     text = headline(definition, result.winners, status)
     if has_no_figures(definition, result):
         return text
@@ -43,6 +66,8 @@ def headline_with_reason(
         rules = definition.contest.rules
         if rules.majorities or rules.quorums or definition.by_share:
             reason = next(iter(missed_rules(result).values()), "")
+            if result.ties and not reason:
+                reason = _against_votes(definition, result)
         elif not result.winners:
             return say("Not decided: {why}", why=_not_decided(definition, result, eligible))
         else:

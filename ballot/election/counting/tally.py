@@ -22,6 +22,7 @@ from ballot.election import messages as m
 from ballot.election.candidates import present, sentences, without
 from ballot.election.counting.choices import Choices
 from ballot.election.counting.irv import irv
+from ballot.election.counting.motion import with_verdict
 from ballot.election.counting.result import (
     Members,
     Result,
@@ -34,10 +35,8 @@ from ballot.election.counting.schulze import schulze
 from ballot.election.counting.star import star
 from ballot.election.counting.stv import stv
 from ballot.election.counting.ties import LotSeed, draw_lots, with_decision
-from ballot.election.majorities import MAJORITY_MISSED, QUORUM_MISSED, SIMPLE, MotionVotes, missed
-from ballot.election.phrases import Notes, Phrase, later
-from ballot.election.quorum import share, unchecked, with_known_quorum
-from ballot.election.validation import motion_answers
+from ballot.election.phrases import Phrase, later
+from ballot.election.quorum import with_known_quorum
 
 Ballots: TypeAlias = Mapping[m.Choice, int]
 """The number of ballots for each choice."""
@@ -129,18 +128,21 @@ def _count(
         given = later("Lots were drawn from the text {text}.")
         hashed = later("Lots were drawn from the hash of the ballots, {text}.")
         result = with_notes(result, Phrase(given if lot else hashed, text=repr(text())))
-    rules = definition.contest.rules
-    if rules.majorities or rules.quorums or (members is not None and result.method == "motion"):
-        result = _by_majorities(definition, result, members, inputs)
     if members is not None:
-        heads_of = _with_tally(definition, members)
-        tally = heads_of.tally if definition.contest.method == "motion" else None
-        figures = Members(sum(members.values()), tally or {})
-        result = msgspec.structs.replace(result, members=figures)
+        result = msgspec.structs.replace(result, members=_members(definition, members))
+    if result.method == "motion":
+        all_votes = inputs.shares.votes if inputs.shares else inputs.eligible
+        result = with_verdict(definition.contest, result, inputs.eligible, all_votes)
     if known_quorum is definition:
         return result
     own_hash = m.definition_hash(definition).hex()
     return msgspec.structs.replace(result, definition=own_hash, rules=definition.contest.rules)
+
+
+def _members(definition: m.Definition, members: Ballots) -> Members:
+    """Returns how many members have voted and, for a motion, how many gave each answer."""
+    tally = _with_tally(definition, members).tally if definition.contest.method == "motion" else {}
+    return Members(sum(members.values()), tally or {})
 
 
 def ballots_hash(ballots: Ballots) -> str:
@@ -211,74 +213,9 @@ def _fill_seats(
     return tuple(safe + chosen), (Tie(1, tuple(tied), "elected", tuple(chosen), "lot"),)
 
 
-# --- the motion --------------------------------------------------------------------------------
-
-
-def motion(definition: m.Definition, ballots: Ballots, lot_seed: LotSeed) -> Result:
-    """A question that is answered with yes, no or abstain. The winner is "yes" or "no".
-
-    "yes" needs more votes than "no", and the `threshold` of both together. With equal votes, "no"
-    wins, or officers decide. Without a quorum, the question stays open: nobody wins.
-    """
-    rules = definition.contest.rules
-    result = _with_tally(definition, ballots)
-    tally = result.tally or {}
-    if isinstance(rules.quorum, str):
-        result = with_notes(result, unchecked(rules.quorum))
-    elif rules.quorum:
-        figures = {"quorum": rules.quorum, "ballots": result.ballots}
-        if result.ballots < rules.quorum:
-            note = later("The quorum of {quorum} ballots was not reached: there are {ballots}.")
-            return with_notes(result, Phrase(note, **figures))
-        note = later("The quorum of {quorum} ballots was reached: there are {ballots}.")
-        result = with_notes(result, Phrase(note, **figures))
-    answers = motion_answers(definition.contest)
-    yes, no = tally[answers["yes"]], tally[answers["no"]]
-    part, whole = share(rules.threshold or "1/2")
-    carried = yes > no and yes * whole >= (yes + no) * part
-    winners = (answers["yes" if carried else "no"],) if yes + no else ()
-    note = later('"Yes" needs more than half of the {cast} votes for yes or no, and has {yes}.')
-    if part * 2 > whole:
-        note = later(
-            '"Yes" needs at least {part} of the {cast} votes for yes or no, and has {yes}.'
-        )
-    result = with_notes(result, Phrase(note, part=rules.threshold or "", cast=yes + no, yes=yes))
-    if rules.tie == "officers" and yes == no > 0 and part * 2 <= whole:
-        undecided = Undecided((answers["yes"], answers["no"]), 1)
-        return msgspec.structs.replace(result, undecided=undecided)
-    return msgspec.structs.replace(result, winners=winners)
-
-
-def _by_majorities(
-    definition: m.Definition, result: Result, members: Ballots | None, inputs: CountInputs
-) -> Result:
-    """Decides a motion by the rules of `majorities`, which can count votes and members."""
-    rules, answers = definition.contest.rules, motion_answers(definition.contest)
-
-    def figures(of: Result, everybody: int | None) -> MotionVotes:
-        tally = of.tally or {}
-        return MotionVotes(tally[answers["yes"]], tally[answers["no"]], of.ballots, everybody)
-
-    heads = result if members is None else _with_tally(definition, members)
-    all_votes = inputs.shares.votes if inputs.shares else inputs.eligible
-    needed = rules.majorities or (SIMPLE["votes"],)
-    try:
-        short, lost = missed(
-            needed,
-            rules.quorums or (),
-            figures(result, all_votes),
-            figures(heads, inputs.eligible),
-            1 if members is None else m.VOTE,
-        )
-    except LookupError as error:
-        note = unchecked(str(error.args[0]))
-        return msgspec.structs.replace(result, winners=(), notes=Notes.of(note))
-    yes_or_no = figures(result, None)
-    is_open = bool(short) or yes_or_no.yes + yes_or_no.no == 0
-    winners = () if is_open else (answers["no" if lost else "yes"],)
-    notes = [QUORUM_MISSED.format(text) for text in short]
-    notes += [MAJORITY_MISSED.format(text) for text in lost if not short]
-    return msgspec.structs.replace(result, winners=winners, notes=tuple(notes))
+def _answers(definition: m.Definition, ballots: Ballots, lot_seed: LotSeed) -> Result:
+    """Adds up the answers to a motion. Its verdict comes later, as it depends on the members."""
+    return _with_tally(definition, ballots)
 
 
 METHODS: dict[str, Method] = {
@@ -290,6 +227,6 @@ METHODS: dict[str, Method] = {
     "stv-portland": stv,
     "schulze": schulze,
     "star": star,
-    "motion": motion,
+    "motion": _answers,
 }
 """All counting methods, by their name in definitions."""

@@ -125,7 +125,7 @@ def formula_of(name: RuleName, menus: RuleMenus) -> str:
 
 
 def _majority_formula(rows: Sequence[Condition]) -> str:
-    """Returns only the part where that is enough: such a rule can leave ties to officers."""
+    """Returns only the part where that is enough: older nodes can read such a rule."""
     match rows:
         case [Condition(is_more=False, part=part, of="votes")] if not is_half(part):
             return part

@@ -64,11 +64,6 @@ def _doubts(definition: Definition, members: int, shares: int) -> Iterable[str]:
         for rule in rules.quorums or ():
             if members and (why := _out_of_reach(definition, rule, members, shares)):
                 yield say("Quorum: {quorum}.", quorum=quorum_text(rule)) + f" {why}"
-        if rules.tie == "officers" and (rules.majorities or rules.quorums):
-            yield say(
-                "With these rules, officers would decide a tie even if the quorum or the majority "
-                "was not reached. Do not let officers decide ties for this question."
-            )
         part, whole = share(rules.threshold or "1/2")
         if part > whole:
             text = later(

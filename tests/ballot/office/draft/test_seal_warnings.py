@@ -31,7 +31,6 @@ from tests.ballot.samples import AT, definition
         ),
         ("motion", {"rules": Rules(quorums=("20 votes",))}, ""),
         ("motion", {"rules": Rules(quorums=("21 votes",))}, "Quorum: 21 votes. Only 20 members"),
-        ("motion", {"rules": Rules(quorums=("5 members",), tie="officers")}, "With these rules"),
         ("schulze", {"rules": Rules(quorum=5)}, "The quorum of 5 has no effect"),
         ("plurality", {"seats": 2}, ""),
         ("plurality", {"seats": 3}, "There is a seat for every candidate"),
