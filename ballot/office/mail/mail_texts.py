@@ -170,6 +170,49 @@ line of these needs an entry in `_EARLIER_LINES`. `AGAIN` must stay: `filled` lo
 waiting emails.
 """
 
+_BY_PROXY = later("It was cast with the link that was given to your proxy, {proxy}.")
+_NO_PROXY = later("If you did not appoint a proxy, please tell us: {contact}")
+TO_REPRESENTED: dict[MailKind, Template] = {
+    "receipt": _mail(
+        TEMPLATES["receipt"].subject,
+        later("Your ballot for “{vote}” is in the box.") + f"\n{_BY_PROXY}",
+        _NO_PROXY,
+    ),
+    "replaced": _mail(
+        TEMPLATES["replaced"].subject,
+        later("Your ballot for “{vote}” has been replaced by a newer one.") + f"\n{_BY_PROXY}",
+        _NO_PROXY,
+    ),
+    "on paper": _mail(
+        later("{vote}: your paper ballot was handed out"),
+        later("The officers have recorded that your paper ballot for “{vote}” was handed out.")
+        + "\n"
+        + later("Your proxy, {proxy}, can no longer vote for you online."),
+        later("If neither you nor your proxy received it, please tell us: {contact}"),
+    ),
+    "new time": _mail(
+        TEMPLATES["new time"].subject,
+        later("The closing time for “{vote}” has changed."),
+        ALWAYS["closing time"],
+        later("Your proxy, {proxy}, can still use the same link."),
+        _QUESTIONS,
+    ),
+    "candidates": _mail(
+        TEMPLATES["candidates"].subject,
+        later("The ballot paper for “{vote}” has changed:"),
+        "{changes}",
+        later(
+            "If your proxy, {proxy}, has voted for you, your ballot is still in the box. Until "
+            "voting closes, your proxy can vote again."
+        ),
+        _QUESTIONS,
+    ),
+}
+"""The texts for members whose proxy has their link.
+
+The name has a line of its own, which is left out if the proxy ends while the email is waiting.
+"""
+
 _EARLIER_LINES = {
     "If it does not open, vote at another community: {second link}": ALWAYS["second link"],
     "Keep this mail to yourself: who has your link can vote in your place.": _SECRET,
@@ -197,17 +240,18 @@ def link_of(member: Member, vote: StoredVote, site: str, code: str, query: str) 
     return personal_link(site, vote.key, code, query, name if member.proxy else "")
 
 
-def usual_text(kind: MailKind, to: Language) -> Template:
+def usual_text(kind: MailKind, to: Language, *, has_proxy: bool = False) -> Template:
     """Returns the text with which officers begin, in a language."""
-    return _usual_text(kind, to, current_installation().alone)
+    return _usual_text(kind, to, current_installation().alone, has_proxy)
 
 
 @cache
-def _usual_text(kind: MailKind, to: Language, alone: bool) -> Template:
-    lines = TEMPLATES[kind].text.split("\n")
+def _usual_text(kind: MailKind, to: Language, alone: bool, has_proxy: bool = False) -> Template:
+    english = TO_REPRESENTED[kind] if has_proxy and kind in TO_REPRESENTED else TEMPLATES[kind]
+    lines = english.text.split("\n")
     with speaking(to):
         text = "\n".join(_translated(x) for x in lines if not (alone and x == ALWAYS[SECOND_LINK]))
-        return Template(say(TEMPLATES[kind].subject), text)
+        return Template(say(english.subject), text)
 
 
 def _offered(names: Iterable[str]) -> list[str]:
@@ -300,7 +344,7 @@ def new_mails(
     not voted. Without a `template` of the officers, each gets the usual text in the own language.
     """
     own = None if template is None or is_usual(kind, template) else template
-    texts = dict[str, Template]()
+    texts = dict[tuple[str, bool], Template]()
     mails = []
     for member in members:
         if not member.code or not can_get(kind, member):
@@ -308,9 +352,11 @@ def new_mails(
         if kind in TO_NON_VOTERS and member.voted_at:
             continue
         to = language_for(member, vote, link=kind in WITH_LINKS)
-        if to.code not in texts:
-            texts[to.code] = _with_links(kind, own or usual_text(kind, to), to)
-        text = texts[to.code]
+        has_proxy = member.proxy is not None
+        if (to.code, has_proxy) not in texts:
+            chosen = own or usual_text(kind, to, has_proxy=has_proxy)
+            texts[to.code, has_proxy] = _with_links(kind, chosen, to)
+        text = texts[to.code, has_proxy]
         mails.append(
             Mail(
                 key=vote.key,

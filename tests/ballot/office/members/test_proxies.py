@@ -219,3 +219,15 @@ def test_links_follow_a_proxy_with_a_new_address():
     (changed,) = refreshed([replace(ANN, wrong=True), BO])
     assert changed.link_email == ""
     assert refreshed([ANN, BO]) == []
+
+
+@pytest.mark.parametrize("kind", ["receipt", "replaced", "on paper", "new time", "candidates"])
+def test_emails_to_a_represented_member_name_the_proxy(kind):
+    vote = sample_vote()
+    to_ann, to_bo = new_mails(kind, vote, [ANN, BO], START)
+    assert "proxy" not in to_ann.text
+    text = filled(to_bo, vote, [BO], SITES).text.lower()
+    assert ANN.name.lower() in text
+    assert not any(words in text for words in ("not you", "your link", "personal link"))
+    after_the_end = filled(to_bo, vote, [replace(BO, proxy=None)], SITES).text
+    assert vote.whole.title in after_the_end and ANN.name not in after_the_end
