@@ -166,7 +166,8 @@ async def _asked(office: Office, officer: SignedInOfficer, vote: StoredVote) -> 
 class HomeForm(msgspec.Struct, frozen=True, rename="kebab"):
     """The forms of this page: to sign in or out, for the own mail address, and for a new vote.
 
-    `copy` is the key of the vote whose questions, `members` or `run_off` the new one gets.
+    `copy` is the key of the vote whose questions, `members` or `run_off` the new one gets. The
+    page proposes to leave out the `proxies`. Programs that do not send this field get them copied.
     """
 
     token: str | None = None
@@ -175,6 +176,7 @@ class HomeForm(msgspec.Struct, frozen=True, rename="kebab"):
     title: str = ""
     copy: str = ""
     members: str = ""
+    proxies: str = "copy"
     run_off: str = ""
 
 
@@ -234,6 +236,8 @@ async def office_form(
                 return await _home(office, officer, problem)
             draft = msgspec.structs.replace(draft, questions=questions)
     before = office.store.members(copied.key) if copied and form.members else []
+    if form.proxies != "copy":
+        before = [msgspec.structs.replace(member, proxy=None) for member in before]
     # The others were removed, or nobody has agreed to add them.
     members, ended = carried_over([m for m in before if m.code or not (m.old_codes or m.offers)])
     key, by = _new_key(office, title), officer.name

@@ -79,3 +79,14 @@ def test_the_pages_of_one_server_name_no_community_node_or_second_link(board, mo
     shown.append(board.press("Ann", f"{PATH}/links", who="all", form="table").text)
     assert "anyone with the link" in shown[1] and "name,email,code,link" in shown[-1]
     assert not re.search("communit|nodes|second link", " ".join(shown))
+
+
+def test_the_page_proposes_to_copy_members_without_their_proxies(board):
+    zoe, yan, _ = board.store.members(KEY)
+    board.store.save_members(KEY, [replace(zoe, proxy=Proxy(yan.number, yan.name, yan.email))])
+    page = board.send("Ann", "/office").text
+    receivers = {}
+    for value, checked in re.findall(r'name="proxies" value="([^"]+)"( checked)?', page):
+        key = new_vote(board, copy=KEY, members="1", proxies=value)
+        receivers[bool(checked)] = board.store.members(key)[0].link_email
+    assert receivers == {True: zoe.email, False: yan.email}
