@@ -47,6 +47,7 @@ from ballot.office.draft.election_file import (
     read_election_file,
     read_voters,
 )
+from ballot.office.members.duplicates import rows_listed_twice
 from ballot.office.members.language_column import spoken, unknown
 from ballot.office.sealing import CODES_IN_COMMAND, random_code
 from ballot.report.names import printable
@@ -103,7 +104,7 @@ async def _create(session: ConsoleSession, arguments: argparse.Namespace) -> Non
     if isinstance(file, PaperFile):
         await _create_paper(session, arguments, file, notes)
         return
-    voters = read_voters(arguments.file.parent / file.voters, notes) if file.voters else []
+    voters = _voters(arguments.file.parent / file.voters, notes) if file.voters else []
     _warn(notes)
     try:
         done = await session.command(m.CreateElection, file.key, definition=file.definition())
@@ -149,6 +150,7 @@ async def _create_paper(
             )
         links = with_members(links, people, by, random_code)
         _write_links(path, _links_text(links, file.key, sites))
+    _warn(_linked_twice(path, links))
     codes = code_hashes(links.first_codes)
     paper = before or m.Paper(file.key, tuple(definitions), len(codes), m.roll_hash(codes), title)
     for key, definition in definitions.items():
@@ -203,7 +205,7 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
     key, file, notes = arguments.key, arguments.file, list[str]()
     questions = await session.questions(key)
     if (paper := Vote(questions.values()).paper) is None:
-        voters = read_voters(file, notes)
+        voters = _voters(file, notes)
         _warn(notes)
         done = await _send_voters(session, key, voters)
         session.show(done, f"{count(len(voters), 'voter')} from {file} can vote in {key}")
@@ -219,6 +221,7 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
         removed = sum(member.removed and member not in unlisted for member in links.members)
         await _check_not_closed(session, paper)
         _write_links(path, _links_text(after, paper.key, sites))
+    _warn(_linked_twice(path, after, known=len(links.members)))
     done = await _send_codes(session, paper, path, after)
     new = len(after.members) - len(links.members)
     lines = [f"{file} contains no new members for {paper.key}"]
@@ -373,6 +376,25 @@ def _about_addresses(sites: Sequence[str]) -> list[str]:
         "the links only work on this computer: start the cluster with --public-url, or add the "
         "sites' addresses to the node file (`web: sites:`), then run this command again"
     ]
+
+
+def _voters(file: Path, notes: list[str]) -> list[bytes]:
+    """Returns the hashes of the credentials in a file. `notes` also names who may have two."""
+    tables = list[People]()
+    voters = read_voters(file, notes, tables)
+    notes += [f"{file.name}: {text}" for table in tables for text in rows_listed_twice(table)]
+    return voters
+
+
+def _linked_twice(path: Path, links: Links, known: int = 0) -> list[str]:
+    """Returns warnings about who may have two links. The first `known` members are not new."""
+    empty = dict.fromkeys(links.headings, "")
+    rows = [
+        PersonRow(one.line, empty if one.removed else {**empty, **one.cells})
+        for one in links.members
+    ]
+    found = rows_listed_twice(People(path, links.headings, tuple(rows)), range(known, len(rows)))
+    return [*found, "to revoke a link, use: ballot remove-voters"] if found else []
 
 
 def _unknown_languages(people: People) -> list[str]:

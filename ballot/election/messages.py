@@ -495,7 +495,7 @@ class ValidateBallot(ElectionCommand, frozen=True, kw_only=True, tag="validate_b
 class InvalidateBallot(ElectionCommand, frozen=True, kw_only=True, tag="invalidate_ballot"):
     """Marks a ballot in a closed election as invalid, so that it is not counted.
 
-    This cannot be undone.
+    This cannot be undone, and it reveals the choice: the result changes by exactly this ballot.
     """
 
     credential: str

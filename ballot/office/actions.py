@@ -419,6 +419,7 @@ def settled(members: Sequence[Member], view: VoteState) -> list[Member]:
                     old_codes=old,
                     email=member.offers[new] or member.email,
                     name=(owner and owner.name) or member.name,
+                    member_id="" if owner and owner.name else member.member_id,
                     share=(owner and owner.share) or member.share,
                     language=owner.language_after(member.language) if owner else member.language,
                     owners={},

@@ -213,6 +213,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     - language: of the mails and pages, such as pl; empty for that of the vote
     - slip: the code with which this member votes on paper. After `ballot recover`, the cluster can
       lack it
+    - member_id: the member number that the organisation has given, if the list has one
     """
 
     number: Number
@@ -231,6 +232,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     share: Number = 0
     owners: dict[str, NewOwner] = {}
     language: str = ""
+    member_id: str = ""
 
     @property
     def link_email(self) -> str:

@@ -262,8 +262,8 @@ class MemberChanges:
         )
         await self.look()
 
-    async def add(self, click: Click, new: Sequence[Member]) -> None:
-        """Adds members who were not on the sealed list."""
+    async def add(self, click: Click, new: Sequence[Member]) -> set[int]:
+        """Adds members who were not on the sealed list. Returns their places in the list."""
         view, _ = await self.look()
         with self._store.change():
             added = self._additions(view, new)
@@ -280,6 +280,7 @@ class MemberChanges:
             shares=shares if self._vote.paper.shares else UNSET,
         )
         await self.look()
+        return {member.number for member in added}
 
     def _additions(self, view: VoteState, new: Sequence[Member]) -> list[Member]:
         members = self._store.members(self._vote.key)

@@ -24,6 +24,10 @@ _MAILS = {
     "reminder": later("reminder"),
     "result": later("result"),
 }
+REVEALS_BALLOT: Final = later(
+    "Declaring a ballot invalid reveals how this member voted: the totals change by exactly this "
+    "ballot. Anyone who compares them before and after can see what was on it."
+)
 
 
 class RequestContext(NamedTuple):

@@ -6,6 +6,7 @@ import csv
 import re
 from pathlib import Path
 
+from ballot.files.lists.people import People, PersonRow
 from ballot.files.reading import HINT, FileError, Problems, read_text
 
 LINE = "one credential per line"
@@ -33,10 +34,13 @@ _LIKE_A_CODE = re.compile(r"(?=.*\d)(?!\d+[-./]\d+[-./]\d+$)[\w-]{6,}")
 """Such as k7rd-x2mq; no date."""
 
 
-def read_credentials(file: Path, notes: list[str] | None = None) -> list[str]:
+def read_credentials(
+    file: Path, notes: list[str] | None = None, tables: list[People] | None = None
+) -> list[str]:
     """Returns the credentials in a list of voters, each one once. Raises FileError.
 
-    If the list is a table, `notes` gets a sentence that names the column of codes.
+    If the list is a table, `notes` gets a sentence that names the column of codes. If it has
+    headings, `tables` gets it, with one row for each code.
     """
     rows = _rows(file, read_text(file, LINE, notes))
     table = [row for _, row in rows]
@@ -55,6 +59,12 @@ def read_credentials(file: Path, notes: list[str] | None = None) -> list[str]:
     problems.check()
     if len(table) == start:
         raise FileError(file, None, f"no voters found; expected {LINE}")
+    if tables is not None and start and len(headings := table[start - 1]) > 1:
+        people = {
+            row[column]: PersonRow(line, dict(zip(headings, row, strict=True)))
+            for line, row in rows[start:]
+        }
+        tables.append(People(file, tuple(dict.fromkeys(headings)), tuple(people.values())))
     return list(dict.fromkeys(row[column] for row in table[start:]))
 
 

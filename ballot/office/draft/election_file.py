@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 from ballot.election import messages as m
 from ballot.election.quorum import quorum_number, words_fault, words_warnings
 from ballot.election.validation import KIND_OF_METHOD, definition_fault, new_rules
+from ballot.files.lists.people import People
 from ballot.files.lists.voters import read_credentials
 from ballot.files.reading import FileError, read_text
 from ballot.i18n.language import later, say
@@ -294,6 +295,8 @@ def _with_rules(question: Any) -> Any:
     return question
 
 
-def read_voters(path: Path, notes: list[str] | None = None) -> list[bytes]:
-    """Returns the hashes of the credentials in a file. Raises FileError."""
-    return [m.credential_hash(credential) for credential in read_credentials(path, notes)]
+def read_voters(
+    path: Path, notes: list[str] | None = None, tables: list[People] | None = None
+) -> list[bytes]:
+    """Returns the hashes of the credentials in a file: see `read_credentials`. Raises FileError."""
+    return [m.credential_hash(credential) for credential in read_credentials(path, notes, tables)]

@@ -54,6 +54,12 @@ _SEVERAL = re.compile(r"\w\s*[&+/;\n]\s*\w|\w\s(?:and|und|et)\s\w", re.IGNORECAS
 _WORDS = re.compile(r"[^\W\d_]+")
 NUMBER = "member number"
 """The heading that tells members with the same name and address apart."""
+UPLOADED_NUMBER = "number as uploaded"
+"""The heading of the real member numbers in a list that a page sends back with an answer.
+
+There, `NUMBER` counts the lines.
+"""
+MEMBER_ID_CHARS_MAX = 80
 
 
 def check_faults(wrong: Sequence[tuple[int, str]]) -> None:
@@ -84,7 +90,7 @@ def members_of(people: People, notes: list[str], *, repeats: bool = False) -> li
     numbers = number_columns(people)
     wrong, seen = list[tuple[int, str]](), dict[tuple[str, ...], int]()
     members: list[Member] = []
-    for line, cells in people.people:
+    for (line, cells), id in zip(people.people, member_ids(people), strict=True):
         name = " ".join(" ".join(cells[heading] for heading in names).split())
         filled = [cell for cell in cells.values() if cell]
         said = filled[0] if len(filled) == 1 else f"{name} {cells[email] if email else ''}".strip()
@@ -113,7 +119,9 @@ def members_of(people: People, notes: list[str], *, repeats: bool = False) -> li
                 "them different numbers in a “{heading}” column."
             )
             wrong.append((line, say(text, line=str(before), heading=NUMBER)))
-        members.append(Member(number=len(members) + 1, name=name or address, email=address))
+        members.append(
+            Member(number=len(members) + 1, name=name or address, email=address, member_id=id)
+        )
     check_faults(wrong)
     notes += _surprises(members)
     return members
@@ -142,6 +150,16 @@ def number_columns(people: People) -> list[str]:
     if people.chosen is not None:
         return people.used_as("number")
     return [heading for heading in people.headings if _NUMBER.fullmatch(key(heading))]
+
+
+def member_ids(people: People) -> list[str]:
+    """Returns the member number of each line. It is empty for a cell such as "-"."""
+    headings = [UPLOADED_NUMBER] if UPLOADED_NUMBER in people.headings else number_columns(people)
+    texts = (
+        " ".join(word for heading in headings for word in person.cells[heading].split())
+        for person in people.people
+    )
+    return [text[:MEMBER_ID_CHARS_MAX] if any(map(str.isalnum, text)) else "" for text in texts]
 
 
 def shared_lines(people: People) -> list[str]:

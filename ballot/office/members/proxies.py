@@ -183,6 +183,7 @@ def carried_over(members: Sequence[Member]) -> tuple[list[Member], tuple[str, ..
             wrong=each.wrong,
             share=each.share,
             language=each.language,
+            member_id=each.member_id,
         )
         for number, each in enumerate(members, start=1)
     }

@@ -16,6 +16,7 @@ from ballot.i18n.numbers import exact, listing
 from ballot.office.database import Member, OfficeError
 from ballot.office.draft.form import limit_of
 from ballot.office.members.columns import USES, ListColumn, columns_of
+from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.member_list import number_columns
 from ballot.office.members.owners import as_owners, same_people
 from ballot.office.members.proxies import by_proxy
@@ -100,6 +101,7 @@ def list_page(
         total=len(members),
         rows=members[pages.rows],
         pages=pages,
+        twice=listed_twice(members),
         proxies=by_proxy(members),
         spoken={each.language: _name(each.language) for each in members if each.language},
         shares={m.number: exact(votes(m.share)) for m in members[pages.rows] if m.share},

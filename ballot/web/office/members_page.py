@@ -26,8 +26,10 @@ from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, S
 from ballot.office.draft.form import limit_of
 from ballot.office.mail.mail_texts import can_get, language_for, link_of
 from ballot.office.member_changes import Click, MemberChanges
+from ballot.office.members.duplicates import added_twice
 from ballot.office.members.proxies import refreshed
 from ballot.office.members.share_column import one_share
+from ballot.report.action_words import REVEALS_BALLOT
 from ballot.report.html import safe
 from ballot.report.names import printable
 from ballot.report.shares import votes
@@ -77,9 +79,17 @@ class MemberRow(msgspec.Struct, frozen=True):
 
 
 async def _members_page(
-    visit: Visit, find: str = "", problem: str = "", form: MembersForm | None = None, page: int = 1
+    visit: Visit,
+    find: str = "",
+    problem: str = "",
+    form: MembersForm | None = None,
+    page: int = 1,
+    added: int = 0,
 ) -> Response[Any]:
-    """The list after sealing. A refused `form` is there again, apart from the chosen members."""
+    """The list after sealing. A refused `form` is there again, apart from the chosen members.
+
+    From the place `added` on, the page warns about members who may be listed twice.
+    """
     vote = visit.vote
     view, members = await visit.look()
     answers = {(m.member, m.address): m.answer for m in visit.store.refused_mails(vote.key)}
@@ -90,6 +100,8 @@ async def _members_page(
         if not wanted or wanted in search_text(member)
     ]
     found.sort(key=lambda each: not each[1])  # those with a problem come first
+    requests = view.request_ids
+    new = {m.number for m in members if 0 < added <= m.number and (m.code or m.request in requests)}
     pages = Pagination.of(len(found), page)
     rows = [
         MemberRow(
@@ -111,6 +123,8 @@ async def _members_page(
         proxies=any(member.proxy for member in members),
         open=view.status in ("sealed", "open"),
         can_judge=view.status == "closed" and vote.secrecy == "named",
+        reveals=say(REVEALS_BALLOT),
+        twice=added_twice(members, new) if new else [],
         problem=problem,
         typed=form or MembersForm(),
     )
@@ -136,11 +150,14 @@ def search_text(member: Member) -> str:
 
 @get(f"{VOTE_PATH}/members", include_in_schema=False)
 async def members_page(
-    visit: NamedDependency[Visit], page: FromQuery[int] = 1, read: FromQuery[str] = ""
+    visit: NamedDependency[Visit],
+    page: FromQuery[int] = 1,
+    read: FromQuery[str] = "",
+    added: FromQuery[int] = 0,
 ) -> Response[Any]:
     """The list of members, or the place to add it. `read` is the revision of the page before."""
     if visit.vote.sealed:
-        return await _members_page(visit, page=page)
+        return await _members_page(visit, page=page, added=added)
     if read and whole_number(read) != visit.vote.revision:
         return list_page(visit, say(LOOK_AGAIN))
     return list_page(visit, page=page)
@@ -158,17 +175,19 @@ async def members_form(
         try:
             async with visit.actions() as actions:
                 changes = MemberChanges(visit.store, actions, visit.vote)
-                await _change(visit.store, changes, visit.vote, form)
+                added = await _change(visit.store, changes, visit.vote, form)
         except OfficeError as error:
             return await _members_page(visit, form.find, str(error), form)
+        if added and added_twice(visit.store.members(visit.vote.key), added):
+            return visit.go(f"/members?added={min(added)}")
         return visit.go("/members")
     return await new_list(visit, await read_form(request, ListForm))
 
 
 async def _change(
     store: OfficeStore, changes: MemberChanges, vote: StoredVote, form: MembersForm
-) -> None:
-    """Carries out a button of the page after sealing. Raises OfficeError."""
+) -> set[int]:
+    """Carries out a button after sealing. Returns the places of new members. Raises OfficeError."""
     chosen = filter(None, map(_NUMBER.fullmatch, form.texts))
     marks = {int(match[1]): form.texts[match[0]] for match in chosen}
     click = Click(form.id, form.seen, form.reason, marks, form.returned)
@@ -200,7 +219,7 @@ async def _change(
             if notes:
                 text = later("{problem} Correct the list and add the members again.")
                 raise OfficeError(say(text, problem=notes[0]))
-            await changes.add(click, new.members)
+            return await changes.add(click, new.members)
         case "invalid":
             await changes.judge(click, InvalidateBallot)
         case "valid":
@@ -212,6 +231,7 @@ async def _change(
             store.save_members(vote.key, refreshed(store.members(vote.key)))
         case _:
             raise ClientException(say("This page has no such button."))
+    return set()
 
 
 # ------------------------------------------------------------ links on paper

@@ -25,7 +25,13 @@ from ballot.office.database import Member, OfficeError
 from ballot.office.members.columns import check_uses, with_uses
 from ballot.office.members.language_column import HEADING as LANGUAGE
 from ballot.office.members.language_column import with_languages
-from ballot.office.members.member_list import NUMBER, members_of, shared_lines, totals
+from ballot.office.members.member_list import (
+    NUMBER,
+    UPLOADED_NUMBER,
+    members_of,
+    shared_lines,
+    totals,
+)
 from ballot.office.members.proxies import HEADING, with_number, with_proxies
 from ballot.office.members.share_column import HEADING as SHARE
 from ballot.office.members.share_column import with_shares
@@ -78,13 +84,14 @@ class NewList(msgspec.Struct, frozen=True):
         table = csv.writer(text, lineterminator="\n")
         # Numbers tell father and son apart.
         by_share = any(member.share for member in self.members)
-        headings = [NUMBER, "name", "email", HEADING, LANGUAGE]
+        headings = [NUMBER, "name", "email", HEADING, LANGUAGE, UPLOADED_NUMBER]
         table.writerow([*headings, *([SHARE] if by_share else [])])
         table.writerows(
             [
                 *(member.number, member.name, member.email),
                 with_number(member.proxy.name, member.proxy.number) if member.proxy else "",
                 member.language,
+                member.member_id,
                 *([f"{member.share / VOTE:.4f}"] if by_share else []),  # 1.250 would be unclear
             ]
             for member in self.members

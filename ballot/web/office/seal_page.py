@@ -13,6 +13,7 @@ from ballot.i18n.numbers import when
 from ballot.office.clock import now_ms
 from ballot.office.draft.form import BadDraft, definitions, motion_buttons
 from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
+from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.owners import counted_twice
 from ballot.office.members.proxies import by_proxy
 from ballot.office.members.share_column import total
@@ -58,6 +59,7 @@ async def seal_page(visit: Visit, problem: str = "") -> Response[Any]:
         closes=when(whole.closes, whole.time_zone),
         missing=missing,
         members="" if not members else total(members) if vote.paper.shares else plain,
+        twice=listed_twice(members),
         proxies=by_proxy(members),
         officers=[each.name for each in officers],
         sealers=[each.name for each in officers if may_seal(vote, each.name, officers)],

@@ -23,8 +23,9 @@ from ballot.i18n.language import ENGLISH, current, later, say, say_count, speaki
 from ballot.i18n.numbers import number
 from ballot.office.actions import Request, VoteState
 from ballot.office.database import Member, StoredVote
+from ballot.office.members.duplicates import added_twice
 from ballot.office.paper_ballots import OTHERS, Ballots
-from ballot.report.action_words import candidates_in_words, whole_names
+from ballot.report.action_words import REVEALS_BALLOT, candidates_in_words, whole_names
 from ballot.report.names import question_titles, visible, with_usual_answers
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
@@ -36,11 +37,13 @@ class Details(msgspec.Struct):
 
     `members` says about whom it is, or which ballots on paper an officer has entered. `summary`
     stands before this list. `warnings` are about what no page of this site would have asked for.
+    `cautions` are consequences that the officer who asked may have overlooked.
     """
 
     members: list[str] = []
     summary: list[str] = []
     warnings: list[str] = []
+    cautions: list[str] = []
 
 
 class Waiting(Details, kw_only=True):
@@ -180,7 +183,8 @@ class _Words:
             case m.ValidateBallot() | m.InvalidateBallot():
                 known = {hashed.hex(): member for hashed, (member, _) in self._codes.items()}
                 member = known.get(action.credential)
-                return Details([_name(member) if member else _strangers(1)])
+                cautions = [say(REVEALS_BALLOT)] if isinstance(action, m.InvalidateBallot) else []
+                return Details([_name(member) if member else _strangers(1)], cautions=cautions)
             case m.ChangeOfficers():
                 return self._new_officers(action, request.actions)
             case m.DecideTie():
@@ -211,6 +215,8 @@ class _Words:
             )
             found.members.append(_line(_name(member), facts))
         found.warnings += [_foreign_links(strangers)] if strangers else []
+        new = {self._codes[each][0].number for each in action.credentials if each in self._codes}
+        found.cautions += added_twice(self._members, new)
         return found
 
     def _removed(self, action: m.RemoveVoters) -> Details:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from ballot.cli.command_line import ConsoleError
-from ballot.cli.members import _links_text, _unknown_languages, find_links
+from ballot.cli.members import _linked_twice, _links_text, _unknown_languages, _voters, find_links
 from ballot.cli.nodes import NodeAnswer, wrong_clocks
 from ballot.cluster.embedded import ClusterError, public_urls
 from ballot.cluster.node import NodeFile, SiteOptions, site_addresses
@@ -135,3 +135,21 @@ def test_clocks_that_are_wrong_by_more_than_five_seconds() -> None:
     }
     this_machine = {n: NodeAnswer("", 30.0) for n in "abc"}
     assert wrong_clocks({**this_machine}) == {}
+
+
+def test_a_second_link_for_a_member_number_gets_a_warning() -> None:
+    first = LinkedMember({"member no": "7"}, ("A",))
+    removed = LinkedMember({"member no": "7"}, ("A",), removed=True)
+    second = LinkedMember({"member no": "7", "name": "Eva"}, ("B",))
+    links = Links(("member no", "name"), (first, second))
+    assert "member number 7" in _linked_twice(Path(), links, known=1)[0]
+    assert not _linked_twice(Path(), links, known=2)
+    assert not _linked_twice(Path(), Links(links.headings, (removed, second)))
+
+
+@pytest.mark.parametrize(("code", "warns"), [("first1", False), ("second2", True)])
+def test_a_voter_with_two_codes_gets_a_warning(tmp_path: Path, code: str, warns: bool) -> None:
+    (tmp_path / "voters.csv").write_text(f"name,code\nEva,first1\nEva,{code}\n")
+    notes = list[str]()
+    _voters(tmp_path / "voters.csv", notes)
+    assert any("more than once" in note for note in notes) == warns

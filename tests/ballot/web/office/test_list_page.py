@@ -181,3 +181,21 @@ def test_a_new_list_has_no_proxies_that_have_ended(page):
     store = page.board.store
     store.save(replace(store.vote(KEY), ended_proxies=("Bo",)))
     assert "no longer a member" not in page.send(text="name,share\nAnn,5\n")
+
+
+TWICE = "member no,name,email\n88,Eva Roth,eva@home.example\n088,E. Roth,roth@work.example\n"
+
+
+def test_a_repeated_number_is_pointed_out_until_sealing_and_in_a_copy(page):
+    warning = "88 is on the list more than once: Eva Roth (eva@home.example) and E. Roth (roth@"
+    page.paper()
+    assert warning in page.send(text=TWICE)
+    assert warning in page.before_sealing()
+    page.board.press("Ann", "/office", title="Next", copy=KEY, members="1")
+    assert warning in words(page.board.send("Bob", "/office/ca/next").text)
+
+
+def test_a_question_about_the_list_keeps_its_member_numbers(page):
+    page.paper()
+    page.send(text=f"{TWICE},Total: 2,\n")
+    assert "88 is on the list more than once" in page.answer(answer="leave-out")

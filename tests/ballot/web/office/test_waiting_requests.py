@@ -30,6 +30,8 @@ def test_the_second_officer_reads_whose_ballot_is_judged_and_how(kind, word):
     view = VoteState({KEY: OfficeStatus("closed", 1, True, START, (), (action,), ())}, {})
     (request,) = waiting_requests(sample_vote(), view, [zoe, member(2, "Yan")], "Ben", (), START)
     assert request.text.endswith(f" {word}") and request.members == ["Zoe"]
+    assert bool(request.cautions) == (kind is InvalidateBallot)
+    assert not request.warnings, "programs could not agree"
 
 
 def test_the_second_officer_reads_the_whole_text_of_a_mail():

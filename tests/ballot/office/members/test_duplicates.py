@@ -1,0 +1,38 @@
+"""Which members may be one person."""
+
+from __future__ import annotations
+
+import pytest
+
+from ballot.office.database import Member
+from ballot.office.members.duplicates import GROUPS_SHOWN, added_twice, listed_twice
+from ballot.web.office.new_list import read_list
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "warns"),
+    [
+        ("7,Eva", "7,Eva", True),
+        ("a7,Eva", "A7,Max", True),
+        (",Eva Roth", ",eva  roth", True),
+        ("7,Eva", ",Eva", True),
+        ("7,Eva", "8,Eva", False),
+        ("-,Eva", "-,Max", False),
+    ],
+)
+def test_numbers_decide_and_otherwise_names(first, second, warns):
+    text = f"member no,name,email\n{first},a@x.example\n{second},b@x.example\n"
+    members = read_list(text.encode(), "list.csv", []).members
+    assert len(members) == 2
+    assert len(listed_twice(members)) == (2 if warns else 0)
+
+
+def test_a_removed_member_can_return_without_a_warning():
+    new = Member(number=2, name="Eva")
+    assert added_twice([Member(number=1, name="Eva", code="valid"), new], {2})
+    assert not added_twice([Member(number=1, name="Eva", old_codes=("old",)), new], {2})
+
+
+def test_the_warnings_stay_short():
+    warnings = listed_twice(Member(number=n, name=f"Eva {n % 30}") for n in range(900))
+    assert len(warnings) == GROUPS_SHOWN + 2 and max(map(len, warnings)) < 200
