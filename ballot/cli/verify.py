@@ -14,6 +14,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from ballot.cli.command_line import ConsoleError
+from ballot.cli.verify_restores import restore_faults, restore_lines
 from ballot.cli.verify_secrets import secret_faults, secret_lines
 from ballot.cluster.topology import DATA_CENTRES
 from ballot.election.counting.result import Result
@@ -21,7 +22,7 @@ from ballot.election.messages import definition_hash
 from ballot.election.opening import only_holder
 from ballot.election.validation import HOLDERS
 from ballot.files.dataset import Dataset, counted
-from ballot.files.export.folder import MEMBERS, load
+from ballot.files.export.folder import MEMBERS, ballot_file_name, load
 from ballot.files.reading import FILE_BYTES_MAX, RATIO_FREE_BYTES, RATIO_MAX, FileError, read_text
 from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import count as numbered
@@ -51,7 +52,8 @@ ONLY_RESULT = (
 )
 """Files of older sites have no signatures for more."""
 ALONE = "Signed by one server. Nobody else has counted the ballots."
-FILES = ("ballots.jsonl", "counts.json", "election.json")
+BALLOTS = "ballots.jsonl"
+FILES = (BALLOTS, "counts.json", "election.json")
 FILES_MAX = len(FILES) + 1
 VOTERS = "voters.jsonl"
 """Only secret votes have this file."""
@@ -134,10 +136,22 @@ def _read(file: Path) -> tuple[Dataset, SignedCounts, bytes | None]:
             except (msgspec.DecodeError, RecursionError) as error:
                 raise FileError(Path(folder, "counts.json"), None, str(error)) from None
             voters = Path(folder, VOTERS)
-            return load(folder), signed, voters.read_bytes() if voters.exists() else None
+            data = load(folder)
+            _refuse_unread_files(Path(folder), data)
+            return data, signed, voters.read_bytes() if voters.exists() else None
         except FileError as error:  # people know the name of their file, not of the folder
             problem = error.problem.replace(folder, str(file))
             raise FileError(file / error.file.name, error.line, problem) from None
+
+
+def _refuse_unread_files(folder: Path, data: Dataset) -> None:
+    """Raises FileError if the recount ignores a file: people would believe that it was checked."""
+    again = "download the export again"
+    if (name := ballot_file_name(folder)) != BALLOTS:
+        problem = f"ballots.file is {name!r}, but an export has its ballots in {BALLOTS}; {again}"
+        raise FileError(folder / "election.json", None, problem)
+    if data.inputs.shares is None and (folder / MEMBERS).exists():
+        raise FileError(folder / MEMBERS, None, f"belongs only to a vote by share; {again}")
 
 
 def _unpack(file: Path, folder: Path) -> None:
@@ -152,6 +166,8 @@ def _unpack(file: Path, folder: Path) -> None:
                     file, None, f"is not an export: an export must contain {listing(FILES)}"
                 )
             for name in zip.namelist():
+                if (folder / name).exists():  # another program might show the unchecked one
+                    raise FileError(file, None, f"contains {name} twice; download it again")
                 with zip.open(name) as packed, (folder / name).open("wb") as new:
                     while block := packed.read(BLOCK_BYTES):
                         size_max -= new.write(block)
@@ -298,6 +314,7 @@ def _faults(data: Dataset, signed: SignedCounts, result: Result) -> Iterator[str
     """Yields what in the file does not fit to its result."""
     if len(signed.counts) > COMMUNITIES_MAX:
         yield f"counts.json: lists more than {COMMUNITIES_MAX} communities"
+    yield from restore_faults(signed)
     keys = {each.key for each in signed.counts.values() if isinstance(each, SignedCount)}
     if {key.replace("/", "-") for key in keys} != {data.id}:
         yield (
@@ -330,6 +347,7 @@ def _lines(
     ]
     if found.alone:
         yield ALONE
+    yield from restore_lines(signed, alone=found.alone)
     yield from (f"{difference}." for difference in found.differences())
     final = sum(each.status == "certified" for each in counts) >= found.enough
     status: Status = "certified" if final else "closed"

@@ -161,6 +161,11 @@ def load(
     )
 
 
+def ballot_file_name(directory: Path) -> str:
+    """Returns the name of the file from which `load` reads the ballots. Raises FileError."""
+    return _read_json(directory / "election.json", _Election).ballots.file
+
+
 def _inputs(directory: Path, election: _Election, contest: m.Contest) -> CountInputs:
     """Returns the inputs of the count. By share, reads what members chose. Raises FileError."""
     inputs = {name: getattr(election, name) for name in CountInputs.__struct_fields__}

@@ -9,6 +9,10 @@ A second signature is for the ballots, the number of voters and the lot. Its tex
 it is for this count only, whose `hash` also fixes the candidates and rules. Versions that do not
 know it ignore it.
 
+A third signature says whether the log has lost its end in a restore. Its text is the line
+`ballot-restores/1`, and then the JSON of the first one with one more field, `restores`: the list of
+`Restores.events`.
+
 Old signatures must stay valid for ever, and older versions must accept new ones. So `Count` and
 `Basis` get no more fields: what else a community signs needs another signature beside these.
 """
@@ -20,7 +24,7 @@ import tempfile
 from collections.abc import Mapping
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -31,6 +35,7 @@ from ballot.cluster.versions import LEVEL
 from ballot.election.counting.result import Result
 from ballot.election.counting.tally import CountInputs
 from ballot.election.messages import EVENT_KINDS, Choice, Contest
+from ballot.election.rules import TIME_MAX
 from ballot.election.state import Status
 from ballot.files.export.ballot_lines import ballot_lines
 from ballot.files.export.opening_proof import OpeningProof
@@ -43,9 +48,12 @@ if TYPE_CHECKING:
 
 SIGNED_FORMAT = "ballot-count/1"
 BASIS_FORMAT = "ballot-basis/1"
+RESTORES_FORMAT = "ballot-restores/1"
 FINGERPRINT_CHARS = 20
 """80 bits: nobody can find another key with the same fingerprint."""
 GROUP_CHARS = 4
+
+_Time: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=TIME_MAX)]
 
 
 class SignedCount(msgspec.Struct, frozen=True):
@@ -60,12 +68,31 @@ class SignedCount(msgspec.Struct, frozen=True):
     basis: Basis | UnsetType = UNSET
 
 
+class RestoreEvent(msgspec.Struct, frozen=True):
+    """When a vote went on from a backup, and when that was made, in ms since 1970.
+
+    `ballot recover` has no backup: it goes on from the best copy that is left.
+    """
+
+    at: _Time
+    backup_at: _Time | None
+
+
+class Restores(msgspec.Struct, frozen=True):
+    """All restores in the log that a community has counted. It signs them if it signs its count."""
+
+    community: Name
+    events: tuple[RestoreEvent, ...]
+    signature: str | UnsetType = UNSET
+
+
 class SignedCounts(msgspec.Struct, frozen=True):
     """The file counts.json of an export: a result, and who has signed its hash.
 
     `counts` has each community by name, or the reason why its count is missing. Secret votes have
     `opening`. It is no file of its own, since earlier versions ignore a new key, but refuse a new
     file. `alone` says that a single server has counted. Nobody signs it, so it proves nothing.
+    `restores` is from the site that made the file.
     """
 
     result: Result
@@ -73,6 +100,7 @@ class SignedCounts(msgspec.Struct, frozen=True):
     format: Literal["ballot-counts/1"] = "ballot-counts/1"
     opening: OpeningProof | UnsetType = UNSET
     alone: bool | UnsetType = UNSET
+    restores: Restores | UnsetType = UNSET
 
 
 class KeyProblem(Exception):
@@ -106,6 +134,13 @@ class Signer:
         signature = self._key.sign(basis_text(signed)).hex()
         return replace(signed, basis=replace(signed.basis, signature=signature))
 
+    def sign_restores(self, signed: SignedCount, events: tuple[RestoreEvent, ...]) -> Restores:
+        """Returns the restores of a counted log, with a signature if the count has one."""
+        restores = Restores(signed.count.community, events)
+        if not signed.count.signature:
+            return restores
+        return replace(restores, signature=self.sign_text(restores_text(signed, restores)).hex())
+
 
 def count_text(signed: SignedCount) -> bytes:
     """Returns the bytes of the first signature."""
@@ -121,6 +156,12 @@ def basis_text(signed: SignedCount) -> bytes:
     return f"{BASIS_FORMAT}\n".encode() + msgspec.json.encode(fields, order="sorted")
 
 
+def restores_text(signed: SignedCount, restores: Restores) -> bytes:
+    """Returns the bytes of the third signature."""
+    fields = {**_count_fields(signed), "restores": msgspec.to_builtins(restores.events)}
+    return f"{RESTORES_FORMAT}\n".encode() + msgspec.json.encode(fields, order="sorted")
+
+
 def _count_fields(signed: SignedCount) -> dict[str, object]:
     fields = {**msgspec.to_builtins(signed.count), "key": signed.key, "status": signed.status}
     fields.pop("signature", None)
@@ -129,17 +170,26 @@ def _count_fields(signed: SignedCount) -> dict[str, object]:
 
 def signatures_fit(signed: SignedCount) -> bool:
     """Returns whether the signatures of a count are right for its own public key."""
+    count = signed.count
+    if not _fits(count, count.signature, count_text(signed)):
+        return False
+    return signed.basis is UNSET or _fits(count, signed.basis.signature, basis_text(signed))
+
+
+def restores_fit(signed: SignedCount, restores: Restores) -> bool:
+    """Returns whether the key of a count has signed these restores for this very count."""
+    return _fits(signed.count, restores.signature, restores_text(signed, restores))
+
+
+def _fits(count: Count, signature: str | UnsetType, text: bytes) -> bool:
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
-    count, basis = signed.count, signed.basis
-    if not (count.public_key and count.signature):
+    if not (count.public_key and signature):
         return False
     try:
         public = Ed25519PublicKey.from_public_bytes(bytes.fromhex(count.public_key))
-        public.verify(bytes.fromhex(count.signature), count_text(signed))
-        if basis is not UNSET:
-            public.verify(bytes.fromhex(basis.signature or ""), basis_text(signed))
+        public.verify(bytes.fromhex(signature), text)
     except (ValueError, InvalidSignature):
         return False
     return True

@@ -596,3 +596,24 @@ def test_several_communities_overrule_alone(
     code, text = verify(capsys, write(tmp_path, files))
     assert code == 1
     assert "a single server, but it lists several communities" in text
+
+
+@pytest.mark.parametrize("has_true_ballots", [True, False])
+def test_a_file_that_the_recount_ignores_is_refused(tmp_path, capsys, has_true_ballots):
+    files = export(tmp_path)
+    files["members.jsonl"] = files["ballots.jsonl"]
+    if has_true_ballots:
+        files["election.json"]["ballots"]["file"] = "members.jsonl"
+        files["ballots.jsonl"] = b"anything"
+    code, text = verify(capsys, write(tmp_path, files))
+    assert code == 2
+    assert ("ballots.file" if has_true_ballots else "members.jsonl") in text
+
+
+def test_two_files_with_one_name_are_refused(tmp_path, capsys):
+    files = export(tmp_path)
+    file = write(tmp_path, files | {"ballots.jsonl": b"anything"})
+    with ZipFile(file, "a") as zip, pytest.warns(UserWarning, match="Duplicate"):
+        zip.writestr("ballots.jsonl", files["ballots.jsonl"])
+    code, text = verify(capsys, file)
+    assert code == 2 and "ballots.jsonl twice" in text

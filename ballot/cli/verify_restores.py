@@ -1,0 +1,46 @@
+"""What `ballot verify` checks and says about ballots that a restore may have lost."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import UNSET
+
+from ballot.i18n.local_time import time_text
+from ballot.web.audit.signatures import SignedCount, SignedCounts, restores_fit
+
+NOT_STATED = (
+    "This file does not say whether the server ever lost ballots: check the history of the vote."
+)
+"""Older servers do not sign that. Anybody can make a newer file look like one of theirs."""
+
+
+def restore_faults(signed: SignedCounts) -> Iterator[str]:
+    """Yields a fault if a community has signed its count, but not this list of restores."""
+    if signed.restores is UNSET:
+        return
+    name = signed.restores.community
+    count = signed.counts.get(name)
+    if count is None:
+        yield f"counts.json: restores: {name} is not one of the communities"
+    elif isinstance(count, SignedCount) and not restores_fit(count, signed.restores):
+        yield f"counts.json: restores: the signature of {name} is invalid"
+
+
+def restore_lines(signed: SignedCounts, *, alone: bool) -> Iterator[str]:
+    """Yields a line for each restore, if the file has no `restore_faults`."""
+    if signed.restores is UNSET:
+        if alone:
+            yield NOT_STATED
+        return
+    name = signed.restores.community
+    who = name if isinstance(signed.counts[name], SignedCount) else "Nobody"
+    for each in signed.restores.events:
+        if each.backup_at is None:
+            what = "the election resumed after data was lost. Some ballots may be missing"
+        else:
+            what = (
+                f"the server was restored from its backup of {time_text(each.backup_at, '')}. "
+                "Any ballots and changes between these times are missing"
+            )
+        yield f"On {time_text(each.at, '')}, {what}. {who} has signed this note."
