@@ -92,6 +92,11 @@ def load_election(
     return data if where.name.isprintable() else _with_known_letters(data)
 
 
+def is_table(file: Path) -> bool:
+    """Returns whether `load_election` reads a file as a table. Raises FileError."""
+    return _format(file) is None
+
+
 def _with_known_letters(data: Dataset) -> Dataset:
     """Replaces bytes of the file's name that are not in UTF-8, which no output can show."""
     id, title, *notes = (

@@ -169,6 +169,14 @@ class MemberChanges:
             raise OfficeError(say("Something has just changed. Check the page and try again."))
         return marked
 
+    def end_proxy(self, number: int) -> Member:
+        """Records that a member has taken the paper ballot in person. Returns that member."""
+        with self._store.change():
+            (member,) = (one for one in self._store.members(self._vote.key) if one.number == number)
+            member = replace(member, proxy=None)
+            self._store.save_members(self._vote.key, [member])
+        return member
+
     async def _give(self, id: str, view: VoteState, members: Sequence[Member]) -> None:
         """Marks members at each question that does not know yet that they vote on paper."""
 

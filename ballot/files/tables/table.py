@@ -336,6 +336,11 @@ def _winners(data: Dataset) -> tuple[str, ...]:
 # --- the sheet and its likeliest reading ---------------------------------------------------------
 
 
+def likeliest_reading(file: Path, sheets: list[Sheet], method: str, told: ReadOptions) -> Reading:
+    """Returns a reading with all its doubts, for a caller that settles them. Raises FileError."""
+    return with_voters(_likeliest(file, sheets, method, told), told)
+
+
 def _likeliest(file: Path, sheets: list[Sheet], method: str, told: ReadOptions) -> Reading:
     """Returns the likeliest reading of all sheets. Raises FileError."""
     if told.sheet is not None:

@@ -62,10 +62,11 @@ class MembersForm(ButtonForm, frozen=True):
 
 
 class LinksForm(msgspec.Struct, frozen=True):
-    """Says `who` needs a link, and in which `form`."""
+    """Says `who` needs a link, and in which `form`. `only` is the number of a single member."""
 
     who: str = ""
     form: str = ""
+    only: str = ""
 
 
 class MemberRow(msgspec.Struct, frozen=True):
@@ -245,10 +246,13 @@ async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm])
         member
         for member in visit.store.members(vote.key)
         if member.code and (everybody or not can_get("invitation", member))
+        if form.only in ("", str(member.number))
     ]
     try:
         if not vote.sealed:
             return list_page(visit, say("The links are created when the vote is sealed."))
+        if form.only and not members:
+            raise OfficeError(say("Choose a member."))
         if not members:
             raise OfficeError(
                 say("Every member has an email address. Choose “all members” instead.")
