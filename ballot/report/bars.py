@@ -53,12 +53,17 @@ class Bars(msgspec.Struct, frozen=True):
 
 
 def bars(definition: Definition, result: Result, names: Mapping[str, Name]) -> Bars | None:
-    """Returns the votes of the last or only round, or None without any."""
+    """Returns the votes of the last or only round, or None without any.
+
+    STV has its first choices instead. By its last round, the most popular candidates have passed
+    their surplus on, and most of the losers are gone.
+    """
     if result.pairwise is not None and result.winners:
         return _duels(result, result.pairwise, names)
     if result.method == "motion":
         return _answers(definition, result, names)
-    tally = last_tally(result)
+    is_stv = result.quota is not None and bool(result.rounds)
+    tally = result.rounds[0].tally if is_stv else last_tally(result)
     if not tally:
         return None
     cast = result.ballots if result.method == "approval" else sum(tally.values())
@@ -67,7 +72,11 @@ def bars(definition: Definition, result: Result, names: Mapping[str, Name]) -> B
     # All votes are the full width, unless every bar would be short.
     room = cast if most * 3 > cast else most
     order = [id for id in standing(result) if id in tally]
+    if is_stv:  # winners stay in front, so that none of them gives up a bar for a loser
+        order.sort(key=lambda id: (id not in result.winners, -tally[id]))
     shown = order if len(order) <= BARS_MAX + 1 else order[:BARS_MAX]
+    if is_stv:
+        shown = sorted(shown, key=lambda id: -tally[id])
     colour = colours(standing(result))
 
     def bar(name: str, party: str, colour: str, votes: Votes, *, elected: bool = False) -> Bar:
@@ -84,12 +93,17 @@ def bars(definition: Definition, result: Result, names: Mapping[str, Name]) -> B
     title = say("Votes")
     if result.method == "star":
         title = say("The runoff")
+    elif is_stv:
+        title = say("First choices")
     elif len(result.rounds) > 1:
         title = say("Round {round} (final round)", round=len(result.rounds))
     if need is None:
         return Bars(title, tuple(rows), None, say(NOTES.get(result.method, MOST)))
     note = _needed(need)
-    if any(tally.get(id, need.votes) < need.votes for id in result.winners):  # STV
+    if is_stv and any(figures.transfers for figures in result.rounds):
+        moved = say("The bars show first choices, before any votes were transferred.")
+        note = f"{moved} {note}"
+    if any(last_tally(result).get(id, need.votes) < need.votes for id in result.winners):  # STV
         few = say(
             "The remaining candidates can win with fewer votes if there are enough seats left for "
             "all of them."

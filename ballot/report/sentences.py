@@ -129,7 +129,7 @@ def ballots_sentence(result: Result, eligible: int | None = None) -> str:
     parts: list[tuple[Votes, str]] = [(result.blank, blank), (result.informal, invalid)]
     if result.method == "star" and result.winners:
         parts = [(exhausted, say("{n} with equal scores for both finalists", n=exhausted))]
-    elif result.rounds:
+    elif result.rounds and result.quota is None:  # STV exhausts fractions of votes, not ballots
         # Blank ballots and those with too many marks count as exhausted from the first round on.
         ended = say("{n} with no remaining choice in the last round", n=exhausted)
         parts = [(result.informal, invalid), (exhausted, ended)]
