@@ -11,10 +11,9 @@ from ballot.election.candidates import present
 from ballot.election.vote import Vote
 from ballot.follow.following import replace_file
 from ballot.follow.site_client import SiteClient, Unavailable
-from ballot.i18n.local_time import time_text
 from ballot.office.draft.election_file import QUESTIONS_MAX
 from ballot.office.draft.form import texts_about
-from ballot.report.history import Line, merged_lines
+from ballot.report.history import history_line, merged_lines
 from ballot.report.minutes import minutes, question
 from ballot.report.names import question_titles
 from ballot.report.result_page import ResultPage, render
@@ -50,7 +49,7 @@ def write_folder(folder: Path, sites: SiteClient) -> str:
             replace_file(folder / f"{name}.csv", table)
         replace_file(folder / f"{name}.json", msgspec.json.encode(results[key]))
     changes = (
-        (each.election, each.at * 1000, Line(time_text(each.at * 1000, ""), each.text))
+        (each.election, each.at * 1000, history_line(each.kind, each.at * 1000, each.text, ""))
         for each in history.changes
     )
     titles = question_titles({each.election.key: each.definition for each in details})

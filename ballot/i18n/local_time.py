@@ -66,8 +66,12 @@ def _other_times(local: datetime, before: int, after: int, zone: ZoneInfo) -> st
 
 def time_text(ms: int, time_zone: str) -> str:
     """Returns a time as people write it, with its zone."""
-    zone = time_zone or "UTC"
-    return f"{datetime.fromtimestamp(ms / 1000, zone_of(zone)):{MINUTE}} ({zone})"
+    return f"{local_text(ms, time_zone)} ({time_zone or 'UTC'})"
+
+
+def local_text(ms: int, time_zone: str) -> str:
+    """Returns a date and time without the zone, for a page that names it once."""
+    return f"{datetime.fromtimestamp(ms / 1000, zone_of(time_zone or 'UTC')):{MINUTE}}"
 
 
 def time_of_day(at: int, zone: str) -> str:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import msgspec
 
 from ballot.election.history import RECOVERED, RESTORED, Change
 from ballot.election.officers import CLUSTER, SCHEDULE
 from ballot.i18n.language import later, say, say_count
-from ballot.i18n.local_time import time_text
+from ballot.i18n.local_time import local_text, time_text
 from ballot.i18n.numbers import listing
 from ballot.installation import current_installation
 from ballot.report.action_words import WORDS_OF_KIND
@@ -69,15 +69,30 @@ _MAILS = {
 
 
 class Line(msgspec.Struct, frozen=True):
-    """A change for people: when, and what."""
+    """A change for people: when, and what.
+
+    Its times are in the time `zone`, which a page names only once. A history with a line that
+    `is_warning` is never folded.
+    """
 
     at: str
     text: str
+    zone: str = ""
+    is_warning: bool = False
+
+
+def history_line(kind: str, at: int, text: str, time_zone: str) -> Line:
+    """Returns the line for a change of this kind, at a time in ms since 1970."""
+    is_loss = kind in (RECOVERED, RESTORED)
+    return Line(local_text(at, time_zone), text, time_zone or "UTC", is_warning=is_loss)
 
 
 def history_lines(changes: Iterable[Change], time_zone: str) -> list[Line]:
     """Returns a line for each change, the oldest first."""
-    return [Line(time_text(each.at, time_zone), sentence(each, time_zone)) for each in changes]
+    return [
+        history_line(each.kind, each.at, sentence(each, time_zone, local_text), time_zone)
+        for each in changes
+    ]
 
 
 def merged_lines(changes: Iterable[tuple[str, int, Line]], titles: Mapping[str, str]) -> list[Line]:
@@ -99,17 +114,19 @@ def merged_lines(changes: Iterable[tuple[str, int, Line]], titles: Mapping[str, 
         line = max(group.values())[2]
         if len(group) < len(titles):
             where = listing(title for key, title in titles.items() if key in group)
-            line = Line(line.at, answer(where, line.text))
+            line = msgspec.structs.replace(line, text=answer(where, line.text))
         lines.append(line)
     return lines
 
 
-def sentence(change: Change, time_zone: str) -> str:
+def sentence(change: Change, time_zone: str, as_text: Callable[[int, str], str] = time_text) -> str:
     """Returns what happened, by whom and why. A kind of a newer version has a neutral sentence."""
     if change.after_box:  # the writer does that at once, whatever the schedule says
         return say("Voting closed because the paper ballots were counted.")
     by = [visible(name) for name in change.by if name not in (SCHEDULE, CLUSTER)]
-    text, names_officers = _happened(change, _values(change, time_zone), listing(by) if by else "")
+    time = change.closes or change.backup_at
+    values = _values(change, as_text(time, time_zone) if time else "")
+    text, names_officers = _happened(change, values, listing(by) if by else "")
     if SCHEDULE in change.by:
         text = say("{text} as scheduled", text=text)
     elif CLUSTER in change.by and current_installation().alone:
@@ -138,7 +155,7 @@ def _about_box(change: Change) -> Iterator[str]:
         )
 
 
-def _values(change: Change, time_zone: str) -> dict[str, str]:
+def _values(change: Change, time: str) -> dict[str, str]:
     """Returns what stands in the sentences of this change."""
     members = change.members - change.repeated
     who = say_count(members, "{n} member", "{n} members")
@@ -148,7 +165,7 @@ def _values(change: Change, time_zone: str) -> dict[str, str]:
     )
     return {
         "who": say("at most {who}", who=who) if change.mail == "reminder" else who,
-        "time": time_text(time, time_zone) if (time := change.closes or change.backup_at) else "",
+        "time": time,
         "mail": say("{mail}, in their own words,", mail=mail) if change.own_text else mail,
         "community": visible(change.community),
         "candidate": visible(change.candidate),

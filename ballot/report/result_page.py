@@ -103,7 +103,7 @@ class ResultPage(msgspec.Struct, frozen=True, kw_only=True):
 def render(page: ResultPage) -> str:
     """Returns the HTML document. Raises `html.PackageMissing` without Jinja2."""
     sites = sites_part(page.sites, page.source, page.site.key if page.site else "")
-    return _document(page, sites, history_part(page.history))
+    return _document(page, sites, history_part(page.history, page.closed))
 
 
 def render_part(page: ResultPage) -> Markup:
@@ -133,9 +133,12 @@ def sites_part(sites: tuple[SiteCount, ...], source: str, key: str) -> Markup:
     return _part("sites.html", key=key, sites=sites, sites_title=title, source=source)
 
 
-def history_part(history: tuple[Line, ...]) -> Markup:
-    """Returns what has happened to the election, as a part of the page."""
-    return _part("history.html", history=history)
+def history_part(history: tuple[Line, ...], closed: int = 0) -> Markup:
+    """Returns what has happened to the election, as a folded part of the page.
+
+    A page that says when voting `closed` has already named the time zone there.
+    """
+    return _part("history.html", history=history, with_zone=not closed)
 
 
 def _part(template: str, **values: Hashable) -> Markup:

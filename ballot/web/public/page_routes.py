@@ -134,7 +134,8 @@ async def election(
     site = Site(reader.community, last_event, known.key)
     details, changes = await asyncio.gather(details_of(reader, known), reader.history(known.key))
     lines = tuple(history_lines(changes, known.sealed.time_zone or ""))
-    lines = lines or (Line("", say(NO_HISTORY)),)  # each election has at least its sealing
+    if not lines:  # each election has at least its sealing
+        lines = (Line("", say(NO_HISTORY), is_warning=True),)
     try:
         result, answers = await asyncio.gather(
             counts.result(closed(known)), others.ask(known.key, known.figures.version)
@@ -155,7 +156,8 @@ async def election(
     head, before, between, after, end = (await counts.pages(known, result)).parts
     before = f"{head}{language_links(current().code)}{before}"
     sites = sites_part(marks, copy_sentence(site.community, details.copy), site.key)
-    page = f"{before}{sites}{between}{history_part(lines)}{after}{last_event}{end}"
+    history = history_part(lines, known.figures.closed_at)
+    page = f"{before}{sites}{between}{history}{after}{last_event}{end}"
     return html(page)
 
 
@@ -199,7 +201,7 @@ async def frame(
 ) -> Response[str]:
     """A small page for other web sites, in an `<iframe>`, without scripts.
 
-    It has the state of an election, who has won, and the votes of the last round.
+    It has the state of an election, who has won, and the leading chart of its result.
     """
     questions = await questions_of(reader, facility, id)
     shown = await asyncio.gather(*(_framed(reader, counts, key) for key in questions))

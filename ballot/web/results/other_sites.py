@@ -208,7 +208,7 @@ def _with_own_key(mark: SiteCount, counts: Mapping[str, Count]) -> SiteCount:
 
 
 def _mark(counted: Count, definition: Definition, name: str = "", differs: str = "") -> SiteCount:
-    at = time_of_day(counted.at * 1000, definition.time_zone or "")
+    at = time_of_day(counted.at * 1000, definition.time_zone or "UTC")  # the page names it
     return SiteCount(name or counted.community, at, counted.hash[:HASH_CHARS], differs)
 
 

@@ -12,8 +12,11 @@ import msgspec
 import pytest
 
 from ballot.election.counting.tally import CountInputs, count
+from ballot.election.history import RECOVERED, RESTORED, Change
 from ballot.election.messages import Paper
 from ballot.installation import Installation, use_installation
+from ballot.report.bars import BARS_MAX, bars
+from ballot.report.history import history_lines
 from ballot.report.html import TEMPLATES, PackageMissing, Site, environment
 from ballot.report.names import candidate_names
 from ballot.report.result_page import Link, ResultPage, SiteCount, render, sites_part
@@ -115,6 +118,56 @@ def test_the_numbers_of_ballots_add_up() -> None:
     result = msgspec.structs.replace(result, ballots=result.ballots + 8, informal=8)
     numbers = [int(n.replace(",", "")) for n in re.findall(r"[\d,]*\d", ballots_sentence(result))]
     assert numbers[0] == sum(numbers[1:]) + sum(result.rounds[-1].tally.values())
+
+
+def test_stv_leads_with_the_first_choices_of_all_candidates() -> None:
+    definition, result = results.council()
+    chart = bars(definition, continuing(result), candidate_names(definition.contest))
+    assert chart.title == "First choices"
+    assert [(row.name, row.votes, row.elected) for row in chart.rows] == [
+        ("A", "1,001", True),
+        ("B", "320", True),
+        ("C", "310", False),
+        ("D", "121", False),
+    ]
+
+
+def test_an_stv_winner_with_few_first_choices_keeps_a_bar() -> None:
+    losers = "bcdefghijklmnopqrstuvwxy"[: BARS_MAX + 2]
+    ballots = {"a z": 200, "z": 1, **dict.fromkeys(losers, 2)}
+    ids = " ".join(["a", "z", *losers])
+    definition, result = results.counted(ids, ballots, "stv-scottish-wigm", seats=2)
+    *_, last, rest = bars(definition, result, candidate_names(definition.contest)).rows
+    assert (last.name, last.votes, last.elected) == ("Z", "1", True)
+    assert (rest.name, rest.votes) == ("4 others combined", "8")
+
+
+def test_the_turnout_of_stv_has_only_whole_ballots() -> None:
+    ballots = {"a b": 6, "a": 1, "b": 2, "c": 3, "": 2}
+    _, result = results.counted("a b c", ballots, "stv-scottish-wigm", seats=2)
+    assert result.rounds[-1].exhausted % 1
+    assert ballots_sentence(result, 20) == "Turnout: 14 of 20 (70.0%). Of these: 2 blank."
+
+
+@pytest.mark.parametrize("closed", [0, 7_200_000])
+@pytest.mark.parametrize("kind", ["election_closed", RECOVERED, RESTORED])
+def test_the_zone_is_named_once_and_the_history_folded_unless_ballots_were_lost(
+    kind: str, closed: int
+) -> None:
+    zone = "Europe/Berlin"
+    changes = [Change(1, "", 0, "election_opened"), Change(2, "", 60_000, kind, backup_at=1)]
+    page = page_of("motion")
+    page = msgspec.structs.replace(
+        page,
+        definition=msgspec.structs.replace(page.definition, time_zone=zone),
+        history=tuple(history_lines(changes, zone)),
+        closed=closed,
+    )
+    html = render(page)
+    assert html.count(zone) == 1
+    (history,) = re.findall(r"<details.*</details>", html, re.DOTALL)
+    assert "1970-01-01 01:01" in history
+    assert (" open>" in history) == (kind != "election_closed")
 
 
 @pytest.mark.parametrize("missing", [["jinja2"], ["jinja2", "markupsafe"]])
