@@ -28,7 +28,7 @@ from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import count as numbered
 from ballot.i18n.numbers import listing
 from ballot.report.names import candidate_names, printable
-from ballot.report.reason import headline_with_reason
+from ballot.report.reason import correction, headline_with_reason
 from ballot.report.sentences import STATUS_WORDS, Status, difference
 from ballot.report.shares import in_votes
 from ballot.web.audit.signatures import (
@@ -354,6 +354,8 @@ def _lines(
     yield f"{data.definition.title} ({counts[0].key}): {STATUS_WORDS[status]}"
     result = in_votes(data.definition, signed.result)
     yield f"{headline_with_reason(data.present, result, status, data.inputs.eligible)}."
+    if why := correction(data.present, result, status, data.inputs.eligible):
+        yield why
     at = sorted(each.count.at for each in counts)[len(counts) // 2]  # one clock may be wrong
     replaced = "" if final else " A later vote may have replaced this result."
     yield f"Counted on {time_text(at * 1000, '')}.{replaced}"

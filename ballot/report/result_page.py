@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result
 from ballot.election.messages import Definition
 from ballot.i18n.language import Language, current, later, say, say_count
@@ -20,7 +21,7 @@ from ballot.report.history import Line
 from ballot.report.html import TEMPLATES, Site, Templates, safe
 from ballot.report.names import candidate_names, visible, with_usual_answers
 from ballot.report.notes import note_texts
-from ballot.report.reason import headline_with_reason
+from ballot.report.reason import correction, headline_with_reason
 from ballot.report.rounds import continuing
 from ballot.report.sankey import NARROW, WIDE, diagram, sankey
 from ballot.report.shares import ONLY_OFFICERS, has_no_figures, in_votes, members_sentence
@@ -173,6 +174,7 @@ def _document(
         paper_key=paper.key if paper and len(paper.questions) > 1 else "",
         question=question,
         status=status,
+        correction=correction(page.definition, page.result, page.status, page.eligible),
         final=page.status == "certified",
         closed=STAGES["counted"].sentence(page.closed, zone) if page.closed else "",
         sites=sites,
@@ -187,11 +189,12 @@ def _document(
 def _with_figures(page: ResultPage, question: str, status: str) -> dict[str, Any]:
     """Returns the texts, charts and tables of a result."""
     definition = with_usual_answers(page.definition)
-    result = continuing(in_votes(definition, page.result))
+    signed = continuing(in_votes(definition, page.result))
+    result = corrected(definition, signed, page.eligible) or signed
     names = candidate_names(definition.contest)
     drawn = any(figures.transfers for figures in result.rounds)
     left_out = diagram(result).left_out if drawn else ()
-    headline = headline_with_reason(definition, result, page.status, page.eligible)
+    headline = headline_with_reason(definition, signed, page.status, page.eligible)
     outcome = sentences.outcome(definition, result)
     day = current().day(page.closed, definition.time_zone or "") if page.closed else ""
     trial = page.trial

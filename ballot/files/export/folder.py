@@ -1,6 +1,6 @@
 """Reads and writes an election in a directory.
 
-    election.json           candidates and rules (format ballot-election/1 or 2: see `_format`)
+    election.json           candidates and rules (format ballot-election/1 to 3: see `_format`)
     ballots.jsonl[.gz]      one JSON object per line: a ballot, and the number of identical ones
     members.jsonl           by share: the same with numbers of members, since the other has votes
     result.json             optional: the expected result
@@ -38,6 +38,7 @@ S = TypeVar("S", bound=msgspec.Struct)
 
 FORMAT = "ballot-election/1"
 FORMAT_2 = "ballot-election/2"
+FORMAT_3 = "ballot-election/3"
 MEMBERS = "members.jsonl"
 
 SAMPLE = Path(__file__).parents[2] / "sample"
@@ -224,7 +225,9 @@ def encoded(data: Dataset) -> dict[str, bytes]:
 
 
 def _format(data: Dataset) -> str:
-    """Returns the second format for what earlier versions would count or check in a wrong way."""
+    """Returns a later format for what earlier versions would count or check in a wrong way."""
+    if data.definition.contest.rules.casting_vote:
+        return FORMAT_3
     by_officers = data.definition.contest.rules.tie == "officers"
     secret_on_paper = data.inputs.slips and data.definition.secrecy == "secret"
     has_more = replace(data.inputs, eligible=None, lot="", slips=0) != NO_INPUTS
@@ -259,7 +262,7 @@ def _read_json(file: Path, shape: type[S], notes: list[str] | None = None) -> S:
 
 def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[str, ...]]:
     """Returns the definition for CreateElection, and notes on ignored rules."""
-    if election.format not in (FORMAT, FORMAT_2):
+    if election.format not in (FORMAT, FORMAT_2, FORMAT_3):
         raise FileError(file, None, f"format is {election.format!r}, not {FORMAT!r}")
     read = election.contest
     if read.method not in KIND_OF_METHOD:
