@@ -28,6 +28,8 @@ SHARD_SEEDS ?= $(shell expr \( $(SEEDS) + 3 \) / 4)
 SEED ?=
 # How long `make soak` runs the fuzzer, and then the chaos run.
 SOAK_MINUTES ?= 5
+# How many random votes `make soak` compares with the rules of the manual.
+SOAK_VOTES ?= 100000
 # Containers often set it. Without compiled files, each process of a test would compile all modules
 # again: that takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
@@ -43,7 +45,7 @@ help:
 	@echo 'make test-lowest  run the unit tests with the lowest versions that pyproject.toml allows'
 	@echo 'make test-next    run make test with the Python of the next Debian; needs root and debootstrap'
 	@echo 'make test-portable  run make demo and make test as an ordinary user on a bare machine; needs root'
-	@echo 'make soak         run properties, simulator, fuzzer and chaos with a fresh seed; SEED=N repeats a run'
+	@echo 'make soak         run properties, random votes, simulator, fuzzer and chaos with a fresh seed; SEED=N repeats a run'
 	@echo 'make docs         build the documentation: docs/_build/html/index.html'
 	@echo 'make references   update the reference pages of the docs from the code'
 	@echo 'make texts        bring the files of all languages up to date with the marked texts'
@@ -128,6 +130,8 @@ soak: $(READY)
 	echo "seed $$seed"; failed=; \
 	$(PYTEST) -m hypothesis --hypothesis-profile thorough --hypothesis-seed $$seed $(ARGS) \
 		|| failed="$$failed properties"; \
+	$(BIN)/python -m tests.ballot.oracle.random_votes --seed $$seed --votes $(SOAK_VOTES) \
+		|| failed="$$failed votes"; \
 	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
 	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
 		|| failed="$$failed fuzzer"; \

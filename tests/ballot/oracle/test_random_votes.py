@@ -1,0 +1,111 @@
+"""Random votes agree with a second implementation, and the comparison notices wrong counts."""
+
+from __future__ import annotations
+
+import ast
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from ballot.election import validation
+from ballot.election.counting import motion, tally
+from ballot.election.majorities import Majority
+from ballot.office.draft import form, rule_menus
+from ballot.report import reason
+from tests.ballot.oracle import manual
+from tests.ballot.oracle.random_votes import differences
+from tests.ballot.web.office.test_draft_page import draft, site
+from tests.ballot.web.office.test_rule_menus import PAGE, Page
+
+__all__ = ["site"]
+
+VOTES = 5000
+BATCH = 1000
+
+
+def test_a_few_votes_agree_with_the_manual():
+    assert not "\n".join(differences(range(50)))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(0, VOTES, BATCH))
+def test_thousands_of_votes_agree_with_the_manual(first):
+    assert not "\n".join(differences(range(first, first + BATCH)))
+
+
+def test_the_second_implementation_imports_nothing_from_the_product():
+    nodes = [*ast.walk(ast.parse(Path(manual.__file__).read_text()))]
+    modules = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
+    modules |= {each.name for node in nodes if isinstance(node, ast.Import) for each in node.names}
+    assert modules == {"__future__", "collections", "fractions", "itertools"}
+
+
+def test_it_knows_every_field_of_a_draft():
+    manual.check_fields({*form.DraftForm.__struct_fields__} - {"questions"})
+    manual.check_fields(f"{name}1" for name in form.QuestionForm.__struct_fields__)
+    assert {*form.METHODS} == {*manual.METHODS}
+    assert rule_menus.USUAL == manual.USUAL_MAJORITIES
+    with pytest.raises(LookupError, match="veto1"):
+        manual.check_fields(["tie1", "veto1"])
+
+
+@pytest.mark.long
+def test_it_knows_every_menu_of_the_page(site):
+    draft(site[1], form.QuestionForm())
+    fields = {*Page(site[0].get(PAGE).text).fields}
+    assert "quorum1_part1" in fields
+    manual.check_fields(fields - {"revision"})
+
+
+def two_deciders(patch):
+    patch.setattr(validation, "needs_casting_vote", lambda *_: False)
+
+
+def casting_vote_is_no_majority(patch):
+    patch.setattr(Majority, "is_simple", False)
+
+
+def casting_vote_is_any_majority(patch):
+    patch.setattr(Majority, "is_simple", True)
+
+
+def tie_comes_before_the_quorum(patch):
+    decide = motion.decide
+
+    def wrong(rules, *figures):
+        verdict = decide(replace(rules, quorum=0, quorums=()), *figures)
+        return verdict if verdict.outcome == "tie" else decide(rules, *figures)
+
+    patch.setattr(motion, "decide", wrong)
+
+
+def old_result_is_not_corrected(patch):
+    patch.setattr(reason, "corrected", lambda *_: None)
+
+
+def rankings_are_tallied_by_member(patch):
+    members = tally._members
+
+    def wrong(*given):
+        tally._with_tally(*given)
+        return members(*given)
+
+    patch.setattr(tally, "_members", wrong)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("fault", "complaint"),
+    [
+        (two_deciders, "should be"),
+        (casting_vote_is_no_majority, "should be tie"),
+        (casting_vote_is_any_majority, "should be rejected"),
+        (tie_comes_before_the_quorum, "should be no decision"),
+        (old_result_is_not_corrected, "the correction is ''"),
+        (rankings_are_tallied_by_member, "IndexError"),
+    ],
+)
+def test_a_fault_in_the_count_is_noticed(monkeypatch, fault, complaint):
+    fault(monkeypatch)
+    assert any(complaint in text for text in differences(range(VOTES)))
