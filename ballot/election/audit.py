@@ -5,7 +5,8 @@ checks every rule, and every signature of a voter or a community, without a list
 mistake in a rebuilt command can only refuse too much.
 
 It cannot know who has sent what has no signature: the command of an officer, or a ballot that is
-not secret. Nor does it see a ballot that was left out.
+not secret. Nor does it see a ballot that was left out. It holds the writer to the schedule by the
+times in the log; only a site can compare these with a clock.
 """
 
 from __future__ import annotations
@@ -45,6 +46,7 @@ _COMMON_FIELDS: Final = {
     event: [name for name in event.__struct_fields__ if name in command.__struct_fields__]
     for event, command in COMMANDS.items()
 }
+_BALLOTS: Final = (m.BallotCasted, m.BallotReplaced, m.EnvelopeCasted)
 _WITH_CREDENTIAL: Final = (m.BallotCasted, m.BallotReplaced, m.BallotValidated, m.BallotInvalidated)
 
 
@@ -67,13 +69,32 @@ class Auditor:
         self._key, self._absent_ms = key, absent_ms
         self._used = set[bytes]()
         """Each command id, followed by its actor."""
+        self.due = 0
+        """The closing time in ms since 1970 if the vote has closed as scheduled, otherwise 0."""
+        self._last_at = -1
+        self._was_overdue = False
 
     def add(self, event: m.Event) -> None:
         """Applies the next event of the log. Raises BrokenRule, and then applies nothing."""
         if rule := self.fault(event):
             raise BrokenRule(event, rule)
         self._used.add(event.command_id + event.actor.encode())
+        self._was_overdue = self._is_overdue(event.at)
+        self._last_at = event.at
+        if isinstance(event, m.ElectionClosed):
+            is_scheduled = event.actor == SCHEDULE and not self.state.slips.counted_at
+            self.due = self.state.closes if is_scheduled else 0
         evolve(self.state, event)
+
+    def _is_overdue(self, at: int) -> bool:
+        """Returns whether an honest writer would have closed the vote before an event at a time.
+
+        It follows the schedule before each batch of commands, whose events all have the same time.
+        So a close that becomes due within a batch may wait for the end of that batch.
+        """
+        if not 0 < self.state.closes <= at or (at == self._last_at and not self._was_overdue):
+            return False
+        return isinstance(scheduled(self.state, at), m.CloseElection)
 
     def fault(self, event: m.Event) -> str:
         """Returns the rule that an event would break as the next one, or nothing."""
@@ -85,6 +106,8 @@ class Auditor:
             return "this is the log of another election"
         if rule := time_fault(event.at):
             return rule
+        if isinstance(event, _BALLOTS) and self._is_overdue(event.at):
+            return "this ballot was cast after the closing time"
         voter = _voter(state, event)
         for command in _commands(self._key, state, event):
             at, digest = event.at, event.payload_hash

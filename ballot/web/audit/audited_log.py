@@ -15,9 +15,10 @@ from ballot.actors.ledger import UnknownEvent
 from ballot.client import RETRYABLE, Elections
 from ballot.election.audit import Auditor, BrokenRule, time_fault
 from ballot.election.counting.tally import CountInputs
-from ballot.election.messages import Definition, EpochStarted, Event, LogEvent
+from ballot.election.messages import BackupRestored, Definition, EpochStarted, Event, LogEvent
 from ballot.election.opening import BallotBox
 from ballot.election.state import Opening, Status
+from ballot.web.audit.signatures import RestoreEvent
 from ballot.web.base.api_types import Broken
 from ballot.web.base.in_job import JobError
 from otp.replication.messages import START, Entry, verified
@@ -47,6 +48,7 @@ class Audited(msgspec.Struct, frozen=True):
     status: Status
     definition: Definition
     opening: Opening | None
+    due: int = 0
 
 
 class CopyError(JobError):
@@ -71,6 +73,12 @@ class AuditedLog(CountedLog):
         self.election = self._audit.state
         self.box = BallotBox(copy.key)
         self._epoch, self._writer = 0, ""
+        self.restores: list[RestoreEvent] = []
+
+    @property
+    def due(self) -> int:
+        """The time that the own clock must reach before the site acts: see `Auditor.due`."""
+        return self._audit.due
 
     @cached_property
     def inputs(self) -> CountInputs:
@@ -83,8 +91,11 @@ class AuditedLog(CountedLog):
             writers = (each.writer for each in epochs if each.epoch == entry.epoch)
             self._epoch, self._writer = entry.epoch, next(writers, "")
         for each in epochs:  # the history has those of recoveries
-            if rule := time_fault(each.at):
+            backup_at = each.backup_at if isinstance(each, BackupRestored) else None
+            if rule := time_fault(each.at) or time_fault(backup_at or 0):
                 raise self._broken(each, rule)
+            if each.recovered and self.election.status not in ("absent", "certified"):
+                self.restores.append(RestoreEvent(each.at, backup_at))
         super()._add(entry, content)
 
     def _apply(self, event: Event) -> None:
@@ -117,7 +128,7 @@ async def with_log(copy: LogCopy, job: Callable[..., T], *arguments: Any) -> T:
 
 def state_of_log(log: AuditedLog) -> Audited:
     """The job that asks only for the audit."""
-    return Audited(log.election.status, log.definition, log.election.opening)
+    return Audited(log.election.status, log.definition, log.election.opening, log.due)
 
 
 async def _read_log(copy: LogCopy, add: Callable[[Entry], None]) -> None:

@@ -27,7 +27,7 @@ from ballot.report.sentences import difference, result_status
 from ballot.report.shares import PublicResult, has_public_figures, public_result
 from ballot.report.tables import result_csv
 from ballot.web.audit.audited_log import AuditedLog, CopyError
-from ballot.web.audit.signatures import SignedCount, basis_of, hash_of
+from ballot.web.audit.signatures import Restores, SignedCount, basis_of, hash_of
 from ballot.web.base import TEMPLATES, api_types
 from ballot.web.base.in_job import JobError
 
@@ -65,6 +65,8 @@ class Counted(msgspec.Struct, frozen=True):
     - eligible: how many people could vote, if there is a list
     - notes: those of the result, with the phrases that JSON lacks
     - status, opening: those of the election in the counted log
+    - due: the closing time, if voting closed as scheduled
+    - restores: where the counted log may have lost ballots
     """
 
     count: api_types.Count
@@ -79,6 +81,8 @@ class Counted(msgspec.Struct, frozen=True):
     notes: tuple[str, ...] = ()
     status: Status = "closed"
     opening: Opening | None = None
+    due: int = 0
+    restores: Restores | UnsetType = UNSET
 
     @property
     def result(self) -> PublicResult:
@@ -126,7 +130,9 @@ def count_log(log: AuditedLog) -> Counted:
     )
     definition = present(log.definition, state.candidates)
     made = counted(copy.key, state.status, how, definition, result, log.closed_at, inputs.eligible)
-    made, ballots = replace(made, opening=state.opening), ballots_counted(state)
+    restores = Restores(copy.community, tuple(log.restores))
+    made = replace(made, opening=state.opening, due=log.due, restores=restores)
+    ballots = ballots_counted(state)
     if len(ballots) > DIFFERENT_MAX:  # no site exports them
         return made
     voters = None if state.opening is None else encode_voters(voter_lines(log.box))

@@ -20,6 +20,7 @@ from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import headline, result_status
 from ballot.report.stages import AFTER_CLOSE, STAGES, stage_of
 from ballot.web.audit.log_jobs import Audits, run_nearest
+from ballot.web.audit.own_clock import RECHECK_SECONDS, seconds_early
 from ballot.web.audit.signatures import SignedCount, Signer
 from ballot.web.base import jobs
 from ballot.web.base.api_types import Broken
@@ -68,7 +69,7 @@ class _KeptResult(msgspec.Struct, frozen=True):
     ballots: tuple[int, ...]
     status: Status
     signs_at: float = inf
-    """When a result that came too early can be signed."""
+    """When the site tries again to sign a result that came too early."""
 
     def size(self) -> int:
         return len(self.result.answer) + len(self.result.table) + self.result.pages.size()
@@ -258,10 +259,12 @@ class Counts:
         return closed(known)
 
     def _seconds_to_wait(self, known: KnownElection, counted: Counted) -> float:
-        """Returns how long the day has still to last after which a community was left out."""
+        """Returns how long it is too early for the close, or for leaving out a community."""
+        if early := seconds_early(counted.due):
+            return min(early, RECHECK_SECONDS)
         if self._opener is not None:
             with suppress(KeyFileError):  # without the file, it has not seen the day begin
-                return self._opener.seconds_to_wait(known.key, counted.opening)
+                return self._opener.seconds_to_wait(known.key, counted.opening, counted.due)
         return 0.0
 
     async def _count(self, known: KnownElection) -> _KeptResult:
@@ -289,6 +292,9 @@ class Counts:
         if self._is_own(counted.count.node) and not (wait or self._has_new_key(known)):
             signed = self._signer.sign(signed)
         result = counted.with_count(signed)
+        if counted.restores:
+            restores = self._signer.sign_restores(signed, counted.restores.events)
+            result = msgspec.structs.replace(result, restores=restores)
         return _KeptResult(result, time.monotonic(), ballots, was, time.monotonic() + (wait or inf))
 
 

@@ -52,7 +52,7 @@ class Exports:
             answers = await others.ask(known.key, known.figures.version, again=True)
             counts = signed_counts(known.key, result, answers)
         wanted = known.key, file, result.count.log, tuple(counts.items())
-        asked = file, result.count.hash, counts, self._reader.installation.alone
+        asked = file, result.count.hash, counts, self._reader.installation.alone, result.restores
         return await self._files.get(
             wanted, lambda: run_nearest(self._reader, known, ballot_file, *asked, kind="files")
         )

@@ -9,10 +9,10 @@ leave it out all the same, since they would open ballots for ever.
 
 from __future__ import annotations
 
-import os
 import sqlite3
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -33,12 +33,13 @@ from ballot.actors.commands import ABSENT_MS
 from ballot.election.messages import Definition, Step, definition_hash
 from ballot.election.opening import STEPS
 from ballot.election.state import Opening
+from ballot.web.audit.own_clock import TOLERANCE_SECONDS
+from ballot.web.secret.wiped_database import change, connect
 
 FORMAT = 1
 """The `user_version` of the file."""
 DEFINITION = "definition"
 """The name for the hash of the definition whose holders the site has checked."""
-BUSY_MS = 5_000
 TABLE = """create table if not exists kept
     (election text, name text, content blob not null, primary key (election, name))"""
 
@@ -91,19 +92,16 @@ class KeyFile:
     def __init__(self, file: Path) -> None:
         """Opens the file, and creates it if necessary."""
         self.file = file
-        try:
-            os.close(os.open(file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
-            self._db = sqlite3.connect(file, isolation_level=None, check_same_thread=False)
-        except (OSError, sqlite3.Error) as error:
-            reason = getattr(error, "strerror", None) or error
-            raise KeyFileError(f"{file}: {reason}") from None
-        self._run(f"pragma busy_timeout = {BUSY_MS}")
-        self._run("pragma synchronous = extra")  # else a power cut can undo the last change
-        self._run("pragma secure_delete = on")
-        if (found := self._run("pragma user_version")[0][0]) > FORMAT:
-            raise KeyFileError(f"{file} has format {found}; install the newer version of ballot")
-        self._run(TABLE)
-        self._run(f"pragma user_version = {FORMAT}")
+        with self._errors():
+            self._db = connect(file)
+        with self._change():
+            if (found := self._run("pragma user_version")[0][0]) > FORMAT:
+                raise KeyFileError(
+                    f"{file} has format {found}; install the newer version of ballot"
+                )
+            if found < FORMAT:
+                self._run(TABLE)
+                self._run(f"pragma user_version = {FORMAT}")
 
     def close(self) -> None:
         """Closes the file."""
@@ -115,7 +113,9 @@ class KeyFile:
         So a site that is killed says the same again: encryption is random.
         """
         if (kept := self.get(election, name)) is None:
-            self._run("insert or ignore into kept values (?, ?, ?)", election, name, make())
+            content = make()
+            with self._change():
+                self._run("insert or ignore into kept values (?, ?, ?)", election, name, content)
             kept = self.get(election, name)  # perhaps that of another process
         assert kept is not None
         return kept
@@ -150,15 +150,16 @@ class KeyFile:
         for name in _beginnings(opening).values():
             self.first_time(election, name)
 
-    def seconds_to_wait(self, election: str, opening: Opening) -> float:
+    def seconds_to_wait(self, election: str, opening: Opening, due: int = 0) -> float:
         """Returns how long this community must still wait before it goes on without another one.
 
         The writer chooses all times in the log, so it could invent the day that must pass. A step
-        that the community has not seen began no earlier than the one before.
+        that the community has not seen began no earlier than the one before. No step began before
+        the close was `due`, in ms since 1970: until then, an honest community must stay silent.
         """
         began = left = 0.0
         for step, name in _beginnings(opening).items():
-            began = float(self.get(election, name) or began)
+            began = max(float(self.get(election, name) or began), due / 1000 - TOLERANCE_SECONDS)
             if any(each in opening.skipped for each in opening.pair(step)):
                 left = max(left, began + ABSENT_MS / 1000 - time.time())
         return left
@@ -169,10 +170,26 @@ class KeyFile:
 
     def forget(self, election: str) -> None:
         """Deletes everything about an election. Its old bytes are overwritten with zeros."""
-        self._run("delete from kept where election = ?", election)
+        with self._change():
+            # Rows that SQLite has moved can leave copies in the unused part of a page. Only
+            # emptying the table overwrites whole pages.
+            others = self._run("select * from kept where election != ?", election)
+            self._run("delete from kept")
+            self._db.executemany("insert into kept values (?, ?, ?)", others)
 
     def _run(self, statement: str, *values: str | bytes) -> list[tuple[Any, ...]]:
-        try:
+        with self._errors():
             return self._db.execute(statement, values).fetchall()
-        except sqlite3.Error as error:
-            raise KeyFileError(f"{self.file}: {error}") from None
+
+    @contextmanager
+    def _change(self) -> Iterator[None]:
+        with self._errors(), change(self._db, self.file):
+            yield
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, sqlite3.Error) as error:
+            reason = getattr(error, "strerror", None) or error
+            raise KeyFileError(f"{self.file}: {reason}") from None

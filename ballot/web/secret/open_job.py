@@ -10,8 +10,14 @@ from ballot.election.envelopes import part_hash, parts_of
 from ballot.election.messages import Report, Step
 from ballot.election.opening import ballots_hash_of, contents_of, present_step
 from ballot.web.audit.audited_log import AuditedLog, CopyError
+from ballot.web.audit.own_clock import seconds_early
 from ballot.web.base.in_job import JobError
 from ballot.web.secret.key_file import KeyFile, KeyFileError, load_key
+
+CLOSED_EARLY = (
+    "the vote was closed as scheduled, but it is too early for that by this site's clock; check "
+    "the clocks of this machine and of the writer"
+)
 
 
 class Opened(msgspec.Struct, frozen=True):
@@ -30,6 +36,8 @@ def open_envelopes(log: AuditedLog, step: Step, keys: Path) -> Opened:
     # Without the last envelopes, it would report other ones for ever.
     if log.election.status != "opening" or opening is None or present_step(opening) != step:
         raise CopyError(f"the copy on {log.copy.node} does not have all envelopes yet")
+    if seconds_early(log.due):
+        raise JobError(CLOSED_EARLY)
     envelopes, refused = log.box.envelopes(step)
     digest = part_hash([envelope for envelope, _ in envelopes])
     try:
@@ -37,7 +45,7 @@ def open_envelopes(log: AuditedLog, step: Step, keys: Path) -> Opened:
         if file.definition_differs(key, log.definition):
             raise JobError("this community created its key for a different vote")
         file.note_steps(key, opening)
-        if file.seconds_to_wait(key, opening) > 0:
+        if file.seconds_to_wait(key, opening, log.due) > 0:
             raise JobError("it is too early to continue without a community")
         if not refused and file.first(key, f"opened {step}", lambda: digest) != digest:
             refused = "others"  # two lists that differ by one ballot would show this ballot

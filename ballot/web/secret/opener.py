@@ -45,6 +45,7 @@ from ballot.office.communities import CANNOT_CHECK, other_key
 from ballot.report.opening_news import KEY_IS_LOST
 from ballot.web.audit.audited_log import Audited
 from ballot.web.audit.log_jobs import LogIsBroken, audited, broken_text, run_nearest
+from ballot.web.audit.own_clock import RECHECK_SECONDS, seconds_early
 from ballot.web.audit.signatures import Signer
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own, opening_of
 from ballot.web.base.jobs import CountError
@@ -58,7 +59,7 @@ from ballot.web.secret.key_file import (
     new_key,
     public_part,
 )
-from ballot.web.secret.open_job import Opened, open_envelopes
+from ballot.web.secret.open_job import CLOSED_EARLY, Opened, open_envelopes
 
 LOOK_SECONDS = 0.5
 """The pause between two looks at all secret elections."""
@@ -161,9 +162,9 @@ class Opener:
         is_checked = self._checked.get(known.key) is known.sealed or self._has_all_public_keys
         return problem or ("" if is_checked else say(CANNOT_CHECK))
 
-    def seconds_to_wait(self, key: str, opening: Opening | None) -> float:
+    def seconds_to_wait(self, key: str, opening: Opening | None, due: int) -> float:
         """Returns how long it is too early to go on without a community. Raises KeyFileError."""
-        return 0.0 if opening is None else self._file.seconds_to_wait(key, opening)
+        return 0.0 if opening is None else self._file.seconds_to_wait(key, opening, due)
 
     def _doubt(self, known: KnownElection) -> str:
         """Returns why the site takes no part in a vote. Once it has, it needs no other site."""
@@ -269,6 +270,12 @@ class Opener:
                 self._audits[known.key] = shown, time.monotonic(), state
         return state
 
+    def _known_due(self, key: str, shown: Opening) -> int:
+        """Returns when the close was due according to a recent audit, or 0."""
+        before, at, state = self._audits.get(key, (None, float("-inf"), None))
+        is_recent = before == shown and time.monotonic() - at < RECHECK_SECONDS
+        return state.due if state and is_recent else 0
+
     def _is_next(self, known: KnownElection, opening: Opening, name: m.Step) -> bool:
         """Returns whether the exchange of keys waits for this community, and it can take part."""
         if self._is_unchecked(known) and not self._has_all_public_keys:
@@ -366,7 +373,13 @@ class Opener:
         self._file.note_steps(key, shown)
         if present_step(shown) != name or self._name in shown.skipped:
             return
-        if self.seconds_to_wait(key, shown) > 0:
+        due = self._known_due(key, shown)
+        if seconds_early(shown.outer.since) and not seconds_early(due):
+            state = await self._audited(known, shown)
+            due = state.due if state else 0
+        if seconds_early(due):  # the job refuses, too, but each try would cost a process
+            raise MessageError(CLOSED_EARLY)
+        if self.seconds_to_wait(key, shown, due) > 0:
             raise MessageError(
                 "the officers have chosen to continue without a community; this site will do so "
                 "once it has waited a day by its own clock"
@@ -422,7 +435,7 @@ class Opener:
         if state is None or (opening := state.opening) is None:
             return
         self._file.note_steps(known.key, opening)
-        is_early = self.seconds_to_wait(known.key, opening) > 0
+        is_early = self.seconds_to_wait(known.key, opening, state.due) > 0
         if is_early or agreed(opening, name) != found.report.findings:
             return
         for number, contents in enumerate(parts_of(found.contents)):
@@ -463,7 +476,9 @@ class Opener:
         known = self._reader.known(key)
         if known is None or known.definition is None:
             return
-        has_ended = known.figures.closed_at or known.broken is not None
+        closed_at = known.figures.closed_at
+        is_early = seconds_early(min(closed_at, known.figures.closes))
+        has_ended = (closed_at and not is_early) or known.broken is not None
         # By the own clock: the writer could record any time, and deleted keys never come back.
         is_old = has_ended and self._file.first_time(key, "ended") < now / 1000 - KEPT_SECONDS
         if is_old or await self._is_over(known):
@@ -481,7 +496,8 @@ class Opener:
             with suppress(CountError):
                 state = await self._audited(known, None)
                 if state is not None and state.status == status:
-                    return not self.seconds_to_wait(known.key, state.opening)  # it needs the times
+                    # While it waits, it needs the times in the file.
+                    return not self.seconds_to_wait(known.key, state.opening, state.due)
         return status == "voided" and is_own(known.node, self._name)
 
     def _say(self, key: str, text: str) -> None:

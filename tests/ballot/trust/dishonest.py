@@ -1,4 +1,4 @@
-"""A writer that inserts, drops, repeats, delays or changes events, and who notices it.
+"""A writer that inserts, drops, repeats, delays, changes or misdates events, and who notices it.
 
 python -m tests.ballot.trust.dishonest FIRST_SEED VOTES TRIES_FOR_EACH
 """
@@ -19,6 +19,7 @@ from ballot.election import messages as m
 from ballot.election.audit import Auditor
 from ballot.election.envelopes import SUITE, choice_of, part_hash, parts_of
 from ballot.election.opening import STEPS, signed_text
+from ballot.election.rules import scheduled
 from ballot.web.base.jobs import CountError
 from ballot.web.secret import open_job
 from ballot.web.secret.key_file import load_key, new_key, public_part
@@ -27,8 +28,9 @@ from tests.ballot.secret import NAMES, signer
 from tests.ballot.trust.made_up import Inventor
 from tests.ballot.trust.world import CANDIDATES, CODES, MARKS, MINUTE, STRANGERS, World
 
-LIES = ("drop", "repeat", "delay", "ballot", "list", *("change", "insert", "command") * 3)
-HOLES = ("another result", "the writer has a key", "a list shows single ballots")
+LIES = ("drop", "repeat", "delay", "ballot", "list", "time", *("change", "insert", "command") * 3)
+EARLY = "a site acts before the closing time"
+HOLES = ("another result", "the writer has a key", "a list shows single ballots", EARLY)
 TRIES_MAX = 50
 OWN_KEY = load_key(new_key())
 FAILURES = (AssertionError, AttributeError, LookupError, TypeError, ValueError)
@@ -44,7 +46,7 @@ def likely(world):
         "actor": people,
         "command_id": [*(dice.randbytes(16) for _ in range(6)), *state.requests],
         "request": [*state.requests],
-        "at": [world.now],
+        "at": [world.now, world.now, state.closes, world.now - 60 * MINUTE],
         "closes": [world.now + MINUTE],
         "round": [state.round + 1],
         "given": [state.slips.given],
@@ -81,7 +83,20 @@ class Dishonest(World):
             with suppress(InvalidTag, ValueError):
                 SUITE.decrypt(command.private, OWN_KEY, info=about)
                 self.leak = "the writer has a key"
-        return await super().command(command)
+        answer = await super().command(command)
+        if self._is_early() and not isinstance(command, m.OfCommunity):
+            await self.sites_work()
+            with suppress(CountError):
+                if await self.is_signed_by(next(name for name in NAMES if name != self.writer)):
+                    self.leak = EARLY
+        return answer
+
+    def _is_early(self):
+        """Returns whether the history says "closed as scheduled" before that can be true."""
+        closes = (each for each in self.log if isinstance(each, m.ElectionClosed))
+        is_claimed = any(each.actor == "schedule" for each in closes)
+        has_box = self.state.slips.counted_at
+        return is_claimed and not has_box and self.now < self.state.closes - MINUTE
 
     def _pair(self, step):
         return NAMES[:2] if step == "outer" else NAMES[2:]
@@ -117,6 +132,10 @@ class Dishonest(World):
         dice = self._own_dice
         if kind == "repeat":
             return dice.choice(self.log)
+        if kind == "time":
+            with self.clock_at(self.state.closes + dice.choice([0, MINUTE])):
+                due = scheduled(self.state, self.now)
+                return due and self.event_of(due)
         if kind == "insert":
             return self._best(lambda: invent.any_of(m.Event))
         if kind == "ballot":  # only the site with the list of members has their codes
@@ -179,6 +198,8 @@ class Dishonest(World):
             is_wrong = not len({*envelopes}) == len(envelopes) <= self.state.from_browsers
             if is_wrong and self.working != self.writer:
                 self.leak = "a list shows single ballots"
+            if self._is_early() and self.working != self.writer:
+                self.leak = EARLY
             return real(step, private, envelopes)
 
         with self.running() as patch:

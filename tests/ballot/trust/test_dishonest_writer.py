@@ -7,6 +7,7 @@ import pytest
 pytest.importorskip("litestar")
 
 from ballot.election.audit import Auditor
+from ballot.web.audit import own_clock
 from tests.ballot.trust import dishonest
 from tests.ballot.trust.dishonest import HOLES, verdicts
 
@@ -35,3 +36,11 @@ def test_without_the_audit_lies_have_their_effect(monkeypatch):
         if {"another result", "the writer has a key"} <= found:
             return
     pytest.fail(f"only {found}")
+
+
+@pytest.mark.long
+def test_only_the_own_clock_stops_lies_about_the_time(monkeypatch):
+    monkeypatch.setattr(dishonest, "LIES", ("time",))
+    assert not any(holes(seed, 5) for seed in range(4))
+    monkeypatch.setattr(own_clock, "TOLERANCE_SECONDS", float("inf"))
+    assert any(dishonest.EARLY in dict(holes(seed, 5)) for seed in range(4))

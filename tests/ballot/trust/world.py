@@ -33,13 +33,14 @@ from ballot.election.state import Election
 from ballot.installation import COMMUNITIES
 from ballot.report.history import history_lines
 from ballot.requests import Projected
-from ballot.web.audit import audited_log
+from ballot.web.audit import audited_log, own_clock
 from ballot.web.audit.log_jobs import run_nearest
 from ballot.web.audit.signatures import Signer
 from ballot.web.base import jobs
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.in_job import JobEnded, JobError
 from ballot.web.results import count_job
+from ballot.web.results.counts import Counts
 from ballot.web.secret import key_file, open_job, opener
 from ballot.web.secret.key_file import TABLE, KeyFile
 from otp.replication.messages import START, Record, batch, entry_after
@@ -165,6 +166,22 @@ class World:
         """Returns the answer of a site to a job. Raises CountError."""
         return await run_nearest(self.sites[name]._reader, self.reads(name), job, *arguments)
 
+    async def is_signed_by(self, name):
+        """Returns whether a site signs the result now. Raises CountError."""
+        site = self.sites[name]
+        counts = Counts(site._reader, site._signer, opener=site)
+        return bool((await counts.result(self.reads(name))).count.signature)
+
+    @contextmanager
+    def clock_at(self, at):
+        """Gives the writer a wrong time for a moment."""
+        really = self.now
+        self.now = at
+        try:
+            yield
+        finally:
+            self.now = really
+
     @contextmanager
     def running(self):
         """Connects the sites with this log and this clock, in place of sockets and processes."""
@@ -191,6 +208,7 @@ class World:
             patch.setattr(open_job, "KeyFile", lambda path: self.files[path.name])
             clock = SimpleNamespace(time=lambda: self.now / 1000, monotonic=time.monotonic)
             patch.setattr(key_file, "time", clock)
+            patch.setattr(own_clock, "time", clock)
             patch.setattr(opener, "time", clock)
             patch.setattr(opener, "AGAIN_SECONDS", 0)
             patch.setattr(opener, "PARTNER_SECONDS", 0)
