@@ -104,28 +104,33 @@ class ResultPage(msgspec.Struct, frozen=True, kw_only=True):
 def render(page: ResultPage) -> str:
     """Returns the HTML document. Raises `html.PackageMissing` without Jinja2."""
     sites = sites_part(page.sites, page.source, page.site.key if page.site else "")
-    return _document(page, sites, history_part(page.history, page.closed))
+    warnings = warnings_part(tuple(line.text for line in page.history if line.is_warning))
+    return _document(page, warnings, sites, history_part(page.history, page.closed))
 
 
 def render_part(page: ResultPage) -> Markup:
     """Returns the result without the head of a document, as a part of another page."""
-    return safe(_document(page, safe(""), safe(""), frame="part.html"))
+    return safe(_document(page, safe(""), safe(""), safe(""), frame="part.html"))
 
 
 def page_parts(page: ResultPage, mark: str, templates: Templates, frame: str) -> tuple[str, ...]:
     """Returns the page of a site without what changes while its result stays.
 
-    These are the texts around the links to other languages, `sites_part`, `history_part` and
-    `Site.after`. `mark` is a text that is nowhere on the page. `frame` is the one of the site's
-    `templates` that surrounds the result.
+    These are the texts around the links to other languages, `warnings_part`, `sites_part`,
+    `history_part` and `Site.after`. `mark` is a text that is nowhere on the page. `frame` is the
+    one of the site's `templates` that surrounds the result.
     """
     assert page.site is not None
     site = msgspec.structs.replace(page.site, after=mark)
     marked = msgspec.structs.replace(page, site=site)
-    document = _document(
-        marked, safe(mark), safe(mark), templates=templates, frame=frame, links=safe(mark)
-    )
+    gap = safe(mark)
+    document = _document(marked, gap, gap, gap, templates=templates, frame=frame, links=gap)
     return tuple(document.split(mark))
+
+
+def warnings_part(warnings: tuple[str, ...]) -> Markup:
+    """Returns the warnings that stand right below the headline."""
+    return _part("warnings.html", warnings=warnings)
 
 
 def sites_part(sites: tuple[SiteCount, ...], source: str, key: str) -> Markup:
@@ -155,6 +160,7 @@ def _kept_part(
 
 def _document(
     page: ResultPage,
+    warnings: Markup,
     sites: Markup,
     history: Markup,
     *,
@@ -177,6 +183,7 @@ def _document(
         correction=correction(page.definition, page.result, page.status, page.eligible),
         final=page.status == "certified",
         closed=STAGES["counted"].sentence(page.closed, zone) if page.closed else "",
+        warnings=warnings,
         sites=sites,
         rules=sentences.method_sentences(page.definition),
         downloads=page.downloads,

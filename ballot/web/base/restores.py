@@ -10,14 +10,15 @@ from ballot.web.base.cluster_reader import ClusterReader
 
 
 async def restore_news(reader: ClusterReader, keys: Iterable[str]) -> str:
-    """Returns the sentence of the history about the last restore, until a vote is finished.
+    """Returns the sentence of the history about the last restore.
 
     A restore marks all unfinished questions, so one of them is enough.
     """
     if not reader.installation.alone:
         return ""
-    for known in map(reader.known, keys):
-        if known and known.definition and not known.is_finished:
-            changes = [each for each in await reader.history(known.key) if each.kind == RESTORED]
-            return sentence(changes[-1], known.sealed.time_zone or "") if changes else ""
+    questions = [known for known in map(reader.known, keys) if known and known.definition]
+    unfinished = [known for known in questions if not known.is_finished]
+    for known in unfinished[:1] or questions:
+        if changes := [each for each in await reader.history(known.key) if each.kind == RESTORED]:
+            return sentence(changes[-1], known.sealed.time_zone or "")
     return ""

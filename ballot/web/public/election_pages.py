@@ -56,6 +56,7 @@ def elections_page(
     next: str | None,
     problem: str,
     title: str = "",
+    warnings: Sequence[str] = (),
 ) -> str:
     """Returns a list of elections: open ones, results, and those that are not open yet.
 
@@ -77,6 +78,7 @@ def elections_page(
         groups=groups,
         next=address(f"/?after={next}") if next else "",
         problem=problem,
+        warnings=warnings,
     )
 
 
@@ -93,6 +95,7 @@ def election_page(
     time: str = "",
     problem: str = "",
     history: Sequence[Line] = (),
+    warnings: Sequence[str] = (),
 ) -> str:
     """Returns the page of an election without a result. `problem` says why it has none.
 
@@ -116,6 +119,7 @@ def election_page(
         rules=(*rule_sentences(definition), *sentences(details.definition, details.changes, say)),
         copy=copy_sentence(site.community, details.copy),
         history=history,
+        warnings=warnings,
     )
 
 

@@ -20,7 +20,7 @@ from ballot.report.bars import Bars
 from ballot.report.history import Line, history_lines
 from ballot.report.html import Site
 from ballot.report.opening_news import KEY_IS_LOST, lost_key_news
-from ballot.report.result_page import history_part, sites_part
+from ballot.report.result_page import history_part, sites_part, warnings_part
 from ballot.report.stages import STAGES, Group
 from ballot.web.audit.log_jobs import broken_text
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
@@ -46,6 +46,7 @@ from ballot.web.public.election_pages import (
     elections_page,
     front_page,
 )
+from ballot.web.public.result_warnings import result_warnings
 from ballot.web.results.counts import Counts, StillCounting, closed
 from ballot.web.results.other_sites import OtherSites
 
@@ -122,12 +123,14 @@ async def election(
     paper = reader.paper(f"{facility}/{id}")
     if paper is not None and len(paper.questions) > 1:
         questions = [known for known in reader.elections() if known.key in paper.questions]
+        found = await asyncio.gather(*(_warnings(reader, known) for known in questions))
         page = elections_page(
             Site(reader.community, last_event, paper.key),
             await _listed(counts, questions),
             next=None,
             problem="",
             title=paper.title or paper.key,
+            warnings=tuple(dict.fromkeys(text for each in found for text in each)),
         )
         return html(page)
     known = await find(reader, facility, id)
@@ -136,6 +139,7 @@ async def election(
     lines = tuple(history_lines(changes, known.sealed.time_zone or ""))
     if not lines:  # each election has at least its sealing
         lines = (Line("", say(NO_HISTORY), is_warning=True),)
+    warnings = result_warnings(known, changes)
     try:
         result, answers = await asyncio.gather(
             counts.result(closed(known)), others.ask(known.key, known.figures.version)
@@ -148,17 +152,29 @@ async def election(
         if counts.has_lost_key(known):
             stage, problem = STAGES["broken"], lost_key_news()
         page = election_page(
-            site, details, stage, time=_time_of(known), problem=problem, history=lines
+            site,
+            details,
+            stage,
+            time=_time_of(known),
+            problem=problem,
+            history=lines,
+            warnings=warnings,
         )
         return html(page, 503 if error.status_code == 503 else 200)
     marks = await others.marks(known.present, result, answers)
     # Only this is new: the result itself can have thousands of figures.
-    head, before, between, after, end = (await counts.pages(known, result)).parts
-    before = f"{head}{language_links(current().code)}{before}"
+    head, top, before, between, after, end = (await counts.pages(known, result)).parts
+    before = f"{head}{language_links(current().code)}{top}{warnings_part(warnings)}{before}"
     sites = sites_part(marks, copy_sentence(site.community, details.copy), site.key)
     history = history_part(lines, known.figures.closed_at)
     page = f"{before}{sites}{between}{history}{after}{last_event}{end}"
     return html(page)
+
+
+async def _warnings(reader: ClusterReader, known: KnownElection) -> tuple[str, ...]:
+    if not known.figures.closed_at:
+        return ()
+    return result_warnings(known, await reader.history(known.key))
 
 
 def _time_of(known: KnownElection) -> str:
@@ -190,6 +206,7 @@ class Framed(msgspec.Struct, frozen=True):
     status: str
     text: str
     bars: Bars | None = None
+    warnings: tuple[str, ...] = ()
 
 
 @get("/elections/{facility:str}/{id:str}/frame", include_in_schema=False)
@@ -219,7 +236,9 @@ async def _framed(reader: ClusterReader, counts: Counts, key: str) -> Framed:
         if counts.has_lost_key(known):
             return Framed(title, say(STAGES["broken"].status), say(KEY_IS_LOST))
         return Framed(title, say(stage.status), "" if stage.is_open else say(error.detail))
-    return Framed(title, say(stage.status), pages.headline, pages.bars)
+    return Framed(
+        title, say(stage.status), pages.headline, pages.bars, await _warnings(reader, known)
+    )
 
 
 @get("/api", include_in_schema=False)
