@@ -11,6 +11,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from ballot.election.candidates import present
+from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result, with_phrases
 from ballot.election.messages import Definition
 from ballot.election.rules import ballots_counted
@@ -155,6 +156,7 @@ def counted(
     """
     shown = public_result(definition, result)
     encoded, head = msgspec.json.encode(shown), SignedCount(key, status, count)
+    right = corrected(definition, shown, eligible) or shown
     return Counted(
         count=count,
         winners=shown.winners,
@@ -162,7 +164,7 @@ def counted(
         digest=sha256(encoded).hexdigest(),
         pages=_pages(head, definition, shown, closed_at, eligible),
         is_tied=bool(shown.undecided),
-        table=result_csv(definition, shown).encode() if has_public_figures(definition) else b"",
+        table=result_csv(definition, right).encode() if has_public_figures(definition) else b"",
         eligible=eligible,
         notes=shown.notes,
         status=status,
@@ -206,11 +208,12 @@ def _pages(
         eligible=eligible,
     )
     names = candidate_names(definition.contest)
+    right = corrected(definition, result, eligible) or result
     return ResultPages(
         language=current().asked,
         parts=page_parts(page, secrets.token_hex(), TEMPLATES, "site.html"),
         headline=headline_with_reason(definition, result, page.status, eligible),
-        bars=bars(definition, continuing(result), names) if has_figures else None,
+        bars=bars(definition, continuing(right), names) if has_figures else None,
     )
 
 
