@@ -14,6 +14,7 @@ from ballot.files.dataset import Dataset
 from ballot.files.no_ballots import is_json, is_result
 from ballot.files.reading import WORKBOOKS, FileError, first_bytes, read_blocks
 from ballot.files.tables.questions import ReadOptions
+from ballot.files.withdrawals import with_withdrawals, withdrawn_ids
 
 FORMATS = "a table, a file in BLT, PrefLib, ABIF or .cvotes, or a directory with an election.json"
 
@@ -63,16 +64,20 @@ def load_election(
     method: str | None = None,
     seats: int | None = None,
     told: ReadOptions | None = None,
+    confirm_defaults: bool = False,
 ) -> Dataset:
     """Reads an election, with another method or number of seats if they are given.
 
-    `told` is what a person has said about the columns of a table. Raises FileError.
+    `told` is what a person has said about the file. With `confirm_defaults`, a default that decides
+    who wins in a table raises AmbiguousTable, instead of adding a note. Raises FileError.
     """
+    withdrawn = told.withdrawn if told else ()
     if where.is_dir() or where.name == "election.json":
         from ballot.files.export.folder import load
 
         directory = where if where.is_dir() else where.parent
-        return load(directory, method=method, seats=seats, by_precinct=False)
+        folder = load(directory, method=method, seats=seats, by_precinct=False)
+        return with_withdrawals(folder, withdrawn)
     if not where.exists():
         raise FileError(where, None, f"file not found; expected {FORMATS}")
     data: Dataset
@@ -82,13 +87,16 @@ def load_election(
         module = importlib.import_module(f"ballot.files.formats.{name}")
         notes: list[str] = []
         given = getattr(module, f"load_{name}")(where, notes)
+        given.withdrawn |= {*withdrawn_ids(where, given.names, withdrawn)}
         data = ranked_dataset(where, given, notes, method=method, seats=seats)
     else:
         if told in (None, ReadOptions()):  # else somebody has said how to count it
             _refuse_result(where, method)
         from ballot.files.tables.table import load_table
 
-        data = load_table(where, method=method, seats=seats, told=told)
+        data = load_table(
+            where, method=method, seats=seats, told=told, confirm_defaults=confirm_defaults
+        )
     return data if where.name.isprintable() else _with_known_letters(data)
 
 

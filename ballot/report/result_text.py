@@ -115,8 +115,10 @@ def _cut(name: str) -> str:
 
 def _tally_table(result: Result, names: Mapping[str, str]) -> Iterator[str]:
     tally = result.tally or {}
+    # As in the headline, a voter who approves of nobody is still a voter.
+    ballots = result.ballots if result.method == "approval" else result.votes
     rows = [
-        (names[c], exact(tally[c]), percent(tally[c], result.votes))
+        (names[c], exact(tally[c]), percent(tally[c], ballots))
         for c in sorted(tally, key=lambda c: (c not in result.winners, -tally[c]))
     ]
     yield from _table(("candidate", "votes", "of ballots"), rows)

@@ -63,6 +63,11 @@ _RANK_IN_HEADER = (
     re.compile(rf"(?<![^\W_])(?:(\d+)(?:{_END})?|({_WORD}))[\s_-]*(?:{_PLACE})(?![^\W_])"),
     re.compile(rf"^(?:(\d+)(?:{_END})?|({'|'.join(_ORDINALS)}))$"),
 )
+_RANK_AT_END = re.compile(
+    rf"(?:(?<=[\[(])|(?<= - ))(?:(?:{_PLACE}) ?#?)?(?:(\d{{1,2}})(?:{_END})?|({_WORD}))"
+    rf"(?: (?:{_PLACE}))?(?=(?: \([^()]*\))?[\])]?$)"
+)
+"""What a form adds to its question for each column: [2nd choice], or - Rank 2."""
 
 
 @lru_cache(WORDS_MAX)
@@ -105,6 +110,10 @@ def rank_in_header(text: str) -> tuple[int, str] | None:
     word = key(text)
     for pattern in _RANK_IN_HEADER:
         if found := pattern.search(word):
+            # The question itself can mention a rank. A bare number can be points, as in "(3)".
+            end = _RANK_AT_END.search(word)
+            if end and (word.endswith("]") or not end[0].isdecimal()):
+                found = end
             rank = _BY_WORD[found[2]] if found[2] else int(found[1][:NUMBER_DIGITS_MAX])
             return rank, " ".join((word[: found.start()] + " " + word[found.end() :]).split())
     return None

@@ -11,7 +11,7 @@ import io
 import sys
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -66,6 +66,8 @@ class Sheet:
         sample: list[tuple[int, str]] = []
         last: list[tuple[int, str]] = []
         self.is_turned = False
+        self.comments: Mapping[int, str] = {}
+        """The lines that `without` has removed, and how they begin."""
         self.empty = 0
         """How many rows at the end have only separators."""
         step = 1
@@ -97,7 +99,21 @@ class Sheet:
 
     def in_one_column(self) -> Sheet:
         """Returns the same rows, each with a single cell."""
-        return Sheet(self._file, self.name, ONE_CELL, self._read, self.hidden)
+        sheet = Sheet(self._file, self.name, ONE_CELL, self._read, self.hidden)
+        sheet.comments = self.comments
+        return sheet
+
+    def without(self, comments: Mapping[int, str]) -> Sheet:
+        """Returns the table without these lines. All others keep their numbers."""
+
+        def read() -> Iterator[Lines]:
+            for numbers, found in self._read():
+                lines = zip(numbers, found, strict=True)
+                yield numbers, ["" if line in comments else text for line, text in lines]
+
+        sheet = Sheet(self._file, self.name, self.separator, read, self.hidden)
+        sheet.comments = comments
+        return sheet
 
     def turned(self) -> Sheet:
         """Returns a small table with columns instead of rows."""

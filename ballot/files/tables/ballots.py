@@ -38,6 +38,7 @@ from ballot.files.sheets.decimals import decimal_sign, parts_of
 from ballot.files.sheets.ranks import PlainRanks
 from ballot.files.tables.headings import NOBODY
 from ballot.files.tables.named_columns import split_answer
+from ballot.files.tables.overvotes import with_overvote
 from ballot.files.tables.questions import ReadOptions
 from ballot.files.tables.roles import FEW, SCORES, Reading, is_fraction, whole
 from ballot.files.tables.shapes import SHAPES
@@ -112,6 +113,11 @@ class TableBallots:
         self._is_trial = False
         self._named = self._numbered = 0
         """How many lines have names, and how many have numbers or marks."""
+        self._gone = {*map(key, told.withdrawn)}
+        self.has_shared_ranks = False
+        """Whether `dataset` has found several candidates at one rank."""
+        self.has_extra_choices = False
+        """Whether `dataset` has left out choices because there are fewer seats."""
 
     def dataset(self, notes: Sequence[str], *, is_trial: bool = False) -> Dataset:
         """Returns the election. Raises FileError with all wrong lines.
@@ -177,8 +183,12 @@ class TableBallots:
             contest = with_best_score(contest, scores)
         if self._told.unranked == "left-out":
             contest = without_unranked(contest)
-        if tied and not contest.rules.ties_allowed:
-            give = count(tied, "ballot gives", "ballots give")
+        contest = with_overvote(contest, self._told.overvote)
+        self.has_shared_ranks = tied > 0
+        give = count(tied, "ballot gives", "ballots give")
+        if tied and contest.rules.overvote == "skip":
+            notes.append(f"{give} the same rank to several candidates, and that rank is skipped.")
+        elif tied and not contest.rules.ties_allowed:
             notes.append(
                 f"{give} the same rank to several candidates and {'is' if tied == 1 else 'are'} "
                 "only counted up to that rank."
@@ -373,7 +383,12 @@ class TableBallots:
             raise ValueError("the ballot contains names, but this method needs scores")
         chosen = tuple(dict.fromkeys(c for c in names if c))
         is_ranking = self._reading.shape in ("long", "ranking") and self._kind == "v"
-        return m.Choice(self._kind, (chosen[: self._seats] if is_ranking else chosen,))
+        if is_ranking and len(chosen) > self._seats:
+            if self._method == "plurality" and self._told.overvote == "not-counted":
+                return OVERVOTED
+            self.has_extra_choices = True
+            chosen = tuple(name for name in chosen if key(name) not in self._gone)[: self._seats]
+        return m.Choice(self._kind, (chosen,))
 
     def _by_number(
         self, names: Sequence[str], cells: Sequence[str], scores: int | None
@@ -509,7 +524,8 @@ class TableBallots:
             parts.append(f"words that count: {' > '.join(map(repr, reading.words))}")
         if self._named:
             parts.append("names are in order of preference" if self._kind == "r" else "names")
-        if any("heading=0" in one.read for doubt in reading.doubts for one in doubt.answers):
+        doubts = (doubt for doubt in reading.doubts if not doubt.has_default)
+        if any("heading=0" in one.read for doubt in doubts for one in doubt.answers):
             parts.append(
                 f"line {reading.heading} has headings (--read heading=0 counts it as a ballot)"
             )
@@ -530,7 +546,7 @@ class TableBallots:
         lines = zip(self._sheet.lines, self._sheet.rows, strict=True)
         start, heading = self._reading.start, self._reading.heading
         above = [line for line, row in lines if line < start and line != heading and any(row)]
-        return [*above, *sorted(self._reading.out)]
+        return sorted({*above, *self._reading.out, *self._sheet.comments})
 
     def _is_nothing(self, cell: str) -> bool:
         """Returns whether a cell was taken for no choice."""

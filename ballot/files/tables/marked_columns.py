@@ -48,7 +48,9 @@ def read_marked(table: SourceTable) -> Reading | None:
     end = len(table.rows)
     while end > len(table.rows) - ENDS and {*VOTES}.isdisjoint(k[end - 1] for k in table.kinds):
         end -= 1  # a signature
-    found = sorted({*table.given, *(j for j in table.all if _can_have_votes(table, j, end))})
+    form = table.form
+    possible = form.columns or table.all
+    found = sorted({*table.given, *(j for j in possible if _can_have_votes(table, j, end))})
     if not found:
         _check_marks(table)
         return None
@@ -61,11 +63,19 @@ def read_marked(table: SourceTable) -> Reading | None:
     pairs = questions_and_names(body.headings)
     if not any(pairs[j][0] for j in votes) and (above := _questions_above(body, votes)):
         pairs = [(above.get(j, ""), body.headings[j]) for j in table.all]
+    coded = [one for one in form.groups if one.code and {*one.columns} & {*votes}]
+    if form.chosen or len(coded) > 1:
+        codes = {j: one.code for one in coded for j in one.columns}
+        pairs = [(title or codes.get(j, ""), name) for j, (title, name) in enumerate(pairs)]
     questions = [one for one in dict.fromkeys(pairs[j][0] for j in votes) if one]
-    question = chosen_question(table, questions) if questions and not table.given else ""
+    if len(questions) == 1 and coded and form.chosen:
+        question = questions[0]  # perhaps it was chosen by its code
+    else:
+        question = chosen_question(table, questions) if questions and not table.given else ""
+    other_votes = [j for j in votes if question and pairs[j][0] and not meaning_of(pairs[j][1])]
     totals: list[int] = []
     if question or table.given:
-        votes = table.given or [j for j in table.all if pairs[j][0] == question]
+        votes = table.given or [j for j in possible if pairs[j][0] == question]
     check_width(len(votes) - len(body.ignored))
     if not question and not table.given:
         totals = [j for j in found if j not in body.candidates and body.is_total(j, votes)]
@@ -102,9 +112,9 @@ def read_marked(table: SourceTable) -> Reading | None:
         columns,
         names=(*names.values(),),
         numbers=numbers,
-        count=body.number_of_ballots({*columns, *totals}, out),
+        count=body.number_of_ballots({*columns, *totals, *other_votes}, out),
         stray=stray,
-        question=question if len(questions) > 1 else "",
+        question=question if len(questions) > 1 or form.aside else "",
         withdrawn=tuple(names[j] for j in gone),
         out=out,
         cost=cost,
@@ -154,7 +164,7 @@ def _can_have_votes(table: SourceTable, j: int, end: int) -> bool:
 
 def _check_marks(table: SourceTable) -> None:
     """Raises UnreadableTable if the table has marks, and the method needs ranks or scores."""
-    marked = [j for j, kinds in enumerate(table.kinds) if {"mark", "no"} & {*kinds}]
+    marked = [j for j in table.form.columns or table.all if {"mark", "no"} & {*table.kinds[j]}]
     if table.kind in "rs" and len(marked) > 1:
         raise UnreadableTable(_about_marked_table())
 

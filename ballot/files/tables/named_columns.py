@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from itertools import accumulate, combinations, groupby, takewhile
 
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
+from ballot.files.tables.form_questions import IMPORT_IDS
 from ballot.files.tables.headings import NOBODY, is_sum, meaning_of, numbered, words_of
 from ballot.files.tables.marked_columns import VOTES, check_width, chosen_question, numbers_mean
 from ballot.files.tables.questions import Answer, Doubt, UnreadableTable, answer
@@ -29,6 +30,7 @@ LIST_SIGNS = ";>\n\t|,"
 ANSWERS_MIN = 4
 """From so many answers on, some must be equal: the lines of a letter are not."""
 
+_SIGNED = re.compile(r"[^\W\d]:|\b(?:signed|signatures?|tellers?|\w+ed by)\b")
 _WITH_RANK = re.compile(r"(.+)=([0-9]{1,4})")
 _NUMBERED = re.compile(r"(\d+)[.:)] ")
 
@@ -135,11 +137,15 @@ def read_named(table: SourceTable) -> Reading | None:
     count = body.number_of_ballots(columns, out)
     first = [body.headings[j] for j in columns]
     ballots = [[row[j] for j in columns] for row in body.rows]
-    is_alike = first in ballots and all(map(all, ballots)) and not with_numbers and not strange
+    is_complete = all(map(all, ballots))
+    # Above shorter ballots, all names in alphabetical order are the list of candidates.
+    is_alike = is_complete or (mostly(map(all, ballots)) and first != sorted(first, key=key))
+    is_alike = is_alike and not with_numbers and not strange
     if told.heading is None and is_alike and sum(map(bool, body.headings)) == len(first):
         line = table.lines[head]
         answers = answer("the headings", f"heading={line}"), answer("a ballot", "heading=0")
-        body.ask(f"Is line {line} a ballot, or does it contain the headings?", *answers)
+        question = f"Is line {line} a ballot, or does it contain the headings?"
+        body.ask(question, *answers, has_default=not (is_complete and first in ballots))
     stray = () if table.given else body.stray(columns, is_vote)
     return body.reading(
         "grid", columns, names=(*first,), numbers=numbers, count=count, stray=stray, out=out
@@ -156,8 +162,11 @@ def read_names(table: SourceTable, *, is_tally: bool) -> Reading | None:
     """
     found, unclear = list[Reading](), None
     for head in _heads(table):
+        start = head + 1
+        if start < len(table.rows) and table.rows[start][0].startswith(IMPORT_IDS):
+            start += 1
         try:
-            if reading := _names_below(Body(table, head, head + 1), is_tally=is_tally):
+            if reading := _names_below(Body(table, head, start), is_tally=is_tally):
                 found.append(reading)
         except UnreadableTable as error:
             unclear = unclear or error
@@ -170,6 +179,8 @@ def _heads(table: SourceTable) -> set[int]:
     """Returns the rows that can have the headings; -1 if there is none."""
     if table.told.heading is not None:
         return {table.row_of(table.told.heading) if table.told.heading else -1}
+    if table.form.has_import_ids:
+        return {table.body().head + 1}
     filled = [sum(map(bool, row)) for row in table.rows]
     usual = sorted(filled)[len(filled) // 2]
     first = next((i for i, n in enumerate(filled) if n * 2 >= usual), 0)
@@ -264,6 +275,8 @@ def _names_voters(body: Body) -> bool:
 def _choices(body: Body, texts: dict[int, list[str]]) -> list[int]:
     """Returns the columns with the choices of one question, the best first."""
     table, headings = body.table, body.headings
+    if len(table.form.columns) == 1 and table.form.columns <= texts.keys():
+        return [*table.form.columns]
     groups = [
         group
         for group in _groups(body, texts)
@@ -275,6 +288,7 @@ def _choices(body: Body, texts: dict[int, list[str]]) -> list[int]:
         groups = [g for g in groups if len(g) > 1 or not meaning_of(headings[g[0]])] or groups
     groups = groups or [[j] for j in _single(body, texts)]
     groups = [group for group in groups if any(headings[j] for j in group)] or groups
+    groups = [part for group in groups for part in _without_checkboxes(body, group)]
     if table.told.shape == "ranking" and not any(map(rank_in_header, headings)):
         groups = groups if table.told.question else [[j for group in groups for j in group]]
     elif table.told.shape != "ranking":
@@ -310,6 +324,22 @@ def _choices(body: Body, texts: dict[int, list[str]]) -> list[int]:
         groups = [groups[names.index(chosen_question(table, names))]]
     columns = groups[0] if groups else []
     return sorted(columns, key=lambda j: (rank_in_header(headings[j]) or (j, ""))[0])
+
+
+def _without_checkboxes(body: Body, group: list[int]) -> list[list[int]]:
+    """Splits off the columns beside a ranking that list several of its names in one cell."""
+    ranked = [j for j in group if rank_in_header(body.headings[j])]
+    names = {key(cell) for j in ranked for cell in body.columns[j] if cell}
+
+    def is_list(cell: str) -> bool:
+        parts = re.split(r"[,;\n]", cell)
+        return key(cell) not in names and sum(key(part) in names for part in parts) > 1
+
+    lists = [j for j in group if j not in ranked and any(map(is_list, body.columns[j]))]
+    ranking = [j for j in group if j not in lists]
+    if body.table.told.shape == "ranking":
+        return [ranking]
+    return sorted([ranking, *([j] for j in lists)])
 
 
 def _questions(body: Body, group: list[int]) -> list[list[int]]:
@@ -428,7 +458,7 @@ def _has_numbers(body: Body, j: int) -> bool:
 def _last_lines(
     body: Body, columns: Sequence[int], uses: Counter[str], count: int | None
 ) -> frozenset[int]:
-    """Returns the lines at the end that are no ballots: a sum, or names that nobody else has."""
+    """Returns the lines at the end that are no ballots: a sum, or a signature."""
     told, last = body.table.told, len(body.rows) - 1
     out = set(told.no_ballots)
     if last > 0:
@@ -437,11 +467,29 @@ def _last_lines(
         has_label = any(is_sum(cell) for j, cell in enumerate(row) if j not in columns)
         if not names and count is not None and (has_label or body.is_sum_below(last, [count])):
             out.add(body.lines[last])
-        is_signed = len(names) > 1 and len(body.rows) > 3 and len(uses) * 2 <= uses.total()
-        is_signed = is_signed or body.is_signed(last)
-        if names and is_signed and all(uses[name] <= 1 for name in names):
-            out.add(body.lines[last])
+        if names and all(uses[name] <= 1 for name in names):
+            is_odd = len(names) > 1 and len(body.rows) > 3 and len(uses) * 2 <= uses.total()
+            if body.is_signed(last) or (is_odd and _ask_signature(body, columns)):
+                out.add(body.lines[last])
     return frozenset(out - {*told.ballots})
+
+
+def _ask_signature(body: Body, columns: Sequence[int]) -> bool:
+    """Asks about a last line with names that nobody else has. Returns whether it is left out.
+
+    It is more likely a ballot if it has a number, a time or an address like all other lines.
+    """
+    told = body.table.told
+    line = body.lines[-1]
+    others = (body.columns[j] for j in body.table.all if j not in columns)
+    has_id = any(all(map(is_no_name, cells)) for cells in others)
+    has_label = any(_SIGNED.search(key(cell)) or is_sum(cell) for cell in body.rows[-1])
+    if not has_label and line not in (*told.ballots, *told.no_ballots):
+        ballot = answer("a ballot", f"ballots={line}")
+        signature = answer("a signature", f"no-ballots={line}")
+        answers = (ballot, signature) if has_id else (signature, ballot)
+        body.ask(f"Is line {line} a ballot, or a signature?", *answers, has_default=True)
+    return has_label or not has_id
 
 
 def _ask_second_heading(body: Body, columns: Sequence[int], uses: Counter[str]) -> None:

@@ -42,6 +42,8 @@ class ReadOptions(msgspec.Struct, frozen=True):
     no_ballots: tuple[int, ...] = ()
     last: bool = False
     as_written: bool = False
+    all_responses: bool = False
+    overvote: str | None = None
 
     def implies(self, shape: Shape) -> bool:
         """Returns whether the told meaning of the cells confirms the likeliest shape.
@@ -58,7 +60,8 @@ class ReadOptions(msgspec.Struct, frozen=True):
 _LISTS = ("candidate", "ignore", "withdrawn")
 _TEXTS = ("count", "question", "sheet", "separator", "split", "words")
 _NUMBERED = ("ballots", "no-ballots", "columns")
-_ONE_OF = {"shape": get_args(Shape), "unranked": ("last", "left-out")}
+_OVERVOTES = ("exhaust", "skip", "equal", "first-choices", "not-counted")
+_ONE_OF = {"shape": get_args(Shape), "unranked": ("last", "left-out"), "overvote": _OVERVOTES}
 _SPAN = re.compile(r"([0-9]{1,9})|([0-9]{1,4})-([0-9]{1,4})")
 
 SIGNS = {"tab": "\t", "line": "\n", "no": ""}
@@ -68,7 +71,8 @@ TOLD = (
     "ranks, highest-best, scores, candidate-numbers, marks, last, as-written, candidate=COLUMN,"
     " ignore=COLUMN, count=COLUMN, withdrawn=NAME, question=TEXT, sheet=NAME, heading=LINE,"
     " ballots=LINE, no-ballots=LINE, separator=SIGN, split=SIGN, columns=3-7, words=BEST>NEXT,"
-    f" unranked=last|left-out, shape={'|'.join(get_args(Shape))}"
+    f" unranked=last|left-out, shape={'|'.join(get_args(Shape))}, all-responses,"
+    f" overvote={'|'.join(_OVERVOTES)}"
 )
 """The values of `--read`."""
 
@@ -83,7 +87,9 @@ def told(words: Sequence[str], before: ReadOptions | None = None) -> ReadOptions
             given["numbers"] = word
         elif word in ("shape=turned", "shape=grid"):  # a turned table can have a further shape
             given |= {"turned": value == "turned", "shape": None if value == "turned" else value}
-        elif word in ("last", "as-written"):
+        elif word in ("last", "all-responses"):
+            given |= {"last": word == "last", "all_responses": word != "last"}
+        elif word == "as-written":
             given[field] = True
         elif value and name in _LISTS:
             given[field] = (*given[field], value)
@@ -131,12 +137,14 @@ class Doubt(NamedTuple):
 
     `is_sure`: it is asked in any case, not only if others would win.
     `is_implied`: a value of `--read` implies the first answer, so a note replaces the question.
+    `has_default`: the manual promises the first answer, so programs get it with a note.
     """
 
     question: str
     answers: tuple[Answer, ...]
     is_sure: bool = False
     is_implied: bool = False
+    has_default: bool = False
 
     @property
     def must_be_asked(self) -> bool:
@@ -147,6 +155,9 @@ class Doubt(NamedTuple):
         """Returns the note that names the implied answer and the others."""
         first, *others = self.answers
         listed = "; ".join(f"{one.text} ({one.options()})" for one in others)
+        if self.has_default:
+            assumed = f"Assumed: {first.text} ({first.options()})."
+            return f"{self.question} This decides who wins. {assumed} Otherwise: {listed}."
         return f"The table was read as having {first.text}. Other possible layouts: {listed}."
 
 
@@ -171,11 +182,11 @@ class AmbiguousTable(FileError):
 
 
 def with_unused(data: Dataset, read: Sequence[str]) -> Dataset:
-    """Adds a warning for each value of `--read`, unless the election is from a table."""
+    """Adds a warning for each value of `--read` that needs a table, if the file is none."""
     notes = [
         f"--read {value} was ignored because this file is not a table."
         for value in read
-        if not data.read
+        if not data.read and not value.startswith("withdrawn=")
     ]
     return msgspec.structs.replace(data, notes=(*data.notes, *notes))
 

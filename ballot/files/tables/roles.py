@@ -19,6 +19,7 @@ import msgspec
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number
 from ballot.files.sheets.sheet import ENDS, FIRST_ROWS, Sheet
+from ballot.files.tables.form_questions import FormColumns
 from ballot.files.tables.headings import COUNT_HEADINGS, is_sum, meaning_of, words_of
 from ballot.files.tables.questions import (
     Answer,
@@ -137,6 +138,15 @@ class SourceTable:
                 is_year(cell) for cell, kind in cells if kind == "number" and cell != heading
             ):
                 self.kinds[j] = ["text" if is_year(cell) else kind for cell, kind in cells]
+        head = self._first_wide_row()
+        if told.heading in self.lines[:HEAD_ROWS_MAX]:
+            head = self.lines.index(told.heading)
+        headed = [] if told.heading == 0 else self.rows[head:]
+        self.form = FormColumns(headed, told.question or "", self.given)
+
+    def _first_wide_row(self) -> int:
+        filled = [sum(map(bool, row)) for row in self.rows[:HEAD_ROWS_MAX]]
+        return next((i for i, n in enumerate(filled) if n > 1), 0)
 
     def row_of(self, line: int) -> int:
         """Returns the row of a line that a person has named. Raises UnreadableTable."""
@@ -148,8 +158,7 @@ class SourceTable:
 
     def body(self) -> Body:
         """Returns the rows below the first one with several cells, or below the told heading."""
-        filled = [sum(map(bool, row)) for row in self.rows[:HEAD_ROWS_MAX]]
-        head = next((i for i, n in enumerate(filled) if n > 1), 0)
+        head = self._first_wide_row()
         if self.told.heading is not None:
             head = self.row_of(self.told.heading) if self.told.heading else -1
         return Body(self, head, head + 1)
@@ -175,7 +184,7 @@ class Body:
         self.columns = [column[start:] for column in table.columns]
         self.kinds = [kinds[start:] for kinds in table.kinds]
         self.candidates = self._said(table.told.candidate) | {*table.given}
-        self.ignored = self._said(table.told.ignore)
+        self.ignored = self._said(table.told.ignore) | (table.form.aside - self.candidates)
         self.counts = self._said([table.told.count] if table.told.count else [])
 
     def reading(self, shape: Shape, columns: Sequence[int], **more: Any) -> Reading:
@@ -190,9 +199,11 @@ class Body:
         """Returns how `--read` names a column."""
         return self.reading("grid", ()).label(j)
 
-    def ask(self, question: str, *answers: Answer, is_sure: bool = False) -> None:
+    def ask(
+        self, question: str, *answers: Answer, is_sure: bool = False, has_default: bool = False
+    ) -> None:
         """Adds a doubt. The reading goes on with the first answer."""
-        self.doubts.append(Doubt(question, answers, is_sure))
+        self.doubts.append(Doubt(question, answers, is_sure, has_default=has_default))
 
     def ask_candidate(self, j: int) -> None:
         """Asks whether a column belongs to a candidate, unless it is told."""

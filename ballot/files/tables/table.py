@@ -2,13 +2,14 @@
 
 The likeliest reading is counted. Then the table is read again with each other answer to its doubts.
 If others win then, an `AmbiguousTable` about the table is raised, never one about the winner.
+Where the manual promises a default, only people are asked: programs get the default and a note.
 """
 
 from __future__ import annotations
 
 import re
 from collections import Counter, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from copy import copy
 from difflib import get_close_matches
 from pathlib import Path
@@ -16,15 +17,17 @@ from pathlib import Path
 import msgspec
 
 from ballot.election.counting.choices import Choices
+from ballot.election.counting.tally import CountInputs
 from ballot.election.counting.tally import count as count_ballots
 from ballot.election.messages import Choice
 from ballot.election.validation import KIND_OF_METHOD
-from ballot.files.dataset import Dataset
+from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.formats.plain import plain_dataset, usual_method, without_unranked
 from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key, kind_of, rank_in_header
 from ballot.files.sheets.sheet import Sheet, read_sheets
 from ballot.files.tables.ballots import ANSWERS, EXPECTED, TableBallots
+from ballot.files.tables.comments import without_comments
 from ballot.files.tables.headings import NOBODY, meaning_of
 from ballot.files.tables.marked_columns import TURNED_ROWS_MAX, read_marked, read_only_headings
 from ballot.files.tables.named_columns import (
@@ -33,6 +36,12 @@ from ballot.files.tables.named_columns import (
     read_long,
     read_named,
     read_names,
+)
+from ballot.files.tables.overvotes import (
+    ABOUT_EXTRA_CHOICES,
+    about_shared_ranks,
+    overvote_values,
+    with_overvote,
 )
 from ballot.files.tables.questions import (
     AmbiguousTable,
@@ -44,6 +53,7 @@ from ballot.files.tables.questions import (
 )
 from ballot.files.tables.questions import told as with_answer
 from ballot.files.tables.roles import (
+    FEW,
     HEAD_ROWS_MAX,
     ROWS_MAX,
     Reading,
@@ -59,7 +69,7 @@ from ballot.files.tables.shapes import (
     read_words,
     with_contest,
 )
-from ballot.files.tables.voters import notes_about_voters, with_voters
+from ballot.files.tables.voters import about_repeats, notes_about_voters, with_voters
 
 READINGS_MAX = 32
 """So many readings are counted, those with the fewest unlikely answers first."""
@@ -76,6 +86,10 @@ ALIKE = 0.85
 NAMES_COMPARED_MAX = 300
 """Comparing more names takes too long, and they are not typed by hand."""
 
+LOTS_TRIED = 12
+"""So many lots are drawn to see who can win a count with ties."""
+
+_JSON = re.compile(r"""\{\s*["'].*\}|\[\s*["'\[{\d].*\]""", re.DOTALL)
 _NUMBERED_VOTER = re.compile(r"(?:voter|ballot|judge|juror|respondent)\W*\d+")
 _WRITE_IN = re.compile(r"\W*(?:(?:un\w+ )?write[ _-]?ins?|uwi)\W*\d*")
 
@@ -97,16 +111,18 @@ def load_table(
     method: str | None = None,
     seats: int | None = None,
     told: ReadOptions | None = None,
+    confirm_defaults: bool = False,
 ) -> Dataset:
     """Reads a table. Raises FileError, or AmbiguousTable if others win in another reading.
 
     Without a `method`, several seats are filled by Scottish STV, and one seat by IRV. `told` is
     what a person has said about the table. The `reading` of the dataset says how it was read.
+    `confirm_defaults`: a default that decides who wins is a question, instead of a note.
     """
     seats, told = seats or 1, told or ReadOptions()
-    reader = _TableFile(file, method or usual_method(seats), seats)
+    reader = _TableFile(file, method or usual_method(seats), seats, told)
     try:
-        return reader.settled(told)
+        return reader.settled(told, confirm_defaults=confirm_defaults)
     except AmbiguousTable as question:
         doubt = question.doubt
         if len(doubt.answers) > READINGS_MAX:
@@ -118,37 +134,68 @@ def load_table(
 class _TableFile:
     """Reads one file, again and again with other values of `--read`."""
 
-    def __init__(self, file: Path, method: str, seats: int) -> None:
+    def __init__(self, file: Path, method: str, seats: int, told: ReadOptions) -> None:
         self._file, self._method, self._seats = file, method, seats
         self._notes: list[str] = []
         expected = EXPECTED[KIND_OF_METHOD[method]]
-        self._sheets = [sheet for sheet in read_sheets(file, expected, self._notes) if sheet.end]
+        sheets = read_sheets(file, expected, self._notes)
+        self._sheets = [without_comments(sheet, told) for sheet in sheets if sheet.end]
 
-    def settled(self, told: ReadOptions) -> Dataset:
+    def settled(self, told: ReadOptions, *, confirm_defaults: bool) -> Dataset:
         """Returns the election if no doubt changes who wins. Raises FileError."""
         reading = self._reading(told)
+        doubts = [doubt for doubt in reading.doubts if not doubt.has_default]
         try:
-            data = self._ballots(reading, told).dataset(self._notes)
+            ballots = self._ballots(reading, told)
+            data = ballots.dataset(self._notes)
         except FileError:
-            self._ask(reading.doubts, told, None)
+            self._ask(doubts, told, None)
             raise
         implied: list[str] = []
-        if reading.doubts:
+        if doubts:
             winners = _winners(data)
             self._ask(_open_doubts(reading), told, winners)
             implied += self._about_implied(reading, told, winners)
         if not reading.names:
             data = _check_spelling(self._file, data, told)
         _check_write_ins(data, told)
-        notes = [
-            *data.notes,
-            *implied,
-            *notes_about_voters(reading, told),
-            *_about_opinions(data, reading, told),
-        ]
+        repeats = [*notes_about_voters(reading, told)]
+        notes = [*data.notes, *implied, *repeats, *_about_opinions(data, reading, told)]
         notes += _unused(reading, told, self._method)
+        defaults = [doubt for doubt in reading.doubts if doubt.has_default]
+        if repeats:
+            defaults += about_repeats(reading, told)
+        possible = _possible_winners(data) if defaults else ()
+        decisive = [d for d in defaults if self._decisive([d], told, possible, _possible_winners)]
+        for doubt in (*decisive, *self._unlike_site(data, reading, ballots, told)):
+            if confirm_defaults and not doubt.is_implied:
+                raise AmbiguousTable(self._file, doubt)
+            notes.append(doubt.note())
         data = msgspec.structs.replace(data, notes=tuple(notes))
         return TableDataset(**msgspec.structs.asdict(data), reading=reading)
+
+    def _unlike_site(
+        self, data: Dataset, reading: Reading, ballots: TableBallots, told: ReadOptions
+    ) -> Iterator[Doubt]:
+        """Yields the question about overvotes if others win under the rule of a site."""
+        replace = msgspec.structs.replace
+        contest = data.definition.contest
+        if told.overvote in overvote_values(self._method) or contest.rules.overvote:
+            return  # it is told, or the method prescribes it
+        if ballots.has_shared_ranks:
+            definition = replace(data.definition, contest=with_overvote(contest, "skip"))
+            on_site = replace(data, definition=definition)
+            doubt = about_shared_ranks(contest)
+        elif ballots.has_extra_choices and self._method == "plurality":
+            on_site = self._ballots(reading, replace(told, overvote="not-counted")).dataset(())
+            invalid = sum(n for choice, n in on_site.choices.items() if choice == OVERVOTED)
+            # Nobody who counts the first choices of rankings wants most of them to be invalid.
+            are_rankings = invalid > on_site.count * (0.5 if self._seats == 1 else 1 - FEW)
+            doubt = ABOUT_EXTRA_CHOICES._replace(is_implied=are_rankings)
+        else:
+            return
+        if _possible_winners(data) != _possible_winners(on_site):
+            yield doubt
 
     def usable_answers(self, doubt: Doubt, told: ReadOptions, depth: int = 1) -> Iterator[Answer]:
         """Yields the answers that lead to a result. Raises FileError if none does.
@@ -191,18 +238,24 @@ class _TableFile:
     ) -> Iterator[str]:
         """Yields a note for each question that would be asked if its answer were not implied."""
         for doubt in reading.doubts:
-            if doubt.is_implied and (doubt.is_sure or self._decisive([doubt], told, winners)):
+            if doubt.is_implied and (
+                doubt.is_sure or self._decisive([doubt], told, winners, _winners)
+            ):
                 yield doubt.note()
 
     def _ask(
         self, doubts: Sequence[Doubt], told: ReadOptions, winners: tuple[str, ...] | None
     ) -> None:
         """Raises AmbiguousTable if a doubt leads to other winners."""
-        if doubt := self._decisive(doubts, told, winners):
+        if doubt := self._decisive(doubts, told, winners, _winners):
             raise AmbiguousTable(self._file, doubt)
 
     def _decisive(
-        self, doubts: Sequence[Doubt], told: ReadOptions, winners: tuple[str, ...] | None
+        self,
+        doubts: Sequence[Doubt],
+        told: ReadOptions,
+        winners: tuple[str, ...] | None,
+        winners_of: Callable[[Dataset], tuple[str, ...]],
     ) -> Doubt | None:
         """Returns the first doubt that leads to other winners, or None.
 
@@ -221,7 +274,7 @@ class _TableFile:
                 reading = reader._reading(other)
                 more = [one for further in _open_doubts(reading) for one in further.answers[1:]]
                 ballots = reader._ballots(reading, other)
-                found = _winners(ballots.dataset((), is_trial=winners is not None))
+                found = winners_of(ballots.dataset((), is_trial=winners is not None))
             except AmbiguousTable as question:
                 more = [*question.doubt.answers]
             except FileError:
@@ -241,6 +294,7 @@ class _TableFile:
                 raise FileError(self._file, None, f"no column has the heading {name!r}; {known}")
         if told.question and not reading.question and not _chose_question(reading, told):
             raise FileError(self._file, None, f"no heading contains {told.question!r}; {known}")
+        _refuse_json(self._file, reading)
         for doubt in reading.doubts:
             if doubt.must_be_asked:
                 raise AmbiguousTable(self._file, doubt)
@@ -251,13 +305,28 @@ class _TableFile:
 
 
 def _open_doubts(reading: Reading) -> list[Doubt]:
-    return [doubt for doubt in reading.doubts if not doubt.is_implied]
+    return [doubt for doubt in reading.doubts if not (doubt.is_implied or doubt.has_default)]
+
+
+def _refuse_json(file: Path, reading: Reading) -> None:
+    """Raises FileError if the ballots are JSON, whose fragments would count as names."""
+    rows = [] if reading.names else reading.rows()
+    for j in reading.columns:
+        cells = [row[j] for _, row in rows if row[j]]
+        if mostly(map(_JSON.fullmatch, cells)) and any("," in cell for cell in cells):
+            problem = (
+                f"the column {reading.label(j)!r} contains JSON, such as {cells[0][:40]!r}; export "
+                "the ballots with a column for each candidate or rank, or write them as Ann;Ben"
+            )
+            raise FileError(file, None, problem)
 
 
 def _chose_question(reading: Reading, told: ReadOptions) -> bool:
     """Returns whether the told question stands above the ballots."""
     rows = zip(reading.sheet.lines, reading.sheet.rows, strict=True)
-    titles = [row[0] for line, row in rows if line < reading.heading]
+    above = [row for line, row in rows if line < reading.heading]
+    titles = [row[j] for row in above for j in (0, *reading.columns) if j < len(row)]
+    titles += reading.sheet.comments.values()
     headings = (text for j in reading.columns for text in (reading.headings[j], reading.label(j)))
     return any(key(told.question or "") in key(text) for text in (*titles, *headings))
 
@@ -271,6 +340,8 @@ def _unused(reading: Reading, told: ReadOptions, method: str) -> Iterator[str]:
     for value, is_used in (
         (told.numbers, has_numbers or any(doubt.is_implied for doubt in reading.doubts)),
         (told.last and "last", reading.person is not None),
+        (told.all_responses and "all-responses", reading.person is not None),
+        (told.overvote and f"overvote={told.overvote}", told.overvote in overvote_values(method)),
         (told.split is not None and f"split={told.split}", reading.shape == "cell"),
         (
             told.separator and f"separator={told.separator}",
@@ -331,6 +402,17 @@ def _winners(data: Dataset) -> tuple[str, ...]:
     result = count_ballots(data.definition, data.choices)
     by_lot = ["(by lot)"] if any(tie.by == "lot" for tie in result.ties) else []
     return (*sorted(map(key, result.winners)), *by_lot)
+
+
+def _possible_winners(data: Dataset) -> tuple[str, ...]:
+    """Returns who wins with any of several lots. So a tie among losers makes no difference."""
+    found: set[str] = set()
+    for lot in range(LOTS_TRIED):
+        result = count_ballots(data.definition, data.choices, CountInputs(lot=f"{lot}"))
+        found.update(map(key, result.winners))
+        if not any(tie.by == "lot" for tie in result.ties):
+            break
+    return tuple(sorted(found))
 
 
 # --- the sheet and its likeliest reading ---------------------------------------------------------

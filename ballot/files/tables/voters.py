@@ -15,6 +15,9 @@ from ballot.files.tables.roles import DATE, MAIL, Reading, columns_named, mostly
 
 PERSON_WORDS = {"mail", "email", "token", "code", "member", "voter", "osis"}
 
+SHARED_WORDS = {"age", "area", "how", "post", "postal", "since", "type", "years", "zip"}
+"""Different people can have the same "Zip code" or "Member since"."""
+
 PEOPLE_SHOWN_MAX = 10
 
 ORDERS = {"ymd": "", "mdy": "the month comes first; ", "dmy": "the day comes first; "}
@@ -115,6 +118,18 @@ def _time(cell: str, order: str) -> tuple[int, ...]:
     year, month, day = (int(date.group(1, 3, 4)[order.index(part)]) for part in "ymd")
     fits = (order == "ymd") == (len(date[1]) > 2) and (order, date[2]) != ("mdy", ".")
     return (year, month, day, hour, minute, second) if fits and month <= 12 else ()
+
+
+def about_repeats(reading: Reading, told: ReadOptions) -> Iterator[Doubt]:
+    """Yields the question about a table with repeated responses, unless it is answered."""
+    j = reading.person
+    if j is None or told.last or told.all_responses:
+        return
+    is_ignored = any(j in columns_named(reading.headings, name) for name in told.ignore)
+    if not is_ignored and not words_of(reading.headings[j]) & SHARED_WORDS:
+        question = f"Some responses have the same {reading.label(j)!r}. Which ones count?"
+        every = answer("all of them", "all-responses")
+        yield Doubt(question, (every, answer("each person's latest", "last")), has_default=True)
 
 
 def notes_about_voters(reading: Reading, told: ReadOptions) -> Iterator[str]:

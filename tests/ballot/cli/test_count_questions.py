@@ -100,3 +100,12 @@ def test_an_answer_can_be_another_method(folder: Path) -> None:
     commands = [line for line in done.stderr.splitlines() if "--method approval" in line]
     assert done.returncode == 2 and len(commands) == 1
     assert "Ann won with the approval of 3 of 3 voters" in in_shell(folder, commands[0]).stdout
+
+
+@pytest.mark.long
+def test_json_keeps_a_default_that_people_are_asked_about(folder: Path) -> None:
+    lines = "p@a.org,Ida\n" * 3 + "q@a.org,Jon\nr@a.org,Jon\n"
+    (folder / "a.csv").write_text(f"Email,Captain\n{lines}")
+    asked = in_shell(folder, "ballot count a.csv")
+    assert asked.returncode == 2 and "ballot count a.csv --read last" in asked.stderr
+    assert json.loads(in_shell(folder, "ballot count a.csv --json").stdout)["winners"] == ["Ida"]

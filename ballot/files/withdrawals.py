@@ -1,0 +1,49 @@
+"""Applies `--read withdrawn=NAME` to files that list their candidates: all but tables."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from difflib import get_close_matches
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from ballot.election.candidates import with_names, withdrawal_fault
+from ballot.election.validation import NAME_CHARS_MAX
+from ballot.files.dataset import Dataset
+from ballot.files.reading import FileError
+from ballot.files.sheets.cells import key
+
+
+def withdrawn_ids(file: Path, names: Mapping[str, str], withdrawn: Sequence[str]) -> list[str]:
+    """Returns the id of each withdrawn candidate. `names` has all names by id. Raises FileError."""
+    ids = []
+    for given in withdrawn:
+        found = [id for id in names if key(given) in (key(names[id]), key(f"{names[id]} ({id})"))]
+        found = found or [id for id in names if id == given]
+        shown = given[:NAME_CHARS_MAX]
+        if not found:
+            like = get_close_matches(shown, [*names.values()], n=1)
+            hint = f", did you mean {like[0]!r}?" if like else "; spell the name as the file does"
+            raise FileError(file, None, f"there is no candidate named {shown!r}{hint}")
+        if len(found) > 1:
+            options = " or ".join(repr(f"withdrawn={names[id]} ({id})") for id in found)
+            raise FileError(file, None, f"several candidates are named {shown!r}; use {options}")
+        ids += found
+    return ids
+
+
+def with_withdrawals(data: Dataset, withdrawn: Sequence[str]) -> Dataset:
+    """Returns the election of a folder as if its officers had entered these withdrawals."""
+    changes = data.inputs.changes
+    names = {one.id: one.name for one in with_names(data.definition, changes).contest.candidates}
+    for id in withdrawn_ids(data.path, names, withdrawn):
+        if id in changes.withdrawn:
+            continue
+        if fault := withdrawal_fault(data.definition, changes, id):
+            raise FileError(data.path, None, f"{names[id]!r} cannot withdraw: {fault[1]}")
+        changes = replace(changes, withdrawn=(*changes.withdrawn, id))
+    if changes == data.inputs.changes:
+        return data
+    # result.json belongs to the count with these candidates, so it is not compared.
+    return replace(data, inputs=replace(data.inputs, changes=changes), expected=None)
