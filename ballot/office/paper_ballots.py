@@ -6,32 +6,25 @@ from __future__ import annotations
 
 import os
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
-from ballot.election.messages import CandidateChanges, Choice, Contest, Definition
+import msgspec
+
+from ballot.election.messages import Choice, Contest, Definition
 from ballot.election.paper_ballots import box_number
-from ballot.election.validation import KIND_OF_METHOD, choice_fault, folded
-from ballot.files.dataset import OVERVOTED, Dataset
-from ballot.files.load import load_election
-from ballot.files.reading import FileError
-from ballot.files.tables.questions import AmbiguousTable, ReadOptions
-from ballot.files.tables.table import reading_of
+from ballot.election.validation import KIND_OF_METHOD, choice_fault
 from ballot.i18n.language import later, say, say_count
-from ballot.i18n.numbers import listing, whole_number
+from ballot.i18n.numbers import whole_number
 from ballot.office.database import OfficeError
 from ballot.report.names import candidate_names, with_usual_answers
 
 Ballots: TypeAlias = tuple[tuple[int, Choice], ...]
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=1)]
 
 NUMBER_CHARS_MAX = 7
-SEATS = 99
-"""What a table of plurality is read for: else it would leave out further choices of a ballot."""
-SETTLED = ReadOptions(as_written=True, unranked="last")
-"""The election has settled who its candidates are, and how it counts."""
-NAMES_SHOWN = 5
 BOXES_KEPT_MAX = 1_000
 OTHERS: Final = {"blank": later("Blank"), "informal": later("Invalid")}
 """Totals that belong to no candidate, by their word in `Choice`."""
@@ -60,10 +53,10 @@ class EnteredBoxes:
 
 def takes_totals(contest: Contest) -> bool:
     """Returns whether the votes of each candidate say what is on the ballots."""
-    return KIND_OF_METHOD[contest.method] in ("a", "v") and _most(contest) == 1
+    return KIND_OF_METHOD[contest.method] in ("a", "v") and most_choices(contest) == 1
 
 
-def _most(contest: Contest) -> int:
+def most_choices(contest: Contest) -> int:
     """Returns how many candidates a ballot can choose without ranks: a motion has one answer."""
     return 1 if contest.method == "motion" else contest.choices_limit
 
@@ -126,77 +119,16 @@ def nameless_file(content: bytes) -> Iterator[Path]:
         yield Path(f"/proc/{os.getpid()}/fd/{file.fileno()}")  # another process reads workbooks
 
 
-def read_table(
-    name: str, content: bytes, definition: Definition, changes: CandidateChanges
-) -> Ballots:
-    """Returns the ballots of a table for one question. Raises ValueError."""
-    contest = definition.contest
-    with nameless_file(content) as path:
-        try:
-            seats = SEATS if contest.method == "plurality" else contest.seats
-            data = load_election(path, method=contest.method, seats=seats, told=SETTLED)
-        except AmbiguousTable as question:
-            text = say("Edit the spreadsheet to make this clear.")
-            raise FileError(name, None, f"{question.doubt.question} {text}") from None
-        except ValueError as error:
-            raise ValueError(str(error).replace(f"{path}", name)) from None
-    if data.definition.by_share:
-        text = say(
-            "The spreadsheet contains fractions of votes, but each paper ballot is exactly one "
-            "vote."
-        )
-        raise FileError(name, None, text)
-    return _with_sealed_ids(name, data, definition, changes)
+def to_field(ballots: Ballots) -> str:
+    """Returns ballots for a hidden field, so that officers enter exactly what they have checked."""
+    return msgspec.json.encode(ballots).decode()
 
 
-def _with_sealed_ids(
-    file: str, data: Dataset, definition: Definition, changes: CandidateChanges
-) -> Ballots:
-    """Returns the ballots with the ids of the sealed candidates. Raises FileError."""
-    ids = _ids(definition.contest, changes)
-    _check_columns(file, data, ids)
-    found = {each.id: ids.get(folded(each.name)) for each in data.definition.contest.candidates}
-    names = {each.id: each.name for each in data.definition.contest.candidates}
-    if unknown := [names[id] for id, known in found.items() if known is None]:
-        shown = [say("“{text}”", text=name[:40]) for name in unknown[:NAMES_SHOWN]]
-        if left := len(unknown) - len(shown):
-            shown.append(say_count(left, "{n} other name", "{n} other names"))
-        text = later(
-            "Not on the ballot paper for “{title}”: {names}. Spell each name as it appears there."
-        )
-        raise FileError(file, None, say(text, names=listing(shown), title=definition.title))
-    ballots: dict[Choice, int] = {}
-    for choice, number in data.choices.items():
-        marks = tuple(tuple(found.get(id) or id for id in cell) for cell in choice.marks)
-        same = choice if choice.kind == "x" else Choice(choice.kind, marks)
-        if choice.kind in ("a", "v") and len(marks[0]) > _most(definition.contest):
-            same = OVERVOTED
-        ballots[same] = ballots.get(same, 0) + number
-    return tuple((number, choice) for choice, number in ballots.items())
-
-
-def _check_columns(file: str, data: Dataset, ids: Mapping[str, str]) -> None:
-    """Raises FileError if a column would be left out that has names of candidates."""
-    if (reading := reading_of(data)) is None:
-        return
-    used = {*reading.columns, reading.count, reading.person}
-    for line, row in zip(reading.sheet.lines, reading.sheet.rows, strict=True):
-        for j, cell in enumerate(row):
-            if line >= reading.start and j not in used and folded(cell) in ids:
-                text = later(
-                    "The column “{column}” contains “{name}”, but would be ignored. Put only names "
-                    "in the columns for choices, and leave the other cells empty."
-                )
-                raise FileError(file, line, say(text, column=reading.label(j), name=cell))
-
-
-def _ids(contest: Contest, changes: CandidateChanges) -> dict[str, str]:
-    """Returns the candidate of each name, also of earlier ones: printed ballots can have them."""
-    given: Iterable[tuple[str, str]] = (
-        *((each.id, each.id) for each in contest.candidates),
-        *((name.short, id) for id, name in candidate_names(contest).items()),
-        *((name.full, id) for id, name in candidate_names(contest).items()),
-        *((each.name, each.id) for each in contest.candidates),
-        *((each.name, each.id) for each in changes.names),
-    )
-    return {folded(name): id for name, id in given}
+def from_field(text: str) -> Ballots:
+    """Returns the ballots of `to_field`, which still need `check_box`. Raises OfficeError."""
+    try:
+        return msgspec.json.decode(text, type=tuple[tuple[_Count, Choice], ...])
+    except msgspec.DecodeError:
+        raise OfficeError(
+            say("Something has changed since you opened this page. Check it and try again.")
+        ) from None

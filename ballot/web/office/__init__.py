@@ -6,7 +6,7 @@ from ballot.web import voting
 TEMPLATES = Templates(
     __name__,
     voting.TEMPLATES,
-    office_style=["office.css"],
+    office_style=["office.css", "desk.css"],
     office_script=["office.js"],
     count_script=["count.js"],
 )

@@ -27,7 +27,8 @@ from ballot.files.tables.roles import Reading
 from ballot.files.tables.shapes import SHAPES
 from ballot.files.tables.table import first_ballots, reading_of
 from ballot.i18n.language import later, say
-from ballot.office.paper_ballots import Ballots, nameless_file, read_table
+from ballot.office.paper_ballots import nameless_file
+from ballot.office.paper_table import PaperTable, read_table
 from ballot.report.result_page import ResultPage, render_part
 from ballot.web.base.in_job import JobError
 from ballot.web.office import TEMPLATES
@@ -59,11 +60,11 @@ class Column(msgspec.Struct, frozen=True):
 
 
 def paper_table(
-    name: str, content: bytes, definition: Definition, changes: CandidateChanges
-) -> Ballots:
+    name: str, content: bytes, definition: Definition, changes: CandidateChanges, code: str
+) -> PaperTable:
     """Returns the ballots on paper for one question, from a table that an officer has sent."""
     try:
-        return read_table(name, content, definition, changes)
+        return read_table(name, content, definition, changes, code)
     except ValueError as error:
         raise JobError(str(error)) from None
 

@@ -52,12 +52,14 @@ async def minutes_file(
         eligible = " ".join(answer(title, text) for title, text in pairs)
     view, members = await visit.look()
     voted = [member for member in members if view.has_any_ballot(member.code)]
+    online = sentences(member for member in voted if view.has_ballot(member.code))
+    on_paper = sentences(member for member in voted if not view.has_ballot(member.code))
     text = minutes(
         vote.paper.title,
         found,
         history,
         eligible=eligible,
-        proxies=sentences(member for member in voted if view.has_ballot(member.code)),
+        proxies=[*online, *(say("{names} (on paper)", names=each) for each in on_paper)],
         about=texts_about(next(iter(vote.sealed.values())))[0],
         voters=[member.name for member in voted] if names else (),
     )

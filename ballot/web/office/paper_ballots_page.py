@@ -10,7 +10,7 @@ from litestar import Response, get
 from litestar.di import NamedDependency
 
 from ballot.client import new_id
-from ballot.election.candidates import present
+from ballot.election.candidates import present, with_names
 from ballot.election.messages import CountSlips
 from ballot.election.paper_ballots import Kind, are_missing, needed
 from ballot.election.validation import SECRET_BALLOTS_MIN
@@ -24,16 +24,20 @@ from ballot.office.paper_ballots import (
     OTHERS,
     Ballots,
     check_box,
+    from_field,
     from_totals,
     number_of,
     takes_totals,
+    to_field,
 )
+from ballot.office.paper_table import PaperTable
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.web.base import jobs
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.forms import ButtonForm, Files, Texts, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.in_job import JobError
+from ballot.web.office.box_words import BoxWords
 from ballot.web.office.chosen_file import paper_table
 from ballot.web.office.context import Visit
 from ballot.web.office.members_page import search_text
@@ -54,12 +58,18 @@ NEEDS: dict[Kind, str] = {
 
 
 class PaperBallotsForm(ButtonForm, frozen=True):
-    """Marks a `member`, or enters the `box`: `texts` has its totals, and `files` its tables."""
+    """Marks a `member`, or enters the `box`: `texts` has its totals, and `files` its tables.
+
+    `in_person` is sent in place of `member` if a member takes the ballot despite having a proxy.
+    A table always leads to a `preview`. After it, `texts` also has the ballots that were read.
+    """
 
     find: str = ""
     member: str | None = None
+    in_person: str | None = None
     box: str = ""
     given: str = ""
+    preview: bool = False
     texts: Texts = msgspec.field(default_factory=dict)
     files: Files = msgspec.field(default_factory=dict)
 
@@ -67,8 +77,10 @@ class PaperBallotsForm(ButtonForm, frozen=True):
 class PaperVoterRow(msgspec.Struct, frozen=True):
     """A member on the page. `value` goes back to the site if this one votes on paper."""
 
+    number: int
     name: str
     email: str
+    proxy: str
     state: str
     value: str
     is_again: bool
@@ -108,10 +120,12 @@ def _rows(view: VoteState, members: Sequence[Member], find: str, again: str) -> 
             is_free = not state or is_half or is_again
             id = again if is_again else new_id().hex()
             value = f"{member.number} {mark(view, member)} {id}" if is_free else ""
-            by = member.email
-            if member.proxy:
-                by = say("{name} votes for this member", name=member.proxy.name)
-            rows.append(PaperVoterRow(member.name, by, state, value, is_again))
+            proxy = member.proxy.name if member.proxy else ""
+            rows.append(
+                PaperVoterRow(
+                    member.number, member.name, member.email, proxy, state, value, is_again
+                )
+            )
     return rows
 
 
@@ -159,7 +173,7 @@ async def _page(
     *,
     find: str = "",
     problem: str = "",
-    handed: str = "",
+    handed: Member | None = None,
     again: str = "",
     typed: Mapping[str, str] | None = None,
 ) -> Response[Any]:
@@ -176,6 +190,8 @@ async def _page(
         is_over=view.awaits_paper_ballots(now_ms()),
         out=out,
         few=0 < out < SECRET_BALLOTS_MIN and vote.secrecy == "named",
+        is_first=not out and vote.secrecy != "named",
+        minimum=say(NEEDS["slips"]),
         advice=advice(vote, view, members),
         questions=_questions(vote, view),
         is_asked=view.waits(CountSlips),
@@ -202,30 +218,34 @@ async def paper_ballots_form(
     problem = again = ""
     if not visit.vote.sealed:
         return visit.go()
+    value = form.in_person or form.member
     try:
-        if form.member is not None:
-            return await _page(visit, handed=await _mark(visit, form.member, form.seen))
+        if value is not None:
+            member = await _mark(visit, value, form.seen, in_person=bool(form.in_person))
+            return await _page(visit, handed=member)
         if form.action == "count":
-            await _count(visit, form)
-            return visit.go()
+            return await _count(visit, form)
     except OfficeError as error:
-        problem, again = str(error), (form.member or "").rpartition(" ")[2]
+        problem = str(error)
+        again = (value or "").rpartition(" ")[2]
     return await _page(visit, find=form.find, problem=problem, again=again, typed=form.texts)
 
 
-async def _mark(visit: Visit, value: str, seen: str) -> str:
-    """Marks the member with this `PaperVoterRow.value`. Returns the name. Raises OfficeError."""
+async def _mark(visit: Visit, value: str, seen: str, *, in_person: bool) -> Member:
+    """Marks and returns the member with this `PaperVoterRow.value`. Raises OfficeError."""
     written, shown, id = (*value.split(), "", "", "")[:3]
     if (number := whole_number(written, DIGITS_MAX)) is None:
         raise OfficeError(say("Choose a member."))
     click = Click(id, seen, marks={number: shown})
     async with visit.actions() as actions:
-        (member,) = await MemberChanges(visit.store, actions, visit.vote).give_paper_ballots(click)
-    return member.name
+        changes = MemberChanges(visit.store, actions, visit.vote)
+        (member,) = await changes.give_paper_ballots(click)
+    # Only now is it certain that the proxy has not voted online.
+    return changes.end_proxy(number) if in_person else member
 
 
-async def _count(visit: Visit, form: PaperBallotsForm) -> None:
-    """Enters the ballots of all questions. Raises OfficeError."""
+async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
+    """Enters the ballots of all questions, or shows how uploads were read. Raises OfficeError."""
     office, officer, vote = visit.office, visit.officer, visit.vote
     view, members = await visit.look()
     if half := [m.name for m in members if m.code and len(view.on_paper(m.code)) > 1]:
@@ -245,6 +265,8 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> None:
             say("Something has changed since you opened this page. Check it and try again.")
         )
     ballots: dict[str, Ballots] = {}
+    tables: dict[str, PaperTable] = {}
+    fields = {name: text for name, text in form.texts.items() if name not in ("action", "preview")}
     for question in questions:
         key = keys[question.number - 1]
         sealed, file = vote.sealed[key], form.files.get(f"table{question.number}")
@@ -253,11 +275,15 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> None:
         ballots[key] = from_totals(sealed, totals)
         if file is not None:
             candidates = view.questions[key].candidates
-            table = file.filename, await file.read(), sealed, candidates
+            table = file.filename, await file.read(), sealed, candidates, vote.paper.language
             try:
-                ballots[key] += await jobs.run(paper_table, *table)
+                tables[key] = await jobs.run(paper_table, *table)
             except JobError as error:
                 raise OfficeError(str(error)) from None
+            ballots[key] += tables[key].ballots
+            fields[f"read{question.number}"] = to_field(tables[key].ballots)
+        elif checked := fields.get(f"read{question.number}"):
+            ballots[key] += from_field(checked)
         elif question.needs_table and sum(number for number, _ in ballots[key]) < box:
             text = later("Choose a spreadsheet with the ballots for “{title}”.")
             raise OfficeError(say(text, title=sealed.title))
@@ -278,6 +304,12 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> None:
                     )
                     more = f"{more} {say(way_out)}"
                 raise OfficeError(f"{say(NEEDS[kind])} {more}")
+    if tables or form.preview:
+        previews = []
+        for key, found in ballots.items():
+            words = BoxWords(with_names(vote.sealed[key], view.questions[key].candidates))
+            previews.append(words.preview(found, tables.get(key, PaperTable(()))))
+        return visit.page("office_box_preview.html", view=view, previews=previews, fields=fields)
     if not view.waits(CountSlips):  # a writer can record the box, and never answer
         office.boxes.enter(vote.key, officer.name, ballots)
     async with visit.actions() as actions:
@@ -291,6 +323,7 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> None:
             reason=form.reason,
         )
     office.boxes.enter(vote.key, officer.name, ballots)
+    return visit.go()
 
 
 ROUTES = (paper_ballots_page, paper_ballots_form)

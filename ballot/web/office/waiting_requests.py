@@ -7,7 +7,6 @@ and cuts nothing off. Its form sends back a hash of the request and its words: s
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 
@@ -16,20 +15,16 @@ import msgspec
 from ballot.election import messages as m
 from ballot.election.candidates import with_names
 from ballot.election.paper_ballots import box_number
-from ballot.election.scores import choice_to_scores
-from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.waiting import ends_with
 from ballot.i18n.language import ENGLISH, current, later, say, say_count, speaking
-from ballot.i18n.numbers import number
 from ballot.office.actions import Request, VoteState
 from ballot.office.database import Member, StoredVote
 from ballot.office.members.duplicates import added_twice
-from ballot.office.paper_ballots import OTHERS, Ballots
-from ballot.report.action_words import REVEALS_BALLOT, candidates_in_words, whole_names
-from ballot.report.names import question_titles, visible, with_usual_answers
+from ballot.report.action_words import REVEALS_BALLOT, candidates_in_words
+from ballot.report.names import question_titles, visible
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
-from ballot.web.voting.ballot_form import TOO_MANY, marked, marks_of
+from ballot.web.office.box_words import BoxWords
 
 
 class Details(msgspec.Struct):
@@ -274,20 +269,10 @@ class _Words:
         found = Details()
         for key, action in request.actions.items():
             assert isinstance(action, m.CountSlips)
-            contest = with_usual_answers(self.sealed[key]).contest
-            names = {**whole_names(contest), m.UNKNOWN_CANDIDATE: say(TOO_MANY)}
+            words = BoxWords(self.sealed[key])
             found.summary.append(box_line(key, box_number(action.ballots), self.sealed))
-            found.summary += _of_question(key, [_totals(contest, action.ballots)], self.sealed)
-            ballots = [
-                say_count(
-                    count,
-                    "{n} ballot: {choice}",
-                    "{n} ballots: {choice}",
-                    choice=_ballot(contest, choice, names),
-                )
-                for count, choice in sorted(action.ballots, key=lambda each: -each[0])
-            ]
-            found.members += _of_question(key, ballots, self.sealed)
+            found.summary += _of_question(key, words.summary(action.ballots), self.sealed)
+            found.members += _of_question(key, words.grouped(action.ballots), self.sealed)
         return found
 
 
@@ -327,29 +312,3 @@ def _of_question(key: str, lines: list[str], sealed: Mapping[str, m.Definition])
         return lines
     title = question_titles(sealed)[key]
     return [answer(title, line) for line in lines]
-
-
-def _ballot(contest: m.Contest, choice: m.Choice, names: Mapping[str, str]) -> str:
-    """Returns all marks of a ballot in one line."""
-    if choice.kind == "x":
-        return say(OTHERS.get(choice.marks[0][0], TOO_MANY))
-    marks = [marked(choice, mark, names[id]) for mark, id in marks_of(contest, choice)]
-    return current().comma.join(marks) or say("no vote")
-
-
-def _totals(contest: m.Contest, ballots: Ballots) -> str:
-    """Returns what officers can count by hand: votes, points, or the marks at the first rank."""
-    names, totals, others = whole_names(contest), Counter[str](), Counter[str]()
-    for count, choice in ballots:
-        if choice.kind == "x":
-            others[_ballot(contest, choice, names)] += count
-        elif choice.kind == "s":
-            totals.update({id: count * n for id, n in choice_to_scores(choice, contest).items()})
-        else:
-            totals.update({id: count for ids in choice.marks[:1] for id in ids})
-    pairs = [*((name, totals[id]) for id, name in names.items()), *others.items()]
-    said = current().comma.join(f"{name} {number(total)}" for name, total in pairs)
-    is_ranked = KIND_OF_METHOD[contest.method] == "r"
-    return say(
-        later("First choices: {totals}") if is_ranked else later("Totals: {totals}"), totals=said
-    )

@@ -6,15 +6,16 @@ import pytest
 
 from ballot.election.messages import CandidateChanges, Choice, NewName
 from ballot.office.database import OfficeError
-from ballot.office.paper_ballots import check_box, from_totals, read_table
+from ballot.office.paper_ballots import check_box, from_totals
+from ballot.office.paper_table import read_table
 from tests.ballot.samples import chosen, definition, ranked, spoilt
 from tests.errors import raises
 
 NONE = CandidateChanges()
 
 
-def read(text, what, changes=NONE, name="box.csv"):
-    return dict((choice, number) for number, choice in read_table(name, text, what, changes))
+def read(text, what, changes=NONE, name="box.csv", language=""):
+    return {choice: n for n, choice in read_table(name, text, what, changes, language).ballots}
 
 
 def test_totals_say_what_is_on_ballots_with_one_choice():
@@ -87,8 +88,10 @@ def test_further_choices_of_a_ballot_without_ranks_count():
 
 
 def test_a_column_with_names_is_never_left_out_silently():
-    with raises(ValueError, "“a”", "ignored"):
-        read(b"1st choice,2nd choice\na,b\novervote,\n", definition("irv"))
+    with raises(ValueError, "“b”", "ignored"):
+        read(b"1st choice,2nd choice,Note\na,c,\nc,a,b\n", definition("irv"))
+    found = read(b"1st choice,2nd choice\na,b\novervote,\n", definition("irv"))
+    assert found[ranked("a b")] == 1
 
 
 def test_blank_ballots_need_no_table():
@@ -99,3 +102,60 @@ def test_a_ballot_that_one_question_refuses_is_found_before_another_one_closes()
     what = definition("irv", max_ranks=2)
     with pytest.raises(OfficeError, match="“A question”: 3 ranks, at most 2 allowed"):
         check_box({"1": what}, 1, {"1": ((1, ranked("a b c")),)})
+
+
+def named(**names):
+    return CandidateChanges(names=tuple(NewName(*each) for each in names.items()))
+
+
+@pytest.mark.parametrize(
+    ("table", "ballots"),
+    [
+        ("a,b,c\n" + "1,2,3\n" * 4 + "2,3,1\n2,,\n", {"a b c": 4, "c a b": 1, "- a": 1}),
+        ("Box 1\n\nNo.;c;b;a\n1;2;;\n2;2;3;1\n", {"- c": 1, "a c b": 1}),
+        ("a,b,c\n2\n3\n3,1\n2,3\n", {"b": 1, "c": 1, "c a": 1, "b c": 1}),
+        ("a,b\nc,a\nb,c\n", {"a b": 1, "c a": 1, "b c": 1}),
+        ("1st,2nd\n" + "a,b\nb,a\n" * 2 + "c,d\n", {"a b": 2, "b a": 2, "c d": 1}),
+    ],
+)
+def test_the_sealed_question_says_what_a_table_means(table, ballots):
+    found = read(table.encode(), definition("irv", "a b c d"))
+    assert found == {ranked(text): n for text, n in ballots.items()}
+
+
+@pytest.mark.parametrize(
+    "table", [b"Answer\nFor\nagainst\nFor\n", b"Against\nFor\nFor\n", b"For,Against\nx,\n,x\nx,\n"]
+)
+def test_a_motion_takes_its_own_answers(table):
+    found = read(table, definition("motion"), named(yes="For", no="Against"))
+    assert found == {Choice("v", (("yes",),)): 2, Choice("v", (("no",),)): 1}
+
+
+def test_a_candidate_can_be_called_like_no_choice():
+    found = read(b"choice\nSkip\nSkip\nb\nb\nb\n", definition("plurality"), named(a="Skip"))
+    assert found == {chosen("v", "a"): 2, chosen("v", "b"): 3}
+
+
+def test_scores_are_on_the_sealed_scale():
+    assert read(b"a,b,c\n" + b"3,2,1\n" * 3, definition("star")) == {
+        Choice("s", ((), (), ("a",), ("b",), ("c",))): 3
+    }
+    with raises(ValueError, "is 9", "0 to 5"):
+        read(b"a,b,c\n9,8,7\n9,7,7\n", definition("star"))
+
+
+def test_a_misspelled_heading_is_not_set_aside():
+    with raises(ValueError, "“Zoe”"):
+        read(b"a,b,Zoe\n1,2,1\n2,1,1\n1,2,2\n2,1,2\n", definition("irv"))
+
+
+def test_a_doubt_is_raised_even_if_the_winner_on_paper_is_the_same():
+    with raises(ValueError, "(OK)", "make this clear"):
+        read(b"a,b,c\nOK,(OK),\nOK,,OK\nOK,OK,\nOK,,\n", definition("approval"))
+
+
+@pytest.mark.parametrize("table", [b"a,b,c\n1,2,3\n1,what,2\n3,2,1\n", b"hello\n"])
+def test_errors_recommend_no_option_of_a_command(table):
+    with pytest.raises(ValueError, match=r"^box\.csv") as error:
+        read(table, definition("irv"))
+    assert "--" not in str(error.value)

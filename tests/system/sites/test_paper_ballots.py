@@ -86,7 +86,9 @@ def test_a_meeting_with_paper_browsers_and_a_lot(board: Board, tmp_path: Path) -
     assert "2 ballots were in the box, but “Chair” has 1" in wrong.text
     unknown = hall.enter(board.mia, "2", b"1st\nLake\nSea\n", ann="1", ben="1")
     assert "Not on the ballot paper for “Trip”: “Sea”" in unknown.text
-    asked = hall.enter(board.mia, "2", ann="1", ben="1")
+    preview = hall.enter(board.mia, "2", ann="1", ben="1")
+    assert "Row 2: 1. Lake, 2. Town" in preview.text
+    asked = board.mia.send(hall.slips, {**hidden(preview.page), "action": "count"})
     assert asked.location == hall.path, asked.text
     page = board.max.send(hall.path)
     assert "enter 2 paper ballots, which closes voting" in page.text
@@ -158,3 +160,19 @@ def test_a_secret_vote_with_paper(cluster: AnyCluster, tmp_path: Path) -> None:
     assert first.ballots == 10 and motion.tally == {"yes": 5, "no": 5, "abstain": 0}
     assert first.rounds[0].tally == {"a": 5, "b": 5, "c": 0}
     verify_all(cluster, vote.keys[0], tmp_path)
+
+
+@IN_MEMORY
+@pytest.mark.long
+def test_a_secret_vote_warns_before_its_first_paper_ballot_and_offers_a_link(board: Board) -> None:
+    path = board.vote("Secret", LIST, secret="1")
+    board.both(path, action="open")
+    warning = "Only continue if at least 5"
+    page = board.mia.send(f"{path}/slips").page
+    assert page.index(warning) < page.index('name="member"')
+    only = re.findall(r'name="only" value="(\d+)"', page)[1]
+    letter = board.mia.send(f"{path}/links", {**hidden(page), "only": only}).text
+    assert [name for name in NAMES if name in letter] == ["Kim Lee"]
+    member = re.findall(r'name="member" value="([^"]+)"', page)[0]
+    text = board.mia.send(f"{path}/slips", {**hidden(page), "member": member}).text
+    assert "Give a ballot to Jo Park now" in text and warning not in text

@@ -1,0 +1,348 @@
+"""Reads a spreadsheet of paper ballots against the sealed candidates and method.
+
+`ballot count` drops a doubt about a table if the same candidates win either way. That is no test
+here, because the online ballots are still to be added. So this module takes only the layout from
+the general reader, and compares readings by their ballots.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from ballot.election.candidates import present
+from ballot.election.messages import UNKNOWN_CANDIDATE, CandidateChanges, Choice, Definition
+from ballot.election.scores import choice_to_scores, scores_to_choice
+from ballot.election.validation import KIND_OF_METHOD
+from ballot.files.dataset import OVERVOTED, Dataset
+from ballot.files.load import is_table, load_election
+from ballot.files.reading import FileError
+from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
+from ballot.files.sheets.sheet import Sheet, read_sheets
+from ballot.files.tables.ballots import EXPECTED, TableBallots
+from ballot.files.tables.headings import NOBODY, meaning_of, numbered, questions_and_names
+from ballot.files.tables.marked_columns import VOTES
+from ballot.files.tables.questions import AmbiguousTable, ReadOptions
+from ballot.files.tables.questions import told as with_answer
+from ballot.files.tables.roles import FEW, HEAD_ROWS_MAX, Reading, SourceTable
+from ballot.files.tables.table import READINGS_MAX, likeliest_reading
+from ballot.i18n.language import current, language, later, say, say_count, speaking
+from ballot.i18n.numbers import listing
+from ballot.office.paper_ballots import Ballots, most_choices, nameless_file
+from ballot.report.names import candidate_names, with_usual_answers
+
+SEATS = 99
+"""What a table of plurality is read for: else it would leave out further choices of a ballot."""
+SETTLED = ReadOptions(as_written=True, unranked="last")
+"""The election has settled who its candidates are, and how it counts."""
+GAPPED_ROWS_MIN = 4
+"""So many different rows must be faulty as rankings before numbers can stand for candidates."""
+NAMES_SHOWN = 5
+
+_OPTION_HINT = re.compile(r"[;.] (?:(?![;.] ).)*--(?:read|method)\b[^;\n]*")
+"""A clause of an error that recommends an option of `ballot count`."""
+
+
+class PaperTable(msgspec.Struct, frozen=True):
+    """The ballots of a spreadsheet, and what officers need to check how it was read.
+
+    - rows: ballots with their row numbers, if each row is one. Of a huge table, it is a sample
+    - ignored: the headings of the columns that are no part of the ballots
+    """
+
+    ballots: Ballots
+    rows: tuple[tuple[int, Choice], ...] = ()
+    ignored: tuple[str, ...] = ()
+
+
+def read_table(
+    name: str, content: bytes, definition: Definition, changes: CandidateChanges, code: str = ""
+) -> PaperTable:
+    """Reads the table for one question. `code` is the vote's language. Raises ValueError."""
+    with nameless_file(content) as path:
+        try:
+            return _SealedReader(path, definition, changes, code).read()
+        except AmbiguousTable as question:
+            text = say("Edit the spreadsheet to make this clear.")
+            raise FileError(name, None, f"{question.doubt.question} {text}") from None
+        except ValueError as error:
+            raise ValueError(_OPTION_HINT.sub("", str(error)).replace(f"{path}", name)) from None
+
+
+class _SealedReader:
+    """Reads one file for one question. Its methods raise FileError."""
+
+    def __init__(
+        self, file: Path, definition: Definition, changes: CandidateChanges, code: str
+    ) -> None:
+        self._file = file
+        self._title = definition.title
+        self._contest = definition.contest
+        self._kind = KIND_OF_METHOD[self._contest.method]
+        self._seats = SEATS if self._kind == "v" else self._contest.seats
+        # For the general reader, a motion has no answers but Yes, No and Abstain.
+        self._method = "plurality" if self._kind == "v" else self._contest.method
+        self._ids = _ids(definition, changes, code)
+        self._standing = {each.id for each in present(definition, changes).contest.candidates}
+
+    def read(self) -> PaperTable:
+        """Returns the first reading that fits the question."""
+        if not is_table(self._file):
+            seats = SEATS if self._contest.method == "plurality" else self._contest.seats
+            data = load_election(self._file, method=self._method, seats=seats, told=SETTLED)
+            return PaperTable(self._ballots(data))
+        errors: list[FileError] = []
+        for sheets, told in self._layouts():
+            try:
+                reading = self._reading(sheets, told)
+                table = self._table(reading, told)
+            except FileError as error:
+                # A layout that was found by the candidates' names has the more exact error.
+                errors.insert(len(errors) if told is SETTLED else 0, error)
+                continue
+            self._check_doubts(sheets, told, reading, table)
+            return table
+        raise errors[0]
+
+    # --- where the ballots are -----------------------------------------------------------------
+
+    def _layouts(self) -> Iterator[tuple[list[Sheet], ReadOptions]]:
+        """Yields the layouts to try, the most certain one first."""
+        sheets = [each for each in read_sheets(self._file, EXPECTED[self._kind], []) if each.end]
+        names = {
+            sheet: sum(bool(id) for row in sheet.rows[:HEAD_ROWS_MAX] for id in self._named(row))
+            for sheet in sheets
+        }
+        # A text is one nameless sheet for each separator that it may have.
+        if len({sheet.name for sheet in sheets if names[sheet]}) != 1:
+            yield sheets, SETTLED
+            return
+        source = SourceTable(max(sheets, key=names.__getitem__), self._method, SETTLED)
+        if grid := self._names_as_headings(source):
+            yield [source.sheet], grid
+        yield sheets, SETTLED
+        if not grid and (listed := self._names_in_cells(source)):
+            yield [source.sheet], listed
+
+    def _named(self, headings: Sequence[str]) -> list[str | None]:
+        """Returns the candidate of each heading, such as "Ann" or "Chair [Ann]"."""
+        pairs = zip(headings, questions_and_names(headings), strict=True)
+        return [self._ids.get(key(text)) or self._ids.get(key(name)) for text, (_, name) in pairs]
+
+    def _names_as_headings(self, source: SourceTable) -> ReadOptions | None:
+        """Returns the layout of a table with numbers or marks below the candidates' names."""
+        for i, row in enumerate(source.rows[:HEAD_ROWS_MAX]):
+            columns = [j for j, id in enumerate(self._named(row)) if id]
+            if len(columns) < 2:
+                continue
+            below = {cell for j in columns for cell in source.columns[j][i + 1 :]}
+            if not any(kind_of(cell) in VOTES and key(cell) not in self._ids for cell in below):
+                return None
+            others = [text for j, text in enumerate(row) if j not in columns]
+            about_voters = [text for text in others if meaning_of(text) == "voter" and text != "#"]
+            is_complete = self._standing <= {*self._named(row)} and {*others} <= {*about_voters}
+            return replace(
+                SETTLED,
+                shape="grid",
+                separator=source.sheet.separator,
+                heading=source.lines[i],
+                numbers="scores" if self._kind == "s" else None,
+                candidate=tuple(row[j] for j in columns),
+                # Any other column can be a misspelled candidate, so it must not be set aside.
+                columns=tuple(j + 1 for j in columns) if is_complete else (),
+            )
+        return None
+
+    def _names_in_cells(self, source: SourceTable) -> ReadOptions | None:
+        """Returns the layout of a table with one name per cell, if it has only one question."""
+        has_names = (any(key(cell) in self._ids for cell in row) for row in source.rows)
+        first = next((i for i, has in enumerate(has_names) if has), None)
+        if first is None or self._kind == "s":
+            return None
+
+        def likeness(i: int) -> tuple[int, bool, bool]:
+            """Headings fill more cells than a title, are no comment, or follow an empty line."""
+            row = source.rows[i]
+            follows_gap = source.lines[i] > source.lines[i - 1] + 1
+            return sum(map(bool, row)), not row[0].startswith("# "), follows_gap
+
+        head = max(range(first), key=likeness, default=-1)
+        headings = source.rows[head] if first else [""] * len(source.all)
+        columns = [
+            j
+            for j, heading in enumerate(headings)
+            if rank_in_header(heading)
+            or any(key(cell) in self._ids for cell in source.columns[j][first:])
+            or ({*source.kinds[j][head + 1 :]} - {"blank", "number"} and not meaning_of(heading))
+        ]
+        if first and len(columns) > 1:
+            questions = {numbered(headings[j])[1] for j in columns}
+            if len(questions) > 1 or not all(rank_in_header(headings[j]) for j in columns):
+                return None
+            columns.sort(key=lambda j: numbered(headings[j])[0])
+        return replace(
+            SETTLED,
+            shape="ranking",
+            separator=source.sheet.separator,
+            heading=source.lines[head] if first else 0,
+            columns=tuple(j + 1 for j in columns),
+        )
+
+    def _reading(self, sheets: list[Sheet], told: ReadOptions) -> Reading:
+        """Returns the general reader's reading, corrected by what the question says."""
+        method = self._method if told.shape else self._contest.method
+        reading = likeliest_reading(self._file, sheets, method, told)
+        for doubt in reading.doubts:
+            if doubt.must_be_asked:
+                raise AmbiguousTable(self._file, doubt)
+        if reading.numbers == "candidate-numbers" and not _cannot_be_ranks(reading):
+            reading = replace(reading, numbers="ranks")
+        if reading.names:
+            return reading
+        if reading.shape in ("ranking", "cell"):
+            reading = self._with_all_ballots(reading)
+        # A sealed name is a vote, even if it is a word for no choice, such as "Abstain". To a
+        # motion, any other such word is a wrong answer rather than a blank ballot.
+        words = {*self._ids, *(NOBODY if self._contest.method == "motion" else ())}
+        cells = {key(row[j]): row[j] for _, row in reading.rows() for j in reading.columns}
+        names = {key(each.name): each.name for each in self._contest.candidates}
+        names |= {word: cell for word, cell in cells.items() if word in words}
+        return replace(reading, names=(*names.values(),))
+
+    def _with_all_ballots(self, reading: Reading) -> Reading:
+        """Adds the rows with only candidates that were taken for headings or for a signature."""
+        lines = set()
+        for line, row in zip(reading.sheet.lines, reading.sheet.rows, strict=True):
+            cells = {key(row[j]) for j in reading.columns if j < len(row)} - {""}
+            if cells and cells <= self._ids.keys():
+                lines.add(line)
+        if reading.heading in lines and all(
+            j in reading.columns for j, text in enumerate(reading.headings) if text
+        ):
+            reading = replace(reading, start=reading.heading, heading=0)
+        return replace(reading, out=reading.out - lines)
+
+    def _check_doubts(
+        self, sheets: list[Sheet], told: ReadOptions, reading: Reading, table: PaperTable
+    ) -> None:
+        """Raises AmbiguousTable if another reading fits the question, and has other ballots.
+
+        A reading with more or fewer ballots is no rival: only one of them can match the box.
+        """
+        total = sum(n for n, _ in table.ballots)
+        answers = [(doubt, one) for doubt in reading.doubts for one in doubt.answers[1:]]
+        for doubt, answer in answers[:READINGS_MAX]:
+            if answer.method:
+                continue
+            other = with_answer(answer.read, told)
+            ballots = table.ballots
+            with suppress(FileError):
+                ballots = self._table(self._reading(sheets, other), other).ballots
+            if sum(n for n, _ in ballots) == total and {*ballots} != {*table.ballots}:
+                raise AmbiguousTable(self._file, doubt)
+
+    # --- what is on them -----------------------------------------------------------------------
+
+    def _table(self, reading: Reading, told: ReadOptions) -> PaperTable:
+        source = TableBallots(self._file, reading, self._method, self._seats, told)
+        data = source.dataset(())
+        ignored = self._ignored_columns(reading)
+        ballots = self._ballots(data)
+        if reading.count is not None or reading.sheet.is_turned:
+            return PaperTable(ballots, (), ignored)
+        ids = self._sealed_ids(data)
+        rows = source.first(len(reading.sheet.rows), [*ids])
+        return PaperTable(ballots, tuple((n, self._choice(c, data, ids)) for n, c in rows), ignored)
+
+    def _ignored_columns(self, reading: Reading) -> tuple[str, ...]:
+        """Returns the columns that a reading leaves out. None of them may contain votes."""
+        used = {*reading.columns, reading.count}
+        lacks_candidate = self._standing - {*self._named(reading.names)}
+        found: dict[int, str] = {}
+        for line, row in reading.rows():
+            for j, cell in enumerate(row):
+                if j in used or not cell:
+                    continue
+                heading = reading.headings[j] if j < len(reading.headings) else ""
+                found[j] = reading.label(j)
+                if j != reading.person and key(cell) in self._ids:
+                    text = later(
+                        "The column “{column}” contains “{name}”, but would be ignored. Put only "
+                        "names in the columns for choices, and leave the other cells empty."
+                    )
+                    raise FileError(self._file, line, say(text, column=found[j], name=cell))
+                is_name = heading and not meaning_of(heading)
+                if lacks_candidate and is_name and kind_of(cell) in VOTES:
+                    raise self._unknown([heading])
+        return tuple(found[j] for j in sorted(found))
+
+    def _ballots(self, data: Dataset) -> Ballots:
+        if data.definition.by_share:
+            text = say(
+                "The spreadsheet contains fractions of votes, but each paper ballot is exactly one "
+                "vote."
+            )
+            raise FileError(self._file, None, text)
+        ids = self._sealed_ids(data)
+        ballots = Counter[Choice]()
+        for choice, n in data.choices.items():
+            ballots[self._choice(choice, data, ids)] += n
+        return tuple((n, choice) for choice, n in ballots.items())
+
+    def _sealed_ids(self, data: Dataset) -> dict[str, str]:
+        """Returns the sealed id of each candidate, by its id in the file."""
+        candidates = data.definition.contest.candidates
+        if unknown := [each.name for each in candidates if key(each.name) not in self._ids]:
+            raise self._unknown(unknown)
+        return {each.id: self._ids[key(each.name)] for each in candidates}
+
+    def _choice(self, choice: Choice, data: Dataset, ids: dict[str, str]) -> Choice:
+        """Returns a ballot of the file with the sealed ids, scores and limit of choices."""
+        if choice.kind == "x":
+            return choice
+        if choice.kind == "s":  # scores are stored by their distance from the best possible one
+            scores = choice_to_scores(choice, data.definition.contest)
+            try:
+                return scores_to_choice({ids[id]: n for id, n in scores.items()}, self._contest)
+            except ValueError as error:
+                raise FileError(self._file, None, str(error)) from None
+        if choice.kind != "r" and len(choice.marks[0]) > most_choices(self._contest):
+            return OVERVOTED
+        marks = (tuple(ids.get(id, UNKNOWN_CANDIDATE) for id in cell) for cell in choice.marks)
+        return Choice(choice.kind, tuple(marks))
+
+    def _unknown(self, names: Sequence[str]) -> FileError:
+        shown = [say("“{text}”", text=name[:40]) for name in names[:NAMES_SHOWN]]
+        if left := len(names) - len(shown):
+            shown.append(say_count(left, "{n} other name", "{n} other names"))
+        text = later(
+            "Not on the ballot paper for “{title}”: {names}. Spell each name as it appears there."
+        )
+        return FileError(self._file, None, say(text, names=listing(shown), title=self._title))
+
+
+def _cannot_be_ranks(reading: Reading) -> bool:
+    """Returns whether too many rows would skip a rank for these to be mistakes of voters."""
+    rows = [tuple(n for j in reading.columns if (n := number(row[j]))) for _, row in reading.rows()]
+    gapped = [row for row in rows if max(row, default=0) > len(row)]
+    return len({*gapped}) >= GAPPED_ROWS_MIN and len(gapped) > FEW * len(rows)
+
+
+def _ids(definition: Definition, changes: CandidateChanges, code: str) -> dict[str, str]:
+    """Returns the candidate of each name that a printed ballot can have, such as an earlier one."""
+    contest = definition.contest
+    given = [(each.id, each.id) for each in contest.candidates]
+    for spoken in (current(), language(code)):
+        with speaking(spoken):
+            given += ((it.name, it.id) for it in with_usual_answers(definition).contest.candidates)
+    given += ((name.short, id) for id, name in candidate_names(contest).items())
+    given += ((name.full, id) for id, name in candidate_names(contest).items())
+    given += ((each.name, each.id) for each in contest.candidates)
+    given += ((each.name, each.id) for each in changes.names)
+    return {key(name): id for name, id in given}
