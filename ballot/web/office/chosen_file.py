@@ -118,7 +118,9 @@ def _load(
     for _ in range(QUESTIONS_MAX):
         how = told(read)
         try:
-            data = load_election(path, method=method or None, seats=seats, told=how)
+            data = load_election(
+                path, method=method or None, seats=seats, told=how, confirm_defaults=True
+            )
         except AmbiguousTable as question:
             first = first or question.doubt
             likeliest = question.doubt.answers[0]
