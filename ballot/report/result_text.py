@@ -7,12 +7,13 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result, Round, Votes
 from ballot.election.counting.schulze import UNRANKED
 from ballot.election.messages import Definition
 from ballot.i18n.numbers import exact, listing, percent
 from ballot.report.names import candidate_names, printable
-from ballot.report.reason import headline_with_reason, reasons
+from ballot.report.reason import correction, headline_with_reason, reasons
 from ballot.report.sentences import (
     ballots_sentence,
     outcome,
@@ -43,6 +44,8 @@ def result_text(
         return textwrap.wrap(printable(text), width, subsequent_indent="  ", break_on_hyphens=False)
 
     yield from wrapped(_winner(definition, result, eligible))
+    yield from wrapped(correction(definition, result, "counted", eligible))
+    result = corrected(definition, result, eligible) or result
     yield from wrapped(f"{definition.title}: {ballots_sentence(result, eligible)}")
     yield ""
     if result.pairwise is not None:
