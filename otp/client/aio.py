@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from otp.client.aio_tasks import AsyncTasks
 from otp.client.async_client import AsyncClient
 from otp.client.client import forked
+from otp.client.control_connection import CONTROL_SECONDS_MAX, cancelled
 from otp.client.expect import EXPECT_SECONDS, Expected, ExpectedNone, Wanted
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
@@ -213,9 +215,17 @@ class AsyncNode(AsyncNames):
         await self.stop()
 
     async def control(self, request: Callable[[], T]) -> T:
-        """Runs a blocking request to the node in a thread, one request at a time."""
+        """Runs a blocking request to the node in a thread, one request at a time.
+
+        One that waits long for a child lets the next one begin, which may kill that child.
+        """
         self.client.check_loop()
-        async with self._control_lock:
+        lock = self._control_lock
+        await lock.acquire()
+        with ExitStack() as turn:
+            turn.callback(lock.release)
+            timer = asyncio.get_running_loop().call_later(CONTROL_SECONDS_MAX, turn.close)
+            turn.callback(timer.cancel)
             return await _in_thread(request)
 
 
@@ -276,11 +286,13 @@ async def _expecting(
 async def _in_thread(work: Callable[[], T]) -> T:
     """Runs a blocking function in a thread. A cancellation waits until the thread is done."""
     is_wanted = True
+    cancellation = threading.Event()
 
     def run() -> T:
         # If no thread can start, asyncio raises, but leaves the work queued for a later thread.
         if not is_wanted:
             raise RuntimeError("the request has already failed")
+        cancelled.set(cancellation)  # `to_thread` gives each call its own context
         try:
             return work()
         except StopIteration as error:  # Python 3.11 cannot put it into a future, which never ends
@@ -290,6 +302,7 @@ async def _in_thread(work: Callable[[], T]) -> T:
     try:
         return await asyncio.shield(task)
     except asyncio.CancelledError:
+        cancellation.set()
         await asyncio.wait([task])
         if not task.cancelled():
             task.exception()  # avoids a warning about an unread error

@@ -5,6 +5,8 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
+from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any
 
 import msgspec
@@ -16,13 +18,25 @@ from otp.core.codec import decode_envelope, in_one_piece
 from otp.core.errors import Disconnected, OtpError
 from otp.core.frames import CALL, ERROR, INFO, REPLY, Envelope
 from otp.core.reports import AnyReport
+from otp.core.requests import KillProcess, StopChild, StopNode, SupervisorRequest
 
 CONTROL_SECONDS_MAX = 30.0
-"""Default timeout of a control request."""
+"""How long a node may be silent, unless a request has its own timeout."""
+TURN_SECONDS = 1.0
+"""A request that waits for a child lets other threads use the connection after this time."""
+PING_SECONDS = 0.05
+"""Interval in which it then looks for its reply, and checks that the node still answers."""
 REPORTS_MAX = 10_000
 """Reports kept while a request waits for its reply. After that, the oldest are dropped."""
 
 decode_report = msgspec.msgpack.Decoder(AnyReport).decode
+
+cancelled: ContextVar[threading.Event | None] = ContextVar("cancelled", default=None)
+"""Once this event is set, the request of the current thread stops waiting for a child."""
+
+# Even a question to a supervisor can be queued behind the start or stop of a child.
+_WAITS_FOR_CHILD = SupervisorRequest | StopChild | StopNode
+_PING = KillProcess("zygote", 0)  # sends no signal, and costs the same in a tree of any size
 
 
 class ControlConnection:
@@ -36,6 +50,8 @@ class ControlConnection:
         self._is_usable = True
         self._reports: deque[bytes] = deque(maxlen=REPORTS_MAX)
         self._lock = threading.Lock()
+        self._is_closed = False
+        self._replies: dict[int, Envelope | None] = {}  # by ref, for each request that waits
 
     @classmethod
     def of(cls, run_dir: str) -> ControlConnection:
@@ -47,17 +63,34 @@ class ControlConnection:
         return self.of(self._run_dir)
 
     def ask(self, request: Any, *, to: str = "node", timeout: float | None = None) -> Any:
-        """Sends a request and waits for the reply. Raises the node's error, or Disconnected."""
+        """Sends a request and waits for the reply. Raises the node's error, or Disconnected.
+
+        Without a `timeout`, a request that may have to wait for a child does so while the node
+        answers. Only the node knows the limits of all children involved, and it enforces them.
+        """
         what = type(request).__name__
-        with self._lock:
-            ref = next(self._channel.refs)
-            frame = in_one_piece(envelope(CALL, to, "", ref, request))
-            self._is_usable = False
-            try:
-                answer = self._exchange(frame, ref, timeout or CONTROL_SECONDS_MAX)
-            except EOFError as error:
+        is_patient = not timeout and isinstance(request, _WAITS_FOR_CHILD)
+        seconds = TURN_SECONDS if is_patient else timeout or CONTROL_SECONDS_MAX
+        ref = next(self._channel.refs)
+        frame = in_one_piece(envelope(CALL, to, "", ref, request))
+        try:
+            self._replies[ref] = None
+            with self._lock:
+                deadline = time.monotonic() + seconds
+                self._is_usable = False
+                self._channel.send(frame)
+                self._receive(ref, deadline)
+                self._is_usable = True
+            while is_patient and self._replies[ref] is None:
+                if (cancelled.get() or threading.Event()).wait(PING_SECONDS):
+                    raise OtpError(f"{what}: the caller has stopped waiting")
+                if not self._ping():
+                    break
+        except EOFError as error:
+            if self._replies[ref] is None:  # a node that stops replies first
                 raise Disconnected(what=what, to=to) from error
-            self._is_usable = True
+        finally:
+            answer = self._replies.pop(ref, None)
         if answer is None:
             raise OtpError(f"{what}: no reply from the node in time; is it suspended (SIGSTOP)?")
         return codec.load_answer(request, to, answer)
@@ -70,16 +103,31 @@ class ControlConnection:
             self.close()
             raise
 
-    def _exchange(self, frame: bytes, ref: int, seconds: float) -> Envelope | None:
-        deadline = time.monotonic() + seconds
-        self._channel.send(frame)
+    def _ping(self) -> bool:
+        """Returns whether the node answers in time. Raises EOFError."""
+        with self._lock:
+            if self._is_closed or not self._is_usable:
+                raise EOFError
+            ref = next(self._channel.refs)
+            self._is_usable = False
+            with suppress(EOFError):  # the last replies can still be read
+                self._channel.send(in_one_piece(envelope(CALL, "node", "", ref, _PING)))
+            has_answered = self._receive(ref, time.monotonic() + CONTROL_SECONDS_MAX)
+            self._is_usable = True
+            return has_answered
+
+    def _receive(self, ref: int, deadline: float) -> bool:
+        """Keeps replies and reports until this reply has arrived. False at the deadline."""
         while (received := self._channel.receive(deadline)) is not None:
             answer = decode_envelope(received)
-            if answer.kind in (REPLY, ERROR) and answer.ref == ref:
-                return answer
             if answer.kind == INFO:
                 self._reports.append(answer.body)
-        return None
+            elif answer.kind in (REPLY, ERROR):
+                if answer.ref in self._replies:
+                    self._replies[answer.ref] = answer
+                if answer.ref == ref:
+                    return True
+        return False
 
     @property
     def was_interrupted(self) -> bool:
@@ -107,4 +155,5 @@ class ControlConnection:
 
     def close(self) -> None:
         """Closes the connection."""
+        self._is_closed = True
         self._channel.close()

@@ -189,7 +189,8 @@ class Node(TaskMixin, RegistryMixin):
     def start_child(self, supervisor: str, spec: ChildSpec | Supervisor) -> ChildInfo:
         """Adds a child to a supervisor and starts it. Raises SpecError, SupervisorError.
 
-        `supervisor` is the path of the supervisor ("pool"), or "/" for the root.
+        `supervisor` is the path of the supervisor ("pool"), or "/" for the root. The call waits as
+        long as the child may take to become ready: see `start_timeout` and `ready`.
         """
         return cast(ChildInfo, self.control.ask(encode.start_child(spec), to=supervisor))
 
