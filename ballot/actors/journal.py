@@ -13,7 +13,7 @@ import sys
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -37,7 +37,7 @@ from ballot.requests import (
 )
 from otp.copies.copy_requests import COPY_FILE, Changes, Wake
 from otp.copies.sleeping_files import read_mark
-from otp.copies.store import DAMAGED_SUFFIX, CopyReader, StoreError
+from otp.copies.store import DAMAGED_SUFFIX, CopyReader, StoreCorrupt, StoreError
 from otp.replication.messages import START, Entry, EntryId, Record, events_of, holders, intact
 
 INTERVAL_SECONDS: Final = 1.0
@@ -69,6 +69,9 @@ class NodeJournal:
         self._awake: list[str] = []  # the folders of all copies but sleepers that are in the file
         self._listed: Stamp | None = None  # the folder of the node when they were listed
         self._list_at = 0.0
+        self._failed: set[str] = set()  # the copies that the last `save` could not read
+        self.unreadable: dict[str, str] = {}
+        """Why the last `save` has left out a copy, by key. The next one tries it again."""
 
     def open(self) -> JournalFile:
         """Returns the open file. Raises `JournalError`."""
@@ -88,16 +91,29 @@ class NodeJournal:
         """Saves what the copies have committed. Raises `JournalError`, and then saves nothing."""
         file = self.open()
         changed = [item for item in self._found_awake() if self._saved.get(item[0]) != item[2]]
-        if not changed:
-            return
-        now, ends = time.time_ns(), dict(self._ends)
-        with file.transaction():
-            for key, folder, _ in changed:
-                with suppress(StoreError), closing(CopyReader(folder)) as copy:
-                    ends[key] = _save_copy(file, key, copy, ends.get(key, START))
+        now = time.time_ns()
+        ends = dict(self._ends)
+        failed: dict[str, StoreError] = {}
+        if changed:
+            with file.transaction():
+                for key, folder, _ in changed:
+                    try:
+                        for end in _save_copy(file, key, folder, ends.get(key, START)):
+                            ends[key] = end
+                    except StoreError as error:  # what was added before stays
+                        failed[key] = error
         self._ends = ends
+        # A copy that is being created or deleted looks damaged for a moment.
+        self.unreadable = {
+            key: str(error)
+            for key, error in failed.items()
+            if key in self._failed or not isinstance(error, StoreCorrupt)
+        }
+        self._failed = {*failed}
         # Clocks of files are coarse: another change may get the same time as the last one.
-        self._saved.update((key, stamp) for key, _, stamp in changed if now - stamp[1] > 1e9)
+        self._saved.update(
+            (key, stamp) for key, _, stamp in changed if key not in failed and now - stamp[1] > 1e9
+        )
 
     def has(self, key: str, last: EntryId) -> bool:
         """Returns whether the log of an election is on the disk, and ends with this entry."""
@@ -132,8 +148,11 @@ class NodeJournal:
     def _names(self) -> list[str]:
         try:
             names = os.listdir(self._copies)
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+        except (FileNotFoundError, NotADirectoryError):
             return []
+        except OSError as error:
+            problem = f"cannot list the copies in {self._copies}: {error.strerror}"
+            raise JournalError(f"journal {self.path}: {problem}") from error
         return sorted(name for name in names if not name.endswith(DAMAGED_SUFFIX))
 
     def _stamped(self, names: Iterable[str]) -> Iterator[tuple[str, Path, Stamp]]:
@@ -161,16 +180,28 @@ class NodeJournal:
         keys = {saved for saved, end in self._ends.items() if end != START and key in ("", saved)}
         for found, folder, _ in self._found(key):
             if found not in keys:  # the journal is late, or off
-                with suppress(StoreError), closing(CopyReader(folder)) as copy:
-                    if copy.last() != START:
-                        keys.add(found)
+                try:
+                    with closing(CopyReader(folder)) as copy:
+                        has_log = copy.last() != START
+                except StoreError as error:  # a log that may be intact must not be created again
+                    has_log = not isinstance(error, StoreCorrupt)
+                if has_log:
+                    keys.add(found)
         return sorted(keys)
 
     def logs(self, key: str) -> Iterator[NodeLog]:
         """Yields the logs on this node: see `GetNodeLogs`. Raises `JournalError`."""
         for found, folder, _ in self._found(key):
-            with suppress(StoreError), closing(CopyReader(folder)) as copy:
-                log = _describe(found, self.path.stem, copy.last(), copy.entry)
+            try:
+                with closing(CopyReader(folder)) as copy:
+                    log = _describe(found, self.path.stem, copy.last(), copy.entry)
+            except StoreCorrupt:
+                continue
+            except (StoreError, JournalError) as error:
+                if key:  # a recovery must not take this copy for lost
+                    raise JournalError(str(error)) from error
+                print(f"{self.path.stem}: {error}", file=sys.stderr)
+            else:
                 yield msgspec.structs.replace(
                     log,
                     source="copy",
@@ -204,38 +235,46 @@ class NodeJournal:
 def _stamp(path: str) -> Stamp | None:
     try:
         status = os.stat(path)
-    except OSError:  # it was deleted meanwhile
+    except (FileNotFoundError, NotADirectoryError):  # it was deleted meanwhile
         return None
+    except OSError:  # it counts as changed, so the attempt to read it reports the cause
+        return 0, time.time_ns()
     return status.st_ino, status.st_mtime_ns
 
 
 def _describe(key: str, node: str, last: EntryId, read: Callable[[int], Entry]) -> NodeLog:
-    """Returns a log as that of a journal."""
+    """Returns a log as that of a journal. Raises `JournalError`."""
     if last == START:
         return NodeLog(key, node, "journal", START, 0, (), 0, 0)
     positions = range(1, last.position + 1)
     barrier = 1 + bisect_left(positions, last.epoch, key=lambda position: read(position).epoch)
-    started = _decode(events_of(read(barrier))[0])
+    try:
+        started = _decode(events_of(read(barrier))[0])
+        at = _decode(events_of(read(last.position))[-1]).at
+    except msgspec.DecodeError as error:
+        problem = f"the log of {key} has an event that {node} cannot read ({error})"
+        raise JournalError(f"{problem}; run the version that wrote it") from error
     members = started.members if isinstance(started, EpochStarted) else ()
-    at = _decode(events_of(read(last.position))[-1]).at
     return NodeLog(key, node, "journal", last, at, members, barrier, last.position)
 
 
-def _save_copy(file: JournalFile, key: str, copy: CopyReader, end: EntryId) -> EntryId:
-    """Adds what a copy has committed after `end`. Returns the last entry in the file."""
-    with suppress(StoreError):  # what was added before stays
+def _save_copy(file: JournalFile, key: str, folder: Path, end: EntryId) -> Iterator[EntryId]:
+    """Adds what a copy has committed after `end`. Yields each new end. Raises `StoreError`."""
+    with closing(CopyReader(folder)) as copy:
         shared = min(copy.commit, end.position)
         if shared and (entry := copy.entry(shared)).id != file.entry(key, shared).id:
             if not intact(entry):  # the copy is damaged, and will need this log
-                return end
+                problem = f"entry {shared} does not match its hash"
+                raise StoreCorrupt(copy.path, problem, "the journal keeps its own log")
             file.begin_again(key)  # after `ballot recover`
             end = START
+            yield end
         while end.position < copy.commit:
             entries = copy.encoded(end.position + 1, copy.commit)
             last = copy.decode(entries[-1]).id
             file.add(key, end.position + 1, entries)
             end = last
-    return end
+            yield end
 
 
 class Journal(otp.GenServer):
@@ -251,6 +290,7 @@ class Journal(otp.GenServer):
         self._enabled = enabled != "off"
         self._danger = "a damaged copy" if int(copies) == 1 else "a power failure"
         self._problem = ""
+        self._unreadable: set[str] = set()  # these copies were reported
         self._metrics_at = 0.0
         self._records: dict[str, Record] | None = None  # for the next deletion of old logs
         self._clean_at = time.monotonic() + CLEAN_SECONDS
@@ -294,8 +334,22 @@ class Journal(otp.GenServer):
         else:
             seconds = time.monotonic() - started
             slow = f"journal {self.journal.path}: the disk is slow; a write took {seconds:.0f} s"
-            self._set_problem(slow if seconds >= SLOW_SECONDS else "")
-            self._show_metrics(started)
+            self._report_unreadable()
+            if not self._unreadable:  # else it is not true that everything is saved
+                self._set_problem(slow if seconds >= SLOW_SECONDS else "")
+                self._show_metrics(started)
+
+    def _report_unreadable(self) -> None:
+        """Reports each copy that cannot be read once, and the end of that."""
+        problems = self.journal.unreadable
+        for key in sorted(problems.keys() - self._unreadable):
+            self._report(
+                f"the journal cannot save {key}: {problems[key]}; the journal keeps trying, but "
+                f"meanwhile {self._danger} would lose ballots"
+            )
+        for key in sorted(self._unreadable - problems.keys()):
+            self._report(f"the journal no longer has an unreadable copy of {key}")
+        self._unreadable = {*problems}
 
     def _clean(self, now: float) -> None:
         records, self._records = self._records, None

@@ -94,6 +94,8 @@ class JournalFile:
         query = "SELECT body FROM entries JOIN logs ON log = id WHERE key = ? AND current"
         with self._convert_errors():
             row = self._db.execute(f"{query} AND position = ?", (key, position)).fetchone()
+            if row is None:
+                raise JournalDamaged(f"journal {self.path} is damaged ({key} lacks an entry)")
             return _decode(row[0])
 
     def read(self, key: str, after: EntryId = START) -> Iterator[Entry]:

@@ -11,6 +11,8 @@ ballots for ever. The journal and the site's caches fill themselves again.
 from __future__ import annotations
 
 import sqlite3
+import sys
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -35,11 +37,14 @@ from ballot.server.backup_file import (
 from ballot.server.folder import MAIL_FILE
 from otp.copies.copy_requests import COPY_FILE, Changes
 from otp.copies.records import Records
-from otp.copies.store import DAMAGED_SUFFIX, READ_BYTES, CopyReader, StoreError
+from otp.copies.store import DAMAGED_SUFFIX, READ_BYTES, CopyReader, StoreCorrupt, StoreError
 from otp.replication.messages import START, Entry, EntryId, follows, intact
 
 ROUNDS_MAX: Final = 50
 """How often the logs are read further. A round takes milliseconds."""
+READS_MAX: Final = 3
+"""How often a copy is tried that cannot be read, although it shows no damage."""
+READ_PAUSE_SECONDS: Final = 0.5
 OF_PEOPLE: Final = (m.ElectionCreated, m.VotersAdded, m.VotersRemoved, m.OfficersChanged)
 """The officers' file must not be ahead of a log by one of these events."""
 
@@ -116,6 +121,24 @@ def _of_logs(known: Changes, ends: dict[str, EntryId]) -> Changes:
 def _entries_after(
     node: NodeFile, key: str, end: EntryId
 ) -> Iterator[tuple[list[bytes], list[Entry]]]:
+    """Yields the rest of a log, and continues after a passing problem. Raises ClusterError."""
+    for attempt in range(1, READS_MAX + 1):
+        try:
+            for encoded, entries in _read_after(node, key, end):
+                end = entries[-1].id
+                yield encoded, entries
+            return
+        except StoreError as error:
+            if attempt == READS_MAX:
+                raise ClusterError(f"cannot read {key}, so no backup was made: {error}") from None
+            if attempt == 1:
+                print(f"ballot: cannot read {key} at the moment; trying again", file=sys.stderr)
+            time.sleep(READ_PAUSE_SECONDS)
+
+
+def _read_after(
+    node: NodeFile, key: str, end: EntryId
+) -> Iterator[tuple[list[bytes], list[Entry]]]:
     """Yields the rest of a log in checked slices. A single copy commits all that it has saved."""
     folder = log_folder(node, key)
     damaged = ClusterError(
@@ -137,7 +160,7 @@ def _entries_after(
                         raise damaged
                     end = entry.id
                 yield encoded, entries
-    except StoreError:
+    except StoreCorrupt:
         raise damaged from None
 
 

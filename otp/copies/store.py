@@ -48,6 +48,7 @@ DAMAGED_SUFFIX: Final = "~damaged"  # no key ends like this
 _STATE: Final = b"state"
 _KEY: Final = b"key"
 _FIRST: Final = b"first"  # only a trimmed log has it
+_CHECK_LIMITS: Final = "check the permissions, and the limits for memory and open files"
 
 T = TypeVar("T")
 
@@ -363,11 +364,8 @@ class Store:
             )
         except lmdb.DiskError as error:
             raise self._full(error) from error
-        except _DAMAGED as error:
-            self._corrupt(f"the log cannot be opened ({error})")
-        except lmdb.Error as error:  # a limit or a permission: the log itself may be intact
-            remedy = "check the permissions, and the limits for memory and open files"
-            raise StoreError(self.path, f"the log cannot be opened ({error})", remedy) from error
+        except lmdb.Error as error:
+            self._cannot_open(error, is_damage=isinstance(error, _DAMAGED))
         # Access beyond the end of the file causes SIGBUS. LMDB may omit unused pages at the end, so
         # a short file is not always corrupt: extend it, then verify it.
         needed = _needed_bytes(env)
@@ -421,6 +419,12 @@ class Store:
         self._transact(write)
         return state
 
+    def _cannot_open(self, error: lmdb.Error, *, is_damage: bool) -> NoReturn:
+        problem = f"the log cannot be opened ({error})"
+        if is_damage:
+            self._corrupt(problem)
+        raise StoreError(self.path, problem, _CHECK_LIMITS) from error
+
     def _corrupt(self, problem: str) -> NoReturn:
         raise StoreCorrupt(self.path, problem, self._wording.damaged)
 
@@ -428,7 +432,7 @@ class Store:
 class StoppedStore(Store):
     """Reads a copy whose process does not run, and changes none of its files.
 
-    No process can open the copy until `close`. Raises `StoreBusy`, `StoreCorrupt` and OSError.
+    No process can open the copy until `close`. Raises `StoreError` and OSError.
     """
 
     def __init__(self, directory: str | os.PathLike[str], *, key: str, wording: Wording) -> None:
@@ -449,13 +453,13 @@ class StoppedStore(Store):
             with _extended(self._data) as folder:
                 return self._open_read_only(folder)
         except lmdb.Error as error:
-            self._corrupt(f"the log cannot be opened ({error})")
+            self._cannot_open(error, is_damage=_is_damage(error, self.path))
 
     def _open_read_only(self, folder: str) -> lmdb.Environment:
         try:
             return lmdb.open(folder, max_dbs=2, readonly=True, create=False, lock=False)
         except lmdb.Error as error:
-            self._corrupt(f"the log cannot be opened ({error})")
+            self._cannot_open(error, is_damage=_is_damage(error, self.path))
 
     def _create(self, key: str) -> CopyState:
         self._corrupt("the log is empty")
@@ -464,7 +468,8 @@ class StoppedStore(Store):
 class CopyReader:
     """Reads what a copy has committed while its process continues to write. Never delays it.
 
-    It is for logs that are never trimmed. Raises `StoreError` if there is no readable copy.
+    It is for logs that are never trimmed. Raises `StoreCorrupt` if the copy is damaged, missing or
+    still being created. After any other `StoreError` the log may be intact: try a new reader.
     """
 
     def __init__(self, directory: str | os.PathLike[str]) -> None:
@@ -481,18 +486,20 @@ class CopyReader:
                 self._env.close()
                 raise
         except (lmdb.Error, OSError) as error:
-            raise self._unreadable(str(error)) from error
+            raise self._unreadable(error) from error
         state = _unpack(raw, _decode_meta)
         if state is None:
             self._env.close()
-            raise self._unreadable("the state does not match its hash")
+            raise self._damaged("the state does not match its hash")
         self.promised, self.voter = state.promised, state.voter
         self.incarnation, self.commit = state.incarnation, state.commit
 
     @staticmethod
     def _open(folder: str) -> lmdb.Environment:
+        # Address space can be limited (`ulimit -v`). The margin is for what is written meanwhile.
+        size = _file_bytes(os.path.join(folder, COPY_FILE)) + MAP_BYTES
         return lmdb.open(
-            folder, map_size=MAP_BYTES_MAX, max_dbs=2, readonly=True, create=False, readahead=False
+            folder, map_size=size, max_dbs=2, readonly=True, create=False, readahead=False
         )
 
     def _leave_short_file(self) -> None:
@@ -514,14 +521,14 @@ class CopyReader:
             with self._env.begin(db=self._log) as txn, txn.cursor() as cursor:
                 return self.decode(cursor.value()).id if cursor.last() else START
         except lmdb.Error as error:
-            raise self._unreadable(str(error)) from error
+            raise self._unreadable(error) from error
 
     def decode(self, entry: bytes) -> Entry:
         """Decodes an entry of this copy."""
         try:
             return _decode_entry(entry)
         except msgspec.DecodeError as error:
-            raise self._unreadable(str(error)) from error
+            raise self._damaged(str(error)) from error
 
     def encoded(self, first: int, last: int) -> list[bytes]:
         """Returns entries as the copy has stored them: at least one, and at most `READ_BYTES`."""
@@ -534,17 +541,23 @@ class CopyReader:
                     if size >= READ_BYTES or not entries[-1]:
                         break
         except lmdb.Error as error:
-            raise self._unreadable(str(error)) from error
+            raise self._unreadable(error) from error
         if not entries[-1]:
-            raise self._unreadable(f"entry {first + len(entries) - 1} is missing")
+            raise self._damaged(f"entry {first + len(entries) - 1} is missing")
         return entries
 
     def close(self) -> None:
         """Closes the copy."""
         self._env.close()
 
-    def _unreadable(self, problem: str) -> StoreError:
-        return StoreError(self.path, problem, "its own process repairs it")
+    def _unreadable(self, error: Exception) -> StoreError:
+        if _is_damage(error, self.path):
+            return self._damaged(str(error))
+        problem = str(error).removeprefix(f"{self.path}: ")
+        return StoreError(self.path, f"the log cannot be read ({problem})", _CHECK_LIMITS)
+
+    def _damaged(self, problem: str) -> StoreCorrupt:
+        return StoreCorrupt(self.path, problem, "its own process repairs it")
 
 
 _DAMAGED: Final = (
@@ -554,6 +567,16 @@ _DAMAGED: Final = (
     lmdb.PanicError,
     lmdb.VersionMismatchError,
 )
+
+
+def _is_damage(error: Exception, folder: str) -> bool:
+    """Returns whether a reader has failed because of the file, not a limit or a permission."""
+    if isinstance(error, (*_DAMAGED, lmdb.NotFoundError, lmdb.IncompatibleError, lmdb.BadTxnError)):
+        return True
+    try:
+        return not _file_bytes(os.path.join(folder, COPY_FILE))
+    except OSError:
+        return False
 
 
 def _log_key(position: int) -> bytes:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
+import lmdb
 import msgspec
 import pytest
 
@@ -293,3 +294,39 @@ def test_a_log_without_a_copy_stays_until_its_record_names_other_nodes(
     assert process.journal.has(KEY, last.id) == stays
     process.journal.close()
     assert saved(journal) == [last] * stays
+
+
+def test_an_unreadable_copy_is_reported_and_tried_again(
+    journal: NodeJournal, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    commit(journal, b"a", b"b")
+    os.utime(tmp_path / "ram" / FOLDER / "data.mdb", (1, 1))
+    shutil.copytree(tmp_path / "ram" / FOLDER, tmp_path / "ram" / "other~1")
+    real_open = lmdb.open
+
+    def limited(folder: str, **options: object) -> lmdb.Environment:
+        if folder.endswith(FOLDER):
+            raise lmdb.MemoryError("Cannot allocate memory")
+        return real_open(folder, **options)
+
+    metrics: list[object] = []
+    with patch.multiple(Journal, node="node", send_after=print, set_metrics=metrics.extend):
+        process = Journal(str(tmp_path / "disk"), str(tmp_path / "ram"))
+        process.journal = journal
+        with patch.object(lmdb, "open", limited):
+            process._save(time.monotonic())
+            process._save(time.monotonic())
+            assert journal.keys(KEY) == [KEY]
+            with pytest.raises(JournalError):
+                list(journal.logs(KEY))
+        assert capsys.readouterr().err.count(f"cannot save {KEY}") == 1
+        assert [*journal.open().ends()] == ["other/1"] and not metrics
+        process._save(time.monotonic())
+    assert len(saved(journal)) == 1 and metrics
+
+
+def test_an_unknown_event_hides_no_other_log(journal: NodeJournal, tmp_path: Path) -> None:
+    commit(journal, epoch_started(1))
+    (tmp_path / "ram" / FOLDER).rename(tmp_path / "ram" / "other~1")
+    commit(journal, msgspec.msgpack.encode({"type": "of_a_later_version"}))
+    assert [log.key for log in journal.logs("")] == ["other/1"]

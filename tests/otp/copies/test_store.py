@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import os
 import random
+import resource
 import shutil
 import signal
 import subprocess
@@ -11,6 +12,7 @@ from contextlib import closing
 from pathlib import Path
 
 import msgspec
+import psutil
 import pytest
 
 from ballot.requests import WORDING
@@ -305,6 +307,21 @@ def test_a_reader_reads_a_file_that_lacks_only_unused_pages(tmp_path: Path, monk
     monkeypatch.setattr(store, "_needed_bytes", lambda env: needed(env) + 4096)
     with closing(CopyReader(data.parent)) as copy:
         assert len(copy.encoded(1, copy.last().position)) == 30
+
+
+def test_a_reader_needs_little_address_space(tmp_path: Path, monkeypatch) -> None:
+    folder = filled(tmp_path / "copy").parent
+    soft, hard = resource.getrlimit(resource.RLIMIT_AS)
+    resource.setrlimit(resource.RLIMIT_AS, (psutil.Process().memory_info().vms + (1 << 30), hard))
+    try:
+        with closing(CopyReader(folder)) as copy:
+            assert copy.last().position == 30
+        monkeypatch.setattr(store, "MAP_BYTES", 8 << 30)
+        with pytest.raises(StoreError) as failed:
+            CopyReader(folder)
+    finally:
+        resource.setrlimit(resource.RLIMIT_AS, (soft, hard))
+    assert not isinstance(failed.value, StoreCorrupt)
 
 
 def test_a_file_that_is_none_is_found(tmp_path: Path) -> None:
