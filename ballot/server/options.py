@@ -66,7 +66,9 @@ def public_address(url: str) -> PublicAddress:
     """Reads the value of `--url`. Raises ClusterError."""
     try:
         parts = urlsplit(url.strip())
-        host, port = (parts.hostname or "").encode("idna").decode(), parts.port
+        # Not `hostname`: Python lowercases a final Σ to another letter than browsers do.
+        host = _ascii_host(parts.netloc.rpartition("@")[2].partition(":")[0])
+        port = parts.port
         if parts.scheme not in ("http", "https") or not _HOST.fullmatch(host) or port == 0:
             raise ValueError
     except ValueError:
@@ -83,6 +85,30 @@ def public_address(url: str) -> PublicAddress:
             f"--url {url!r} would send links and ballots unencrypted; use https://{host}"
         )
     return PublicAddress(parts.scheme, host, port)
+
+
+def _ascii_host(host: str) -> str:
+    """Encodes a host name as browsers do (UTS 46). Raises ValueError.
+
+    Python's own codec turns ß into ss, which is another domain. `idna.encode` refuses names that
+    browsers accept, such as those with symbols.
+    """
+    import idna  # other commands do not need its tables
+
+    labels = []
+    for label in idna.uts46_remap(host, std3_rules=False).split("."):
+        if label.isascii():
+            labels.append(label)
+            continue
+        idna.check_bidi(label)
+        idna.check_initial_combiner(label)
+        joiners = [at for at, letter in enumerate(label) if letter in "\u200c\u200d"]
+        if label.startswith("xn--") or not all(idna.valid_contextj(label, at) for at in joiners):
+            raise ValueError(label)
+        labels.append(f"xn--{label.encode('punycode').decode()}")
+    if not all(map(idna.valid_label_length, labels)):
+        raise ValueError(host)
+    return ".".join(labels)
 
 
 def code_of(name: str) -> str:
