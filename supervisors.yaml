@@ -55,11 +55,13 @@ children:
     max_restarts: 1000
     max_seconds: 10
     backoff: {initial: 0.5s}
+    give_up: "wait 30s" # so that a site is retried even if its very first start fails
+    parallel: true # so that the other sites do not wait for it
     children:
-      - {id: CA, command: ["${BALLOT_PYTHON:-python3}", -P, -m, ballot, web, --config, "${BALLOT_RUN}/CA-A-1.yaml", --quiet], ready: {http: "http://${BALLOT_WEB_CA:-127.0.0.1:7409}/health"}, liveness: {http: "http://${BALLOT_WEB_CA:-127.0.0.1:7409}/health"}, <<: &site {nice: 5, shutdown: 5s}}
-      - {id: MI, command: ["${BALLOT_PYTHON:-python3}", -P, -m, ballot, web, --config, "${BALLOT_RUN}/MI-A-1.yaml", --quiet], ready: {http: "http://${BALLOT_WEB_MI:-127.0.0.1:7410}/health"}, liveness: {http: "http://${BALLOT_WEB_MI:-127.0.0.1:7410}/health"}, <<: *site}
-      - {id: NY, command: ["${BALLOT_PYTHON:-python3}", -P, -m, ballot, web, --config, "${BALLOT_RUN}/NY-A-1.yaml", --quiet], ready: {http: "http://${BALLOT_WEB_NY:-127.0.0.1:7411}/health"}, liveness: {http: "http://${BALLOT_WEB_NY:-127.0.0.1:7411}/health"}, <<: *site}
-      - {id: TX, command: ["${BALLOT_PYTHON:-python3}", -P, -m, ballot, web, --config, "${BALLOT_RUN}/TX-A-1.yaml", --quiet], ready: {http: "http://${BALLOT_WEB_TX:-127.0.0.1:7412}/health"}, liveness: {http: "http://${BALLOT_WEB_TX:-127.0.0.1:7412}/health"}, <<: *site}
+      - {id: CA, command: ["${BALLOT_PYTHON:-python3}", -P, -m, ballot, web, --config, "${BALLOT_RUN}/CA-A-1.yaml", --quiet], ready: {http: "http://${BALLOT_WEB_CA:-127.0.0.1:7409}/health", timeout: 2m}, liveness: {http: "http://${BALLOT_WEB_CA:-127.0.0.1:7409}/health"}, <<: &site {nice: 5, shutdown: 5s}}
+      - {id: MI, command: ["${BALLOT_PYTHON:-python3}", -P, -m, ballot, web, --config, "${BALLOT_RUN}/MI-A-1.yaml", --quiet], ready: {http: "http://${BALLOT_WEB_MI:-127.0.0.1:7410}/health", timeout: 2m}, liveness: {http: "http://${BALLOT_WEB_MI:-127.0.0.1:7410}/health"}, <<: *site}
+      - {id: NY, command: ["${BALLOT_PYTHON:-python3}", -P, -m, ballot, web, --config, "${BALLOT_RUN}/NY-A-1.yaml", --quiet], ready: {http: "http://${BALLOT_WEB_NY:-127.0.0.1:7411}/health", timeout: 2m}, liveness: {http: "http://${BALLOT_WEB_NY:-127.0.0.1:7411}/health"}, <<: *site}
+      - {id: TX, command: ["${BALLOT_PYTHON:-python3}", -P, -m, ballot, web, --config, "${BALLOT_RUN}/TX-A-1.yaml", --quiet], ready: {http: "http://${BALLOT_WEB_TX:-127.0.0.1:7412}/health", timeout: 2m}, liveness: {http: "http://${BALLOT_WEB_TX:-127.0.0.1:7412}/health"}, <<: *site}
 ---
 # Tree `node` runs inside each node. `coordination` records which node is the writer of each election,
 # in one SQLite file shared by all nodes on the machine. `journal` saves to disk whatever this node's
@@ -93,6 +95,7 @@ children:
     children: []
   - id: counting
     start: "ballot.actors.counting:Counting"
+    backoff: {initial: 0.25s, max: 4s} # stays below max_restarts, even if one count keeps running out of memory
   - id: manager
     start: "ballot.cluster.manager:Manager"
     args:

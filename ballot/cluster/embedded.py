@@ -322,12 +322,10 @@ class Cluster:
 
     def _only_own_nodes(self, tree: otp.Supervisor) -> otp.Supervisor:
         """Returns the tree with the nodes of this cluster, and without sites."""
-        nodes, sites = tree.children
-        assert isinstance(nodes, otp.Supervisor) and isinstance(sites, otp.Supervisor)
+        nodes, _ = tree.children
+        assert isinstance(nodes, otp.Supervisor)
         children = [child for child in nodes.children if child.id in self.nodes]
-        return replace(
-            tree, children=[replace(nodes, children=children), replace(sites, children=[])]
-        )
+        return replace(tree, children=[replace(nodes, children=children)])
 
     def _create_locked(self, parent: Path) -> Path:
         path, unlocked = parent / self.id, parent / f"{UNLOCKED_PREFIX}{self.id}"

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import itertools
 import threading
+import time
 from collections.abc import Mapping
-from contextlib import suppress
 from importlib.util import find_spec
 
 import otp
 
 GROUP = "sites"
 """The supervisor of the sites in supervisors.yaml."""
-ATTEMPTS_AWAITED = 3
-"""So many attempts to start a site are made before anybody is told that it does not start."""
-PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX = 0.5, 30.0
-"""The pause between two attempts. It doubles each time."""
+RETRY_SECONDS_AWAITED = 10.0
+"""Time for further attempts, before anybody is told that a site does not start."""
+LOOK_SECONDS = 0.2
+"""Interval in which sites that have not started yet are looked at."""
 
 
 def installed() -> bool:
@@ -27,8 +26,8 @@ def installed() -> bool:
 class Sites:
     """The sites with their addresses, by community.
 
-    They start one after the other in a thread, so that elections do not wait. If one cannot start,
-    the others run without it, and it is tried again as after a crash.
+    Elections do not wait for them. If one cannot start, the others run without it, and their
+    supervisor keeps trying. A thread only watches, to tell people what has happened.
     """
 
     def __init__(self, addresses: Mapping[str, str]) -> None:
@@ -46,33 +45,37 @@ class Sites:
         self._thread.start()
 
     def _start(self, host: otp.Node, group: otp.Supervisor) -> None:
-        missing, pause = [*group.children], PAUSE_SECONDS_FIRST
-        with host, suppress(otp.OtpError):  # the host has stopped
-            for attempt in itertools.count(1):
-                missing = [site for site in missing if not self._starts(host, site)]
-                if attempt == ATTEMPTS_AWAITED:
-                    self._tried.set()
-                if not missing or self._closed.wait(pause):
-                    break
-                pause = min(2 * pause, PAUSE_SECONDS_MAX)
-        self._tried.set()
-
-    def _starts(self, host: otp.Node, site: otp.ChildSpec | otp.Supervisor) -> bool:
         try:
-            host.start_child(GROUP, site)
-        except (otp.SupervisorError, otp.SpecError) as error:
-            self.problems[site.id] = str(error)
-            return False
-        self.problems.pop(site.id, None)
-        return True
+            with host:
+                host.start_child("/", group)  # returns after the first attempt of each site
+                self._watch(host, {site.id for site in group.children})
+        except otp.OtpError as error:
+            self.problems = dict.fromkeys(self.urls, f"may not have started: {error}")
+        finally:
+            self._tried.set()
+
+    def _watch(self, host: otp.Node, missing: set[str]) -> None:
+        """Keeps `problems` up to date, until each site has started once."""
+        deadline = time.monotonic() + RETRY_SECONDS_AWAITED
+        while True:
+            rows = {row.path.partition(f"/{GROUP}/")[2]: row for row in host.processes()}
+            missing = {name for name in missing & rows.keys() if rows[name].status != "running"}
+            self.problems = {
+                name: f"has not started yet ({rows[name].last_exit}); it will be tried again"
+                for name in missing
+            }
+            if time.monotonic() >= deadline:
+                self._tried.set()
+            if not missing or self._closed.wait(LOOK_SECONDS):
+                return
 
     def join(self) -> None:
-        """Waits until each site has started or has failed a few times, or the host has stopped."""
+        """Waits until each site has started or keeps failing, or the host has stopped."""
         if self._thread is not None:
             self._tried.wait()
 
     def close(self) -> None:
-        """Makes no further attempts. Call it after the host has stopped."""
+        """Stops watching. Call it after the host has stopped."""
         self._closed.set()
         if self._thread is not None:
             self._thread.join()
