@@ -5,6 +5,8 @@ Each node has one such process. It reads the log of the copy on its node.
 
 from __future__ import annotations
 
+import sys
+import traceback
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -92,6 +94,15 @@ class Counting(otp.GenServer):
         self, request: GetOutcome, sender: otp.From[Outcome | m.Refused | m.Retry]
     ) -> Outcome | m.Refused | m.Retry:
         key = request.key
+        try:
+            return self._count(key)
+        except Exception as error:  # after a crash the caller would retry, until the node gives up
+            self._counts.pop(key, None)  # it may have applied half of an entry
+            print(f"{key}: the count failed:\n{traceback.format_exc()}", end="", file=sys.stderr)
+            problem = f"the count of {key} failed with {type(error).__name__}"
+            return m.Refused("failed", f"{problem}; see the log of {self.node}")
+
+    def _count(self, key: str) -> Outcome | m.Retry:
         count = self._counts.pop(key, None) or CountedLog()
         self._counts[key] = count  # the last one used
         if len(self._counts) > ELECTIONS_MAX:

@@ -552,6 +552,8 @@ class Manager(otp.GenServer):
                 inode = os.stat(os.path.join(self._folder(key), COPY_FILE)).st_ino
             except FileNotFoundError:
                 inode = 0
+            except OSError:  # the copy has its file open, and the journal reports the problem
+                continue
             if not inode or inode != self.inodes.get(key, inode):
                 self.send(copy_address(key, self.node), FilesDeleted())
             self.inodes[key] = inode
@@ -590,12 +592,15 @@ class Manager(otp.GenServer):
             # A copy that has ended meanwhile has left its supervisor behind.
             self.starting.add(key)
             found = partial(self._copy_found, key)
-            self.send_request(f"{GROUP}/{slug(key)}", otp.RestartChild("copy"), found)
+            to = f"{GROUP}/{slug(key)}"
+            self.send_request(to, otp.RestartChild("copy"), found, timeout=START_SECONDS_MAX)
         elif reason == "already_present":  # its supervisor gave up: once per scan interval
             self.last_retry[key] = time.monotonic()
             self.starting.add(key)
             restarted = partial(self._restart_replied, key)
-            self.send_request(GROUP, otp.RestartChild(slug(key)), restarted)
+            self.send_request(
+                GROUP, otp.RestartChild(slug(key)), restarted, timeout=START_SECONDS_MAX
+            )
         else:
             print(f"{key}: the copy on {self.node} failed to start: {error}", file=sys.stderr)
             self._drop(key, f"the copy failed to start: {error}")

@@ -354,7 +354,7 @@ RefusalReason = Literal[
     "ballot_already_judged",  # the ballot has already been marked as valid or invalid
     "unknown_projection",  # no projection with this name is installed
     "older_version",  # a node or site is too old to read the command, and must be upgraded
-    "failed",  # the rules raised an exception; the writer logs it and continues
+    "failed",  # the rules or the count raised an exception; the node logs it and continues
 ]
 
 

@@ -13,6 +13,7 @@ import asyncio
 import os
 import sys
 import time
+import traceback
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from math import inf
@@ -118,6 +119,8 @@ class KnownElection(msgspec.Struct):
     """The minute of the last turnout."""
     absent: bool = False
     """A copy has answered that nobody has created it."""
+    failure: str = ""
+    """The last unexpected error of a read, so that the log has it only once."""
     unreadable: str = ""
     """Why this version cannot read the last answer, such as that of a newer node."""
     version_at: float = LONG_AGO
@@ -539,7 +542,14 @@ class ClusterReader:
                 nodes = [n for n in nodes if is_own(n, self.community) and not self._has_own(known)]
             has_answered = False
             for node in nodes:
-                if has_answered := await self._read_from(known, node, wake):
+                try:
+                    has_answered = await self._read_from(known, node, wake)
+                except Exception as error:  # it would end the loop that reads all elections
+                    if known.failure != (failure := type(error).__name__):
+                        known.failure = failure
+                        text = f"cannot read {known.key} from {node}:\n{traceback.format_exc()}"
+                        print(text, end="", file=sys.stderr, flush=True)
+                if has_answered:
                     break
             known.read_at = began
             if known.record == record:

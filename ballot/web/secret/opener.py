@@ -122,7 +122,7 @@ class Opener:
                 sites = self._sites.values()
                 async with Elections(self._reader.folders, sites=sites) as elections:
                     await asyncio.gather(*(self._look(elections, each) for each in known))
-            await asyncio.gather(*(self._forget(key, now) for key in self._file.elections()))
+            await asyncio.gather(*(self._clean_up(key, now) for key in self._file.elections()))
         except KeyFileError as error:
             self._say("", str(error))
         return LOOK_SECONDS
@@ -470,6 +470,14 @@ class Opener:
         return answer
 
     # ------------------------------------------------------------ the end
+
+    async def _clean_up(self, key: str, now: int) -> None:
+        try:
+            await self._forget(key, now)
+        except KeyFileError as error:
+            self._say("", str(error))
+        except Exception:  # it would end the loop that opens the envelopes of all elections
+            self._say(key, traceback.format_exc())
 
     async def _forget(self, key: str, now: int) -> None:
         """Deletes the keys of an election that does not need them any more."""

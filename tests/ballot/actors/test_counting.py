@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 
 from ballot.actors.counting import Counting
 from ballot.election.messages import EnvelopesOpened, Retry
@@ -42,3 +43,18 @@ def test_a_secret_vote_is_counted_only_with_all_ballots():
     outcome = counting.handle_call(request, None)
     assert isinstance(outcome, Outcome)
     assert outcome.result.rounds[0].tally["a"] == len(CODES)
+
+
+@pytest.mark.parametrize("step", ["tally.count", "evolve"])
+def test_a_count_that_raises_is_refused_and_leaves_nothing_behind(step, monkeypatch, capsys):
+    vote = Vote().open()
+    for code in CODES:
+        vote.cast(code, [1, 0, 0])
+    vote.close().open_envelopes()
+    counting = FromCopy(vote.log)
+    request = GetOutcome(KEY, count=True)
+    with monkeypatch.context() as patched:
+        patched.setattr(f"ballot.actors.counting.{step}", lambda *_: 1 / 0)
+        assert counting.handle_call(request, None).reason == "failed"
+    assert "ZeroDivisionError" in capsys.readouterr().err
+    assert counting.handle_call(request, None).result.rounds[0].tally["a"] == len(CODES)

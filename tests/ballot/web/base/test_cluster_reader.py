@@ -127,3 +127,24 @@ def test_the_nearest_copy_is_a_follower_of_the_own_community() -> None:
     record = Record(1, "MI-A-1", ("MI-A-1", "MI-B-1", "CA-A-1"), "active", None, 1, "x")
     assert ClusterReader("MI", Path("nowhere")).nearest(record) == ["MI-B-1", "MI-A-1", "CA-A-1"]
     assert ClusterReader("TX", Path("nowhere")).nearest(record) == ["MI-B-1", "CA-A-1", "MI-A-1"]
+
+
+def test_an_exception_while_reading_one_election_does_not_stop_the_others(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    reader = ClusterReader("MI", Path("nowhere"))
+    values: dict[str, Any] = {"definition": definition("irv", "a b"), SUMMARY: {"status": "open"}}
+
+    async def project(key: str, name: str, node: str, wake: bool) -> Projected:
+        if key == "lake/bad":
+            raise OverflowError
+        return Projected(1, values[name])
+
+    async def records(*_: object) -> Changes:
+        return Changes(1, [("lake/bad", RECORD), ("lake/good", RECORD)], None)
+
+    monkeypatch.setattr(reader, "_project", project)
+    monkeypatch.setattr(reader, "_ask", records)
+    asyncio.run(reader.step(0))
+    assert [known.key for known in reader.elections()] == ["lake/good"]
+    assert capsys.readouterr().err.count("cannot read lake/bad") == 1

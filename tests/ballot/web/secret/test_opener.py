@@ -448,3 +448,9 @@ def test_a_copy_that_is_behind_opens_nothing(cluster):
         opened(cluster, "inner", "NY")
     cluster.log.append(event)
     assert opened(cluster, "inner", "NY").report.envelopes == 5
+
+
+def test_an_exception_while_deleting_old_keys_stops_no_other_work(cluster, monkeypatch, capsys):
+    monkeypatch.setattr(Opener, "_is_over", lambda *_: 1 / 0)
+    cluster.run(until=lambda: all(map(cluster.kept, NAMES)))
+    assert "ZeroDivisionError" in capsys.readouterr().err
