@@ -115,6 +115,8 @@ class _SealedReader:
     def _layouts(self) -> Iterator[tuple[list[Sheet], ReadOptions]]:
         """Yields the layouts to try, the most certain one first."""
         sheets = [each for each in read_sheets(self._file, EXPECTED[self._kind], []) if each.end]
+        if self._kind == "r" and len(self._standing) < len(self._contest.candidates):
+            self._ids = self._shared_with_withdrawn(sheets) | self._ids
         names = {
             sheet: sum(bool(id) for row in sheet.rows[:HEAD_ROWS_MAX] for id in self._named(row))
             for sheet in sheets
@@ -129,6 +131,15 @@ class _SealedReader:
         yield sheets, SETTLED
         if not grid and (listed := self._names_in_cells(source)):
             yield [source.sheet], listed
+
+    def _shared_with_withdrawn(self, sheets: list[Sheet]) -> dict[str, str]:
+        """Returns the candidate of each cell such as "Ann|Ben" that a withdrawal has made valid."""
+        found = {}
+        for cell in {cell for sheet in sheets for row in sheet.rows for cell in row if "|" in cell}:
+            ids = {self._ids.get(key(name), "") for name in cell.split("|")}
+            if all(ids) and len(ids & self._standing) < 2:
+                found[key(cell)] = min(ids & self._standing or ids)
+        return found
 
     def _named(self, headings: Sequence[str]) -> list[str | None]:
         """Returns the candidate of each heading, such as "Ann" or "Chair [Ann]"."""
@@ -146,13 +157,14 @@ class _SealedReader:
                 return None
             others = [text for j, text in enumerate(row) if j not in columns]
             about_voters = [text for text in others if meaning_of(text) == "voter" and text != "#"]
+            are_firsts = self._kind == "r" and below <= {"1", ""}  # they only look like marks
             is_complete = self._standing <= {*self._named(row)} and {*others} <= {*about_voters}
             return replace(
                 SETTLED,
                 shape="grid",
                 separator=source.sheet.separator,
                 heading=source.lines[i],
-                numbers="scores" if self._kind == "s" else None,
+                numbers="scores" if self._kind == "s" else "ranks" if are_firsts else None,
                 candidate=tuple(row[j] for j in columns),
                 # Any other column can be a misspelled candidate, so it must not be set aside.
                 columns=tuple(j + 1 for j in columns) if is_complete else (),
@@ -313,7 +325,9 @@ class _SealedReader:
             except ValueError as error:
                 raise FileError(self._file, None, str(error)) from None
         if choice.kind != "r" and len(choice.marks[0]) > most_choices(self._contest):
-            return OVERVOTED
+            left = tuple(ids[id] for id in choice.marks[0] if ids[id] in self._standing)
+            is_valid = len(left) <= most_choices(self._contest)
+            return Choice(choice.kind, (left,)) if is_valid else OVERVOTED
         marks = (tuple(ids.get(id, UNKNOWN_CANDIDATE) for id in cell) for cell in choice.marks)
         return Choice(choice.kind, tuple(marks))
 

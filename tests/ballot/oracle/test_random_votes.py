@@ -34,6 +34,11 @@ def test_thousands_of_votes_agree_with_the_manual(first):
     assert not "\n".join(differences(range(first, first + BATCH)))
 
 
+def test_rare_paper_ballots_agree_with_the_manual():
+    """Overvotes that include a withdrawn candidate, and rankings with only first choices."""
+    assert not "\n".join(differences([2140, 4303, 11640, 13126, 17679]))
+
+
 def test_the_second_implementation_imports_nothing_from_the_product():
     nodes = [*ast.walk(ast.parse(Path(manual.__file__).read_text()))]
     modules = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
