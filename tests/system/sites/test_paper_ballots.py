@@ -166,8 +166,6 @@ def test_a_secret_vote_with_paper(cluster: AnyCluster, tmp_path: Path) -> None:
 @pytest.mark.long
 def test_a_secret_vote_warns_before_its_first_paper_ballot_and_offers_a_link(board: Board) -> None:
     path = board.vote("Secret", LIST, secret="1")
-    board.cluster.settle()  # the sites create their keys
-    board.both(path, action="open")
     warning = "Only continue if at least 5"
     page = board.mia.send(f"{path}/slips").page
     assert page.index(warning) < page.index('name="member"')
