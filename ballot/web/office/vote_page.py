@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any
 
-import msgspec
 from litestar import Request, Response, get
 from litestar.di import NamedDependency
 from litestar.params import FromQuery
@@ -28,13 +26,13 @@ from ballot.report.names import candidate_names, visible
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import NO_NUMBER, ButtonForm, as_struct, form_data, post_form
-from ballot.web.base.jobs import CountError
 from ballot.web.base.responses import go
 from ballot.web.base.restores import restore_news
 from ballot.web.office.buttons import COMMAND_OF_BUTTON, action_form
 from ballot.web.office.context import Office, Visit
 from ballot.web.office.home import steps
 from ballot.web.office.seal_page import seal, seal_page
+from ballot.web.office.vote_results import vote_results
 from ballot.web.office.vote_trouble import broken_rules, changed_key, envelope_news
 from ballot.web.office.waiting_requests import Waiting, as_shown, box_line, waiting_requests
 from ballot.web.public.election_pages import NO_HISTORY
@@ -76,6 +74,7 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         changed_key(office, vote, view),
         restore_news(office.reader, vote.sealed),
     )
+    has_results = view.complete and view.status in ("closed", "certified") and not broken
     return visit.page(
         "office_vote.html",
         view=view,
@@ -103,7 +102,7 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         candidates=_candidates(vote, view),
         can_use_paper=not conflict({"shares": vote.whole.by_share, "paper ballots": True}),
         is_over=view.awaits_paper_ballots(now_ms()),
-        ties=await _ties(office, counts, vote, view),
+        results=await vote_results(office.reader, counts, vote) if has_results else (),
         can_withdraw=vote.secrecy == "named" or view.status == "sealed",
         envelopes=await envelope_news(office, view) if vote.secrecy == "secret" else None,
         broken=broken,
@@ -152,44 +151,6 @@ def _told(visit: Visit, view: VoteState) -> str:
         )
         said.append(text)
     return " ".join(said)
-
-
-class OpenTie(msgspec.Struct, frozen=True):
-    """A tie that officers decide. `candidates` are ids with names, of whom so many `seats` win.
-
-    `title` is that of the question, or nothing if it is that of the vote. `winners` have won by an
-    earlier decision, and `how` says why.
-    """
-
-    key: str
-    title: str
-    candidates: tuple[tuple[str, str], ...]
-    seats: int
-    winners: tuple[str, ...] = ()
-    how: str = ""
-
-
-async def _ties(office: Office, counts: Counts, vote: StoredVote, view: VoteState) -> list[OpenTie]:
-    """Returns the ties about which officers can decide, also anew, until the result is final."""
-    found = []
-    for key, sealed in vote.sealed.items():
-        if sealed.contest.rules.tie != "officers" or view.questions[key].status != "closed":
-            continue
-        known = office.reader.election(key)
-        if known is None or not known.has_result:
-            continue
-        title = "" if sealed.title == vote.paper.title else sealed.title
-        with suppress(CountError):  # the page of the result says why there is none
-            result = (await counts.result(known)).result
-            names = candidate_names(known.present.contest)
-            decided = [tie for tie in result.ties if tie.by == "officers"]
-            if undecided := result.undecided:
-                rows = tuple((id, names[id].full) for id in undecided.candidates)
-                found.append(OpenTie(key, title, rows, undecided.seats))
-            for tie in decided:
-                rows, seats = tuple((id, names[id].full) for id in tie.candidates), len(tie.chosen)
-                found.append(OpenTie(key, title, rows, seats, tie.chosen, how=tie.how or ""))
-    return found
 
 
 def _candidates(vote: StoredVote, view: VoteState) -> list[tuple[str, list[tuple[str, str]]]]:

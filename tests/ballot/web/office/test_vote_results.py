@@ -1,0 +1,71 @@
+"""After the close, the officers' page begins with the results and with what they have to do."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from ballot.election.counting.tally import CountInputs, count
+from ballot.web.base.jobs import CountError
+from ballot.web.results.counts import Counts
+from tests.ballot.web.board_site import CHAIR, QUESTIONS, TREASURER, board_site, words
+from tests.ballot.web.office.test_second_officer import AT, NUMBERS, enter_box, vote_for
+
+
+@pytest.fixture
+def votes():
+    return {CHAIR: {"jon": 2, "kim": 1}, TREASURER: {"lea": 1, "max": 1}}
+
+
+@pytest.fixture
+def board(tmp_path, votes):
+    """A closed vote with paper ballots. The count of a question without `votes` fails."""
+
+    async def result(counts, known):
+        if known.key not in votes:
+            raise CountError("The count failed.")
+        ballots = {vote_for(id): n for id, n in votes[known.key].items()}
+        counted = count(known.present, ballots, CountInputs(lot="seed"))
+        return SimpleNamespace(result=counted, eligible=3)
+
+    questions = tuple(replace(each, tie="1") for each in QUESTIONS)
+    with board_site(tmp_path, questions=questions) as board, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Counts, "result", result)
+        board.both(action="open")
+        enter_box(board)
+        ((_, fields),) = board.requests("Bob")
+        board.press("Bob", action="confirm", **fields)
+        for writer in board.writers.values():
+            writer.commands.follow_schedule(AT)
+        yield board
+
+
+def assert_order(answer, *texts):
+    page = words(answer.text)
+    assert sorted(texts, key=page.index) == [*texts]
+
+
+def test_results_and_ties_come_before_the_box_numbers(board):
+    results = "Chair Jon has won the count", "2 of 3 votes", "Treasurer A tie: Lea and Max"
+    assert_order(
+        board.send("Ann"), *results, "How was it decided?", NUMBERS[0], "officer to declare"
+    )
+
+
+@pytest.mark.long
+def test_both_officers_see_the_result_that_they_declare_final(board):
+    board.press("Ann", action="certify")
+    assert_order(board.send("Bob"), "Jon has won the count", "Agree")
+    ((_, fields),) = board.requests("Bob")
+    board.press("Bob", action="confirm", **fields)
+    final = board.send("Ann")
+    assert_order(final, "The result is final", "Jon wins", "remains vacant", "Save for the minutes")
+    assert 'value="tie"' not in final.text
+
+
+@pytest.mark.long
+def test_a_failed_count_hides_no_other_result(board, votes):
+    del votes[CHAIR]
+    assert_order(board.send("Ann"), "Chair The count failed.", "Treasurer A tie")
