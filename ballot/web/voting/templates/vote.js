@@ -215,23 +215,37 @@ async function sendAgainAndAgain(form, button) {
     for (const each of buttons) each.disabled = waiting;
     button.textContent = waiting ? form.dataset.sending || text : text;
   };
+  let hasLeft = false;  // for another site: this page must not go on sending behind the voter's back
+  away.onclick = event => {
+    if (event.target.closest("a")) hasLeft = true;
+  };
   wait(true);
   away.hidden = true;
   try {
-    for (let tries = 1; tries <= TRIES; tries++) {  // each repetition has the same ids, so the ballot counts once
+    for (let tries = 1; tries <= TRIES && !hasLeft; tries++) {  // each repetition has the same ids, so the ballot counts once
       const page = await send(body);
-      if (page) return page;
+      if (page) {
+        away.hidden = true;  // the back button shows this step again
+        return page;
+      }
+      showAway(away);  // at once, since all attempts together can take more than a minute
       if (tries < TRIES) await new Promise(done => setTimeout(done, WAIT_MS));
     }
   } finally {
     wait(false);
   }
+  return null;
+}
+// Says that the site does not answer, and offers the others. Later attempts leave the focus alone.
+function showAway(away) {
   keepInLinks();
   const said = away.querySelector(".problem");
-  if (navigator.onLine === false) said.textContent = said.dataset.offline;
+  if (!said.dataset.online) said.dataset.online = said.textContent;
+  const text = navigator.onLine === false ? said.dataset.offline : said.dataset.online;
+  if (said.textContent !== text) said.textContent = text;  // or a screen reader repeats it
+  if (!away.hidden) return;
   away.hidden = false;
   away.focus();
-  return null;
 }
 function say(form, text) {
   const place = form.querySelector(".problem") || form.insertBefore(document.createElement("p"), form.firstChild);
@@ -404,7 +418,11 @@ function touchToRank(list) {
       row.pick.focus();
     });
     row.input.type = "hidden";
-    label.replaceWith(row.input, row.pick, row.up, row.remove);
+    const moves = document.createElement("span");
+    moves.className = "moves";
+    moves.append(row.up, row.remove);
+    label.replaceWith(row.input, row.pick);
+    row.item.append(moves);
   }
   list.addEventListener("restored", draw);
   draw();

@@ -39,7 +39,7 @@ from ballot.web.voting import voter_texts as texts
 from ballot.web.voting.ballot_form import fields
 from otp.replication.messages import Record
 from tests.ballot.samples import definition
-from tests.browser import PHONE, check_page
+from tests.browser import DESKTOP, PHONE, check_page, expect
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page, Route
@@ -295,6 +295,53 @@ def test_an_answer_that_is_no_page_of_the_site_keeps_the_ballot(site: tuple[Page
     answers.broken = None
     page.wait_for_selector(IN_BOX)
     assert answers.writers.cast == [*KEYS]
+
+
+@pytest.mark.long
+def test_the_first_failure_is_explained_while_the_page_keeps_trying(
+    site: tuple[Page, Answers],
+) -> None:
+    page, answers = site
+    page.goto(f"{ADDRESS}#{CODE}")
+    page.click(f"text={texts.CHECK}")
+    page.wait_for_selector(IS_THIS_IT)
+    page.evaluate("() => { window.setTimeout = action => { window.retry = action } }")
+    answers.broken = 503, "No node"
+    page.click(f"text={texts.CAST}")
+    page.wait_for_function("'retry' in window")
+    assert page.locator(".away").is_visible()
+    answers.broken = None
+    page.evaluate("retry()")
+    page.wait_for_selector(IN_BOX)
+    page.go_back()
+    expect(page.get_by_text(texts.CHANGE)).to_be_visible()
+    assert not page.locator(".away").is_visible()
+
+
+def test_a_ballot_without_confirmation_offers_the_other_sites() -> None:
+    writers = Writers("open", "open", silent=True)
+    others = {"NY": "https://ny.example/vote"}
+    client = SimpleNamespace(elections=lambda: writers, community="MI", pages=lambda key: others)
+    form = {"code": [CODE], "asked": ["1", "2"], **IDS}
+    asked = BallotPage(PAPER.key, [*map(known, KEYS)], client, form)  # type: ignore[arg-type]
+    assert '<section class="away" hidden' in asked.choose().content
+    page = asyncio.run(asked.answer("cast")).content
+    assert texts.NOT_SURE in page and '<section class="away" tabindex' in page
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("width", [PHONE, DESKTOP])
+def test_a_tap_anywhere_ranks_a_row_and_moves_none(browser: Browser, width: int) -> None:
+    page = browser.new_page(viewport={"width": width, "height": 2000})
+    asked = vote(Writers("open", "open"), {}, "irv")
+    give_long_words(asked.questions[1].known)
+    page.set_content(asked.choose().content)
+    rows = page.locator(".rows li").all()
+    before = [row.bounding_box() for row in rows]
+    for row, box in zip(rows, before, strict=True):
+        row.click(position={"x": box["width"] - 25, "y": 25})
+    assert page.locator(".ranked-row").count() == len(rows)
+    assert [row.bounding_box() for row in rows] == before
 
 
 OLD_BROWSER = """
