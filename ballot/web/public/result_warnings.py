@@ -8,7 +8,7 @@ from ballot.election.history import RECOVERED, RESTORED, Change
 from ballot.election.messages import ElectionClosed
 from ballot.election.officers import SCHEDULE
 from ballot.i18n.language import say
-from ballot.report.history import sentence
+from ballot.report.history import history_lines
 from ballot.web.audit.own_clock import seconds_early
 from ballot.web.base.cluster_reader import KnownElection
 
@@ -19,7 +19,8 @@ def result_warnings(known: KnownElection, changes: Sequence[Change]) -> tuple[st
     if not closes or known.figures.status == "voided":
         return ()
     zone = known.sealed.time_zone or ""
-    found = [sentence(each, zone) for each in changes if each.kind in (RECOVERED, RESTORED)]
+    losses = (each for each in changes if each.kind in (RECOVERED, RESTORED))
+    found = [line.text for line in history_lines(losses, zone)]
     is_scheduled = SCHEDULE in closes[-1].by and not closes[-1].after_box
     if is_scheduled and seconds_early(known.figures.closes):
         early = say(
