@@ -48,7 +48,7 @@ def question(
     """
     definition = with_usual_answers(definition)
     signed = continuing(in_votes(definition, counted))
-    result = corrected(definition, signed, eligible) or signed
+    result = corrected(definition, signed) or signed
     names = candidate_names(definition.contest)
     votes = None if result.method == "motion" or not result.tally else tally_table(result, names)
     others = (votes, pairwise_table(result, names))

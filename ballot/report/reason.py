@@ -35,14 +35,14 @@ def headline_with_reason(
     `eligible` is the number of people who could vote, if it is known. If the signed result is
     wrong, this is the correct one, and says so: see `correction`.
     """
-    if right := corrected(definition, result, eligible):
+    if right := corrected(definition, result):
         return say("{text} (corrected result)", text=_headline(definition, right, status, eligible))
     return _headline(definition, result, status, eligible)
 
 
 def correction(definition: Definition, result: Result, status: Status, eligible: int | None) -> str:
     """Returns why the headline differs from the signed result, or nothing if it does not."""
-    right = corrected(definition, result, eligible)
+    right = corrected(definition, result)
     if right is None:
         return ""
     why = say(

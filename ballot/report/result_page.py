@@ -197,7 +197,7 @@ def _with_figures(page: ResultPage, question: str, status: str) -> dict[str, Any
     """Returns the texts, charts and tables of a result."""
     definition = with_usual_answers(page.definition)
     signed = continuing(in_votes(definition, page.result))
-    result = corrected(definition, signed, page.eligible) or signed
+    result = corrected(definition, signed) or signed
     names = candidate_names(definition.contest)
     drawn = any(figures.transfers for figures in result.rounds)
     left_out = diagram(result).left_out if drawn else ()

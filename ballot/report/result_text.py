@@ -45,7 +45,7 @@ def result_text(
 
     yield from wrapped(_winner(definition, result, eligible))
     yield from wrapped(correction(definition, result, "counted", eligible))
-    result = corrected(definition, result, eligible) or result
+    result = corrected(definition, result) or result
     yield from wrapped(f"{definition.title}: {ballots_sentence(result, eligible)}")
     yield ""
     if result.pairwise is not None:

@@ -6,6 +6,7 @@ both. Each keeps its own notes, because communities have signed results with the
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Literal
 
 import msgspec
@@ -26,7 +27,7 @@ from ballot.election.majorities import (
 )
 from ballot.election.phrases import Notes, Phrase, later, phrases_of
 from ballot.election.quorum import quorum_number, share, unchecked
-from ballot.election.validation import CASTING_VOTE, motion_answers, needs_casting_vote
+from ballot.election.validation import motion_answers, needs_casting_vote
 
 
 class Verdict(msgspec.Struct, frozen=True):
@@ -40,8 +41,32 @@ class Verdict(msgspec.Struct, frozen=True):
     majorities: tuple[str, ...] = ()
 
 
-def decide(rules: m.Rules, votes: MotionVotes, members: MotionVotes, unit: int = 1) -> Verdict:
-    """Decides a motion. `unit` is how many of `votes` are one vote.
+def decide(
+    rules: m.Rules, short: Sequence[str], lost: Sequence[str], cast: Mapping[str, tuple[int, int]]
+) -> Verdict:
+    """Decides a motion whose ballots miss the quorums in `short` and the majorities in `lost`.
+
+    `cast` has the numbers of yes and no, in "votes" and in "members".
+    """
+    if short:
+        return Verdict("open", quorums=tuple(short))
+    needed = dict(_majorities(rules))
+    unit = "members" if all(rule.of_members for rule in needed.values()) else "votes"
+    yes, no = cast[unit]
+    if not lost and yes > no:
+        return Verdict("yes")
+    is_settled = yes != no or any(not needed[text].is_simple for text in lost)
+    if not is_settled and yes and rules.tie == "officers":
+        return Verdict("tie")
+    # "Yes" can have its majority, such as 1/3 of all votes, while more say no.
+    missed = tuple(lost) or (SIMPLE[unit],)
+    return Verdict("no" if any(cast["votes"]) else "open", majorities=missed)
+
+
+def _missed(
+    rules: m.Rules, votes: MotionVotes, members: MotionVotes, unit: int
+) -> tuple[list[str], list[str]]:
+    """Returns the quorums and the majorities that are not reached. One vote is `unit` of `votes`.
 
     Raises LookupError with a rule of `quorums` or `majorities` that needs to know how many may
     vote. A `quorum` that needs this number is not checked.
@@ -49,27 +74,15 @@ def decide(rules: m.Rules, votes: MotionVotes, members: MotionVotes, unit: int =
     short = [text for text in rules.quorums or () if not reaches_quorum(text, votes, members, unit)]
     if members.voted < (quorum_number(rules.quorum or 0, members.everybody) or 0):
         short.append(str(rules.quorum))
-
-    needed = _majorities(rules)
-    by_members = all(rule.of_members for _, rule in needed)
-    cast = members if by_members else votes
-    is_tied = rules.tie == "officers" and cast.yes == cast.no > 0
     lost = []
-    for text, rule in needed:
+    for text, rule in _majorities(rules):
         figures = members if rule.of_members else votes
         base = figures.everybody if rule.of_all else figures.yes + figures.no
         if base is None:
             raise LookupError(text)
-        if not rule.has(figures.yes, base) and not (is_tied and rule.is_simple):
+        if not rule.has(figures.yes, base):
             lost.append(text)
-    if not lost and not is_tied and cast.yes <= cast.no:  # such as 1/3 of all, but more say no
-        lost.append(SIMPLE["members" if by_members else "votes"])
-
-    if short:
-        return Verdict("open", quorums=tuple(short))
-    if lost:
-        return Verdict("no" if votes.yes + votes.no else "open", majorities=tuple(lost))
-    return Verdict("tie" if is_tied else "yes")
+    return short, lost
 
 
 def _majorities(rules: m.Rules) -> list[tuple[str, Majority]]:
@@ -98,23 +111,38 @@ def with_verdict(
     if is_old:
         rules = replace(rules, tie="lot")
     try:
-        verdict = decide(rules, votes, members, m.VOTE if heads else 1)
+        short, lost = _missed(rules, votes, members, m.VOTE if heads else 1)
     except LookupError as error:
         verdict = Verdict("open")
         notes = [unchecked(str(error.args[0]))]
     else:
-        if rules.majorities or rules.quorums or heads:
-            notes = [QUORUM_MISSED.format(text) for text in verdict.quorums]
-            notes += [MAJORITY_MISSED.format(text) for text in verdict.majorities]
-        else:
-            notes = _threshold_notes(rules, verdict, members)
-    is_tied = verdict.outcome == "tie" or (is_old and votes.yes == votes.no > 0)
+        cast = {"votes": (votes.yes, votes.no), "members": (members.yes, members.no)}
+        verdict = decide(rules, short, lost, cast)
+        has_lists = rules.majorities or rules.quorums or heads
+        notes = _missed_notes(verdict) if has_lists else _threshold_notes(rules, verdict, members)
+    result = _with_outcome(result, answers, verdict, notes)
+    if is_old and votes.yes == votes.no > 0:
+        return replace(result, undecided=Undecided((yes, no), 1))
+    return result
+
+
+def _with_outcome(
+    result: Result, answers: Mapping[str, str], verdict: Verdict, notes: Sequence[str]
+) -> Result:
+    tie = Undecided((answers["yes"], answers["no"]), 1)
     return replace(
         result,
         winners=(answers[verdict.outcome],) if verdict.outcome in answers else (),
-        undecided=Undecided((yes, no), 1) if is_tied else UNSET,
+        undecided=tie if verdict.outcome == "tie" else UNSET,
+        ties=(),
         notes=Notes.of(*notes),
     )
+
+
+def _missed_notes(verdict: Verdict) -> list[str]:
+    """Returns the notes for rules that are written as `quorums` and `majorities`."""
+    quorums = map(QUORUM_MISSED.format, verdict.quorums)
+    return [*quorums, *map(MAJORITY_MISSED.format, verdict.majorities)]
 
 
 def _threshold_notes(rules: m.Rules, verdict: Verdict, votes: MotionVotes) -> list[str]:
@@ -153,19 +181,27 @@ def has_old_tie_rule(contest: m.Contest) -> bool:
     return is_needed and not rules.casting_vote
 
 
-def corrected(definition: m.Definition, result: Result, eligible: int | None) -> Result | None:
-    """Returns the correct result if the old tie rule has led to another one, or else None."""
+def corrected(definition: m.Definition, result: Result) -> Result | None:
+    """Returns the correct result if the old tie rule has led to another one, or else None.
+
+    The signed notes say which rules were missed, so this needs neither the ballots nor the roll.
+    """
     contest = definition.contest
     if not has_old_tie_rule(contest) or not (result.undecided or result.ties):
         return None
-    tally = replace(result, ties=())
-    before = with_verdict(contest, tally, eligible, eligible)
-    decisions = [m.TieDecision(tie.candidates, tie.chosen, tie.how or "") for tie in result.ties]
-    if with_decision(before, decisions).winners != result.winners:
-        return None  # the count had another `eligible`, so a correction would be a guess
-    contest = replace(contest, rules=replace(contest.rules, casting_vote=CASTING_VOTE))
-    right = with_decision(with_verdict(contest, tally, eligible, eligible), decisions)
-    if {*right.winners} == {*result.winners} and right.undecided == result.undecided:
+    rules = contest.rules
+    short = [text for text in rules.quorums or () if QUORUM_MISSED.format(text) in result.notes]
+    lost = [text for text, _ in _majorities(rules) if MAJORITY_MISSED.format(text) in result.notes]
+    answers = motion_answers(contest)
+    tally = result.tally or {}
+    cast = dict.fromkeys(("votes", "members"), (tally[answers["yes"]], tally[answers["no"]]))
+    outdated = _missed_notes(decide(replace(rules, tie="lot"), short, lost, cast))
+    if not {*outdated} <= {*result.notes}:  # the count could not check a rule
         return None
-    others = phrases_of(result.notes)[len(before.notes) :]
-    return replace(right, notes=Notes.of(*phrases_of(right.notes), *others))
+    verdict = decide(rules, short, lost, cast)
+    others = (note for note in phrases_of(result.notes) if note not in outdated)
+    decisions = [m.TieDecision(tie.candidates, tie.chosen, tie.how or "") for tie in result.ties]
+    right = _with_outcome(result, answers, verdict, [*_missed_notes(verdict), *others])
+    right = with_decision(right, decisions)
+    is_same = {*right.winners} == {*result.winners} and right.undecided == result.undecided
+    return None if is_same else right

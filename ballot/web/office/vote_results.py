@@ -70,7 +70,7 @@ async def vote_results(
             return QuestionResult(key, title, problem=say(error.detail))
         definition = with_usual_answers(known.present)
         signed = counted.result
-        result = corrected(definition, signed, counted.eligible) or signed
+        result = corrected(definition, signed) or signed
         status = result_status(known.figures.status)
         return QuestionResult(
             key,

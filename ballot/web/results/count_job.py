@@ -156,7 +156,7 @@ def counted(
     """
     shown = public_result(definition, result)
     encoded, head = msgspec.json.encode(shown), SignedCount(key, status, count)
-    right = corrected(definition, shown, eligible) or shown
+    right = corrected(definition, shown) or shown
     return Counted(
         count=count,
         winners=shown.winners,
@@ -208,7 +208,7 @@ def _pages(
         eligible=eligible,
     )
     names = candidate_names(definition.contest)
-    right = corrected(definition, result, eligible) or result
+    right = corrected(definition, result) or result
     return ResultPages(
         language=current().asked,
         parts=page_parts(page, secrets.token_hex(), TEMPLATES, "site.html"),

@@ -6,7 +6,6 @@ import ast
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from ballot.election import validation
 from ballot.election.counting import motion, tally
@@ -78,9 +77,9 @@ def casting_vote_is_any_majority(patch):
 def tie_comes_before_the_quorum(patch):
     decide = motion.decide
 
-    def wrong(rules, *figures):
-        verdict = decide(replace(rules, quorum=0, quorums=()), *figures)
-        return verdict if verdict.outcome == "tie" else decide(rules, *figures)
+    def wrong(rules, short, *more):
+        verdict = decide(rules, (), *more)
+        return verdict if verdict.outcome == "tie" else decide(rules, short, *more)
 
     patch.setattr(motion, "decide", wrong)
 

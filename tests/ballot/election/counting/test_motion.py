@@ -6,7 +6,7 @@ import pytest
 
 from ballot.cluster.versions import level_of
 from ballot.election.counting.motion import corrected
-from ballot.election.counting.tally import CountInputs
+from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import OpenElection, WithdrawCandidate
 from ballot.election.rules import ballots_counted, count_inputs
 from ballot.files.dataset import exported
@@ -88,18 +88,18 @@ def test_an_older_vote_keeps_its_signed_result_and_shows_the_correct_one(members
     for text in (
         render(ResultPage(definition=sealed, result=result, status="certified", eligible=members)),
         minutes.minutes("T", [minutes.question(sealed, result, "certified", members)], ()),
-        "\n".join(result_text(sealed, result, width=1000, eligible=members)),
+        "\n".join(result_text(sealed, result, width=1000)),
     ):
         assert f"{right} (corrected result)" in text
         assert WHY in text
         assert ("The chair" in text) == (right == CARRIED)
-    assert corrected(sealed, result, None) is None
+    assert corrected(sealed, count(sealed, ballots_counted(vote.state))) is None  # no roll
 
 
 def test_an_older_vote_with_the_right_result_has_no_correction():
     vote = tied(is_old=True)
     vote.break_tie(TIED, ["no"])
-    assert corrected(vote.sealed, vote.result(), 5) is None
+    assert corrected(vote.sealed, vote.result()) is None
 
 
 @pytest.mark.parametrize("is_old", [False, True])
