@@ -18,8 +18,8 @@ from ballot.election.validation import numbers_to_choice
 from ballot.office import paper_ballots
 from ballot.office.database import OfficeError
 from ballot.office.draft.form import definitions, draft_of, limit_of
-from ballot.web.office.new_list import read_list
 from ballot.office.paper_table import read_table
+from ballot.web.office.new_list import read_list
 from ballot.web.secret.key_file import load_key, new_key, public_part
 from tests.ballot import secret
 from tests.ballot.samples import AT, KEY, accept, command
