@@ -18,8 +18,7 @@ from ballot.election.counting.tally import CountInputs
 from ballot.election.messages import BackupRestored, Definition, EpochStarted, Event, LogEvent
 from ballot.election.opening import BallotBox
 from ballot.election.state import Opening, Status
-from ballot.web.audit.signatures import RestoreEvent
-from ballot.web.base.api_types import Broken
+from ballot.web.base.api_types import Broken, RestoreEvent
 from ballot.web.base.in_job import JobError
 from otp.replication.messages import START, Entry, verified
 

@@ -24,7 +24,7 @@ import tempfile
 from collections.abc import Mapping
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -35,12 +35,11 @@ from ballot.cluster.versions import LEVEL
 from ballot.election.counting.result import Result
 from ballot.election.counting.tally import CountInputs
 from ballot.election.messages import EVENT_KINDS, Choice, Contest
-from ballot.election.rules import TIME_MAX
 from ballot.election.state import Status
 from ballot.files.export.ballot_lines import ballot_lines
 from ballot.files.export.opening_proof import OpeningProof
 from ballot.web.base import api_types
-from ballot.web.base.api_types import Basis, Community, Count, Name
+from ballot.web.base.api_types import Basis, Community, Count, Name, Restores
 from otp.copies.disks import sync
 
 if TYPE_CHECKING:
@@ -53,37 +52,18 @@ FINGERPRINT_CHARS = 20
 """80 bits: nobody can find another key with the same fingerprint."""
 GROUP_CHARS = 4
 
-_Time: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=TIME_MAX)]
-
 
 class SignedCount(msgspec.Struct, frozen=True):
     """A signed count of the election `key`, the status then, and what was counted.
 
-    Older sites sign no `basis`.
+    Older sites sign no `basis`. An export has `restores` beside the counts, not in them.
     """
 
     key: Name
     status: Status
     count: Count
     basis: Basis | UnsetType = UNSET
-
-
-class RestoreEvent(msgspec.Struct, frozen=True):
-    """When a vote went on from a backup, and when that was made, in ms since 1970.
-
-    `ballot recover` has no backup: it goes on from the best copy that is left.
-    """
-
-    at: _Time
-    backup_at: _Time | None
-
-
-class Restores(msgspec.Struct, frozen=True):
-    """All restores in the log that a community has counted. It signs them if it signs its count."""
-
-    community: Name
-    events: tuple[RestoreEvent, ...]
-    signature: str | UnsetType = UNSET
+    restores: Restores | UnsetType = UNSET
 
 
 class SignedCounts(msgspec.Struct, frozen=True):
@@ -129,17 +109,13 @@ class Signer:
         made = replace(made, count=replace(made.count, public_key=self.community.public_key))
         signature = self._key.sign(count_text(made)).hex()
         signed = replace(made, count=replace(made.count, signature=signature))
+        if signed.restores is not UNSET:
+            signature = self._key.sign(restores_text(signed, signed.restores)).hex()
+            signed = replace(signed, restores=replace(signed.restores, signature=signature))
         if signed.basis is UNSET:
             return signed
         signature = self._key.sign(basis_text(signed)).hex()
         return replace(signed, basis=replace(signed.basis, signature=signature))
-
-    def sign_restores(self, signed: SignedCount, events: tuple[RestoreEvent, ...]) -> Restores:
-        """Returns the restores of a counted log, with a signature if the count has one."""
-        restores = Restores(signed.count.community, events)
-        if not signed.count.signature:
-            return restores
-        return replace(restores, signature=self.sign_text(restores_text(signed, restores)).hex())
 
 
 def count_text(signed: SignedCount) -> bytes:

@@ -14,6 +14,7 @@ from msgspec import UNSET, Meta, UnsetType
 from ballot.election.action_rules import RULE_OF_KIND
 from ballot.election.counting.result import Result
 from ballot.election.messages import UNCHANGED, CandidateChanges, Definition
+from ballot.election.rules import TIME_MAX
 from ballot.election.state import Status
 
 
@@ -90,6 +91,7 @@ Name: TypeAlias = Annotated[str, Meta(max_length=256)]
 Hex: TypeAlias = Annotated[str, Meta(max_length=128, pattern="^[0-9a-f]*$")]
 Seconds: TypeAlias = Annotated[int, Meta(ge=0, le=253_402_300_799)]
 """Until the end of the year 9999, the last one that dates can have."""
+Milliseconds: TypeAlias = Annotated[int, Meta(ge=0, lt=TIME_MAX)]
 Position: TypeAlias = Annotated[int, Meta(ge=0, le=10**15)]
 
 
@@ -133,6 +135,24 @@ class Basis(msgspec.Struct, frozen=True):
     voters: Hex | UnsetType = UNSET
 
 
+class RestoreEvent(msgspec.Struct, frozen=True):
+    """When a vote went on from a backup, and when that was made, in ms since 1970.
+
+    `ballot recover` has no backup: it goes on from the best copy that is left.
+    """
+
+    at: Milliseconds
+    backup_at: Milliseconds | None
+
+
+class Restores(msgspec.Struct, frozen=True):
+    """All restores in the log that a community has counted. It signs them if it signs its count."""
+
+    community: Name
+    events: tuple[RestoreEvent, ...]
+    signature: Hex | UnsetType = UNSET
+
+
 class Community(msgspec.Struct, frozen=True):
     """A community, and the public key (Ed25519) with which it signs its counts.
 
@@ -153,6 +173,7 @@ class ElectionResult(msgspec.Struct, frozen=True):
     """The result of an election, and how this community counted it.
 
     Older sites have no `basis`, nor do elections with more than 100,000 different ballots.
+    A single server always has `restores`, a site of a cluster only if there were any.
     """
 
     key: str
@@ -160,6 +181,7 @@ class ElectionResult(msgspec.Struct, frozen=True):
     count: Count
     result: Result
     basis: Basis | UnsetType = UNSET
+    restores: Restores | UnsetType = UNSET
 
 
 class Problem(msgspec.Struct, frozen=True):

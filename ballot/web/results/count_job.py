@@ -28,7 +28,7 @@ from ballot.report.sentences import difference, result_status
 from ballot.report.shares import PublicResult, has_public_figures, public_result
 from ballot.report.tables import result_csv
 from ballot.web.audit.audited_log import AuditedLog, CopyError
-from ballot.web.audit.signatures import Restores, SignedCount, basis_of, hash_of
+from ballot.web.audit.signatures import SignedCount, basis_of, hash_of
 from ballot.web.base import TEMPLATES, api_types
 from ballot.web.base.in_job import JobError
 
@@ -83,7 +83,7 @@ class Counted(msgspec.Struct, frozen=True):
     status: Status = "closed"
     opening: Opening | None = None
     due: int = 0
-    restores: Restores | UnsetType = UNSET
+    restores: api_types.Restores | UnsetType = UNSET
 
     @property
     def result(self) -> PublicResult:
@@ -94,7 +94,9 @@ class Counted(msgspec.Struct, frozen=True):
         """Returns the same result with a signed count. It decodes nothing: that could take long."""
         result = memoryview(self.answer)[self.answer.index(_RESULT) :]
         answer = msgspec.json.encode(signed)[:-1] + result
-        return replace(self, count=signed.count, basis=signed.basis, answer=answer)
+        return replace(
+            self, count=signed.count, basis=signed.basis, restores=signed.restores, answer=answer
+        )
 
 
 class PublicAnswer(SignedCount, frozen=True, kw_only=True):
@@ -131,7 +133,7 @@ def count_log(log: AuditedLog) -> Counted:
     )
     definition = present(log.definition, state.candidates)
     made = counted(copy.key, state.status, how, definition, result, log.closed_at, inputs.eligible)
-    restores = Restores(copy.community, tuple(log.restores))
+    restores = api_types.Restores(copy.community, tuple(log.restores))
     made = replace(made, opening=state.opening, due=log.due, restores=restores)
     ballots = ballots_counted(state)
     if len(ballots) > DIFFERENT_MAX:  # no site exports them

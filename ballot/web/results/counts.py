@@ -288,13 +288,13 @@ class Counts:
             known.winners = msgspec.msgpack.encode(self._won[known.key])
             self._reader.remember(known)
         signed = SignedCount(known.key, status, counted.count, counted.basis)
+        # A single server also signs that there was no restore, so that removing the note shows.
+        if counted.restores and (counted.restores.events or self._reader.installation.alone):
+            signed = msgspec.structs.replace(signed, restores=counted.restores)
         wait = self._seconds_to_wait(known, counted)
         if self._is_own(counted.count.node) and not (wait or self._has_new_key(known)):
             signed = self._signer.sign(signed)
         result = counted.with_count(signed)
-        if counted.restores:
-            restores = self._signer.sign_restores(signed, counted.restores.events)
-            result = msgspec.structs.replace(result, restores=restores)
         return _KeptResult(result, time.monotonic(), ballots, was, time.monotonic() + (wait or inf))
 
 

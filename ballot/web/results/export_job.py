@@ -19,7 +19,8 @@ from ballot.files.export.voter_lines import encode_voters, voter_lines
 from ballot.files.formats.writers import ballots_blt, ballots_csv
 from ballot.report.names import candidate_names, printable
 from ballot.web.audit.audited_log import AuditedLog
-from ballot.web.audit.signatures import Restores, SignedCount, SignedCounts
+from ballot.web.audit.signatures import SignedCount, SignedCounts
+from ballot.web.base.api_types import Restores
 from ballot.web.base.in_job import JobError
 from ballot.web.results.count_job import DIFFERENT_MAX, result_of_log
 
@@ -50,10 +51,7 @@ def ballot_file(
         )
     if file == "export.zip":
         files = encoded(log.exported(Path(), log.copy.key))
-        signed = SignedCounts(result, counts, alone=alone or msgspec.UNSET)
-        # A single server also signs that there was none, so that removing the key shows.
-        if restores and (alone or restores.events):
-            signed = replace(signed, restores=restores)
+        signed = SignedCounts(result, counts, alone=alone or msgspec.UNSET, restores=restores)
         if log.election.opening is not None:
             files["voters.jsonl"] = encode_voters(voter_lines(log.box))
             signed = replace(signed, opening=opening_proof(log.box))

@@ -48,11 +48,15 @@ class Exports:
         An export contains the counts of this site and of the `others`.
         """
         result, counts = await self._result(known), {}
+        restores = result.restores
         if others is not None:
             answers = await others.ask(known.key, known.figures.version, again=True)
             counts = signed_counts(known.key, result, answers)
+            # The officers' process has no key. It exports what its site has counted and signed.
+            if isinstance(own := answers.get(result.count.community), SignedCount):
+                restores = own.restores
         wanted = known.key, file, result.count.log, tuple(counts.items())
-        asked = file, result.count.hash, counts, self._reader.installation.alone, result.restores
+        asked = file, result.count.hash, counts, self._reader.installation.alone, restores
         return await self._files.get(
             wanted, lambda: run_nearest(self._reader, known, ballot_file, *asked, kind="files")
         )

@@ -232,4 +232,4 @@ async def _count(site: CallAddress, key: str) -> OtherCount | str:
     except (msgspec.DecodeError, RecursionError, ValueError):
         return NOT_A_RESULT
     digest = sha256(result.strip()[:-1]).hexdigest() if is_whole else None
-    return OtherCount(count.key, count.status, count.count, count.basis, digest)
+    return OtherCount(count.key, count.status, count.count, count.basis, count.restores, digest)

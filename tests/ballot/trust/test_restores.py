@@ -16,6 +16,7 @@ pytest.importorskip("litestar")
 from ballot.cli.verify_restores import NOT_STATED
 from ballot.election import messages as m
 from ballot.installation import Installation
+from ballot.web.audit.signatures import SignedCount, Signer
 from ballot.web.results.counts import Counts
 from ballot.web.results.exports import Exports
 from otp.replication.messages import batch, entry_after
@@ -29,14 +30,17 @@ RECOVERY = m.EpochStarted(1, "CA-A-1", AT + MINUTE, recovered=True)
 RESTART = m.EpochStarted(1, "CA-A-1", AT + MINUTE)
 
 
-def export_after(*epochs, is_final=False):
+def export_after(*epochs, is_final=False, by_officers=False):
     """Returns the files that a single server exports if its log has these epochs."""
     world = plain("named")
     site = world.sites["CA"]
     site._reader.installation = Installation(alone=True)
 
     async def ask(*_, again):
-        return {}
+        if not by_officers:
+            return {}
+        made = await Counts(site._reader, site._signer).result(world.reads("CA"))
+        return {"CA": msgspec.json.decode(made.answer, type=SignedCount)}
 
     async def run():
         await world.seal()
@@ -46,7 +50,8 @@ def export_after(*epochs, is_final=False):
             await world.officer(m.ValidateElection)
         for each in map(msgspec.msgpack.encode, epochs):
             world.entries.append(entry_after(world.entries[-1].id, 1, batch([each])))
-        exports = Exports(site._reader, Counts(site._reader, site._signer))
+        signer = Signer("CA") if by_officers else site._signer
+        exports = Exports(site._reader, Counts(site._reader, signer))
         return await exports.file(world.reads("CA"), "export.zip", SimpleNamespace(ask=ask))
 
     with world.running(), ZipFile(BytesIO(asyncio.run(run()))) as zip:
@@ -60,6 +65,11 @@ def test_verify_names_each_restore_before_the_result(tmp_path, capsys):
     assert code == 0 and title.startswith("Chair")
     assert "backup of 2023-11-14 22:13" in restore and "CA has signed" in restore
     assert "data was lost" in recovery
+
+
+def test_the_officers_process_has_no_key_and_exports_the_note_of_its_site(tmp_path, capsys):
+    code, text = verify(capsys, write(tmp_path, export_after(RESTORE, by_officers=True)))
+    assert code == 0 and "CA has signed this note" in text
 
 
 def test_a_recovery_takes_nothing_from_a_final_result():
