@@ -36,7 +36,8 @@ def quick_tests(file: str) -> set[str]:
     return {
         node.name
         for node in body
-        if isinstance(node, ast.FunctionDef) and LONG not in map(ast.unparse, node.decorator_list)
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+        and LONG not in map(ast.unparse, node.decorator_list)
     }
 
 
