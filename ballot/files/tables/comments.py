@@ -42,6 +42,14 @@ def without_comments(sheet: Sheet, told: ReadOptions) -> Sheet:
     return sheet.without(comments) if comments else sheet
 
 
+def has_plain_title(sheet: Sheet) -> bool:
+    """Returns whether the second row is clearly the headings, such as `Favourite,Backup`."""
+    rows = [row for row in sheet.rows if any(row)][1:]
+    if len(rows) < 2 or not any(rows[0][1:]):
+        return False
+    return any(key(cell) in _HEADING_WORDS for cell in rows[0]) and _begins_with_headings(rows)
+
+
 def _can_be_comment(row: Sequence[str]) -> bool:
     """Returns whether a row is a fence or begins with #, unlike `#,Ann,Ben` and `#7,Ben,Ann`."""
     if any(row[1:]):

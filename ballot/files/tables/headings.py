@@ -16,7 +16,14 @@ from ballot.files.sheets.cells import key, number, rank_in_header
 Meaning = Literal["count", "sum", "voter", "unsure", ""]
 """`unsure`: some of the words say something about the voter or a number of ballots."""
 
-COUNT_HEADINGS = {"votes", "ballots", "number of votes", "number of ballots"}
+COUNT_HEADINGS = {
+    "votes",
+    "ballots",
+    "number of votes",
+    "number of ballots",
+    "# of votes",
+    "# of ballots",
+}
 """Always above numbers of ballots: `writers.ballots_csv` writes the first one."""
 
 NOBODY = {

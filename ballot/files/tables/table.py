@@ -27,7 +27,7 @@ from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key, kind_of, rank_in_header
 from ballot.files.sheets.sheet import Sheet, read_sheets
 from ballot.files.tables.ballots import ANSWERS, EXPECTED, TableBallots
-from ballot.files.tables.comments import without_comments
+from ballot.files.tables.comments import has_plain_title, without_comments
 from ballot.files.tables.headings import NOBODY, meaning_of
 from ballot.files.tables.marked_columns import TURNED_ROWS_MAX, read_marked, read_only_headings
 from ballot.files.tables.named_columns import (
@@ -616,7 +616,7 @@ def _read_lists(table: SourceTable) -> Reading | None:
     except UnreadableTable as error:
         unclear = error
     in_cells = read_names(lists, is_tally=False) if table.kind != "s" else None
-    if in_cells is None or told.heading is not None:
+    if in_cells is None or told.heading is not None or has_plain_title(table.sheet):
         if unclear:
             raise unclear
         return titled

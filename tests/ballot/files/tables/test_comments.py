@@ -42,6 +42,7 @@ def test_comments_add_no_ballots(tmp_path, around, table):
     "text",
     [
         "# of ballot,Ida,Jon\n1,1,2\n2,1,2\n3,2,1\n",
+        "# of votes,Ida,Jon\n2,1,2\n1,2,1\n",
         "# Your ranking\nIda\nIda,Kim\nJon,Ida\n",
         "# Captain\nJon\nIda\nIda\n",
         "Paper,Ida,Jon\n#1,1,2\n#2,1,2\n#3,2,1\n",
@@ -51,3 +52,8 @@ def test_comments_add_no_ballots(tmp_path, around, table):
 )
 def test_headings_and_ballots_can_begin_with_a_number_sign(tmp_path, text):
     assert_three_ballots(tmp_path / "votes.csv", text)
+
+
+@pytest.mark.long
+def test_headings_below_a_plain_title_are_no_ballot(tmp_path):
+    assert_three_ballots(tmp_path / "votes.csv", f"Club election\nFavourite,Backup\n{BALLOTS}")
