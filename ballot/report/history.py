@@ -79,12 +79,19 @@ class Line(msgspec.Struct, frozen=True):
     text: str
     zone: str = ""
     is_warning: bool = False
+    invalidates_ballot: bool = False
 
 
 def history_line(kind: str, at: int, text: str, time_zone: str) -> Line:
     """Returns the line for a change of this kind, at a time in ms since 1970."""
     is_loss = kind in (RECOVERED, RESTORED)
-    return Line(local_text(at, time_zone), text, time_zone or "UTC", is_warning=is_loss)
+    return Line(
+        local_text(at, time_zone),
+        text,
+        time_zone or "UTC",
+        is_warning=is_loss,
+        invalidates_ballot=kind == "ballot_invalidated",
+    )
 
 
 def history_lines(changes: Iterable[Change], time_zone: str) -> list[Line]:

@@ -92,4 +92,5 @@ def minutes(
         proxies=proxies,
         about=about,
         voters=voters,
+        has_invalid_ballot=any(line.invalidates_ballot for line in history),
     )
