@@ -27,7 +27,6 @@ from ballot.cluster.embedded import RunningCluster, find_cluster, find_node
 from ballot.cluster.node import SERVER_FILE, load_node
 from ballot.cluster.records import CoordinationError
 from ballot.election.candidates import present
-from ballot.election.counting.result import result_fields
 from ballot.election.messages import (
     UNCHANGED,
     Ballot,
@@ -50,6 +49,7 @@ from ballot.election.validation import KIND_OF_METHOD
 from ballot.election.vote import Vote
 from ballot.i18n.local_time import BadTime, time_ms, time_text
 from ballot.i18n.machine_zone import machine_zone
+from ballot.report.result_json import result_fields
 from ballot.report.result_text import result_text
 from ballot.requests import (
     COORDINATION,

@@ -361,9 +361,17 @@ def _lines(
     yield f"Counted on {time_text(at * 1000, '')}.{replaced}"
     shares = data.inputs.shares
     number = sum(shares.members.values()) if shares else data.count
-    yield f"{numbered(number, 'ballot')} recounted from this file, with the same result."
+    recounted = f"{numbered(number, 'ballot')} recounted from this file"
+    if why:
+        yield (
+            f"{recounted}. The older rule gives the signed result, and the current rule gives the "
+            "corrected result, which is not signed."
+        )
+    else:
+        yield f"{recounted}, with the same result."
     everything = len(found.with_ballots) == len(found.signed)
-    what = f"this result, {WITH_BALLOTS}" if everything else "this result"
+    which = "the uncorrected result" if why else "this result"
+    what = f"{which}, {WITH_BALLOTS}" if everything else which
     several = f"{len(found.signed)} of {found.total} communities have"
     yield f"{'The server has' if found.alone else several} signed {what}:"
     yield from (f"{name} {key}" for name, key in found.signed.items())

@@ -137,7 +137,8 @@ def _answers(definition: Definition, result: Result, names: Mapping[str, Name]) 
         )
         for id, votes in tally.items()
     ]
-    if definition.contest.rules.majorities:  # of several things, which have no common line
+    # Several majorities have no common line, and a casting vote carries a motion below the line.
+    if definition.contest.rules.majorities or result.ties or result.undecided:
         return Bars(say("Votes"), tuple(rows), None, conditions(definition)[-1])
     need = motion_threshold(definition, result)
     return Bars(say("Votes"), tuple(rows), _place(need.votes, room), _needed(need))

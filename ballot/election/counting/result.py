@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from decimal import Clamped, Context, Decimal, DecimalException, Inexact, Overflow, Underflow
-from typing import Annotated, Any, Literal, TypeAlias, TypeVar
+from typing import Annotated, Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -181,9 +181,3 @@ AnyResult = TypeVar("AnyResult", bound=Result)
 def with_phrases(decoded: AnyResult, notes: tuple[str, ...]) -> AnyResult:
     """Gives a decoded result its phrases back, if these `notes` of the count are its own."""
     return msgspec.structs.replace(decoded, notes=notes) if decoded.notes == notes else decoded
-
-
-def result_fields(definition: Definition, result: Result) -> dict[str, Any]:
-    """Returns the result for `--json`, with the names of candidates beside their ids."""
-    names = {candidate.id: candidate.name for candidate in definition.contest.candidates}
-    return {**msgspec.to_builtins(result), "names": names}

@@ -174,6 +174,9 @@ class ElectionResult(msgspec.Struct, frozen=True):
 
     Older sites have no `basis`, nor do elections with more than 100,000 different ballots.
     A single server always has `restores`, a site of a cluster only if there were any.
+
+    `result` is always as it was signed. If an older rule has decided a tied motion incorrectly,
+    `corrected_result` is present, and is the one to use. It is not signed.
     """
 
     key: str
@@ -182,6 +185,7 @@ class ElectionResult(msgspec.Struct, frozen=True):
     result: Result
     basis: Basis | UnsetType = UNSET
     restores: Restores | UnsetType = UNSET
+    corrected_result: Result | UnsetType = UNSET
 
 
 class Problem(msgspec.Struct, frozen=True):

@@ -35,7 +35,8 @@ from ballot.web.base.in_job import JobError
 DIFFERENT_MAX = 100_000
 """Different ballots that a site passes on. More need `ballot export`."""
 _RESULT = b',"result":'
-"""In an answer of the API, the result follows all fields of a `SignedCount`."""
+"""In an answer of the API, the result comes last: other sites hash all that follows this key."""
+_CORRECTED = b',"corrected_result":'
 
 
 class ResultPages(msgspec.Struct, frozen=True):
@@ -62,6 +63,7 @@ class Counted(msgspec.Struct, frozen=True):
     """The public result, and how it was counted. The site gets no other figures from a count.
 
     - answer: that of the API, as JSON. `digest` is the hash of the result in it
+    - correction: the part of `answer` with the corrected result, if there is one
     - table: the file results.csv. By share, there is none
     - eligible: how many people could vote, if there is a list
     - notes: those of the result, with the phrases that JSON lacks
@@ -84,6 +86,7 @@ class Counted(msgspec.Struct, frozen=True):
     opening: Opening | None = None
     due: int = 0
     restores: api_types.Restores | UnsetType = UNSET
+    correction: bytes = b""
 
     @property
     def result(self) -> PublicResult:
@@ -93,7 +96,7 @@ class Counted(msgspec.Struct, frozen=True):
     def with_count(self, signed: SignedCount) -> Counted:
         """Returns the same result with a signed count. It decodes nothing: that could take long."""
         result = memoryview(self.answer)[self.answer.index(_RESULT) :]
-        answer = msgspec.json.encode(signed)[:-1] + result
+        answer = msgspec.json.encode(signed)[:-1] + self.correction + result
         return replace(
             self, count=signed.count, basis=signed.basis, restores=signed.restores, answer=answer
         )
@@ -159,10 +162,12 @@ def counted(
     shown = public_result(definition, result)
     encoded, head = msgspec.json.encode(shown), SignedCount(key, status, count)
     right = corrected(definition, shown) or shown
+    correction = b"" if right is shown else _CORRECTED + msgspec.json.encode(right)
     return Counted(
         count=count,
         winners=shown.winners,
-        answer=b"%b%b%b}" % (msgspec.json.encode(head)[:-1], _RESULT, encoded),
+        answer=b"%b%b%b%b}" % (msgspec.json.encode(head)[:-1], correction, _RESULT, encoded),
+        correction=correction,
         digest=sha256(encoded).hexdigest(),
         pages=_pages(head, definition, shown, closed_at, eligible),
         is_tied=bool(shown.undecided),

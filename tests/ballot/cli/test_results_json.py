@@ -12,11 +12,11 @@ import msgspec
 import pytest
 
 from ballot.cli.command_line import main
-from ballot.election.counting.result import result_fields
 from ballot.election.counting.tally import CountInputs, count
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Rules
 from ballot.files.dataset import Dataset
 from ballot.files.export.folder import save
+from ballot.report.result_json import result_fields
 
 ANSWERS = {"yes": "Yes", "no": "No"}
 PEOPLE = {"a": "Ann", "b": "Ben"}

@@ -12,8 +12,11 @@ from ballot.election.rules import ballots_counted, count_inputs
 from ballot.files.dataset import exported
 from ballot.files.export.folder import encoded
 from ballot.report import minutes
+from ballot.report.bars import bars
 from ballot.report.conditions import conditions
+from ballot.report.names import candidate_names
 from ballot.report.reason import headline_with_reason
+from ballot.report.result_json import result_fields
 from ballot.report.result_page import ResultPage, render
 from ballot.report.result_text import result_text
 from tests.ballot.cli import test_verify
@@ -113,6 +116,8 @@ def test_exports_verify_and_give_the_correct_result(tmp_path, capsys, monkeypatc
     assert code == 0
     assert CARRIED in text
     assert ("The signed result reads: The motion is rejected" in text) == is_old
+    assert ("signed the uncorrected result" in text) == is_old
+    assert ("the same result." in text) == ("signed this result" in text) == (not is_old)
 
 
 @pytest.mark.parametrize("method", ["irv", "schulze", "star", "plurality", "approval"])
@@ -125,3 +130,23 @@ def test_a_withdrawal_makes_the_ballot_of_an_owner_blank(method):
     vote.officer(WithdrawCandidate, candidate="cleo")
     result = vote.close().result()
     assert (result.winners, result.blank, result.members.ballots) == (("ann",), 30_000, 2)
+
+
+@pytest.mark.parametrize("quorum", ["", "more than 1/2"])
+def test_bars_ask_for_no_further_vote_if_officers_decide(quorum):
+    vote = tied(quorum1=quorum)
+    undecided = vote.result()
+    vote.break_tie(TIED, ["yes"])
+    for result in (undecided, vote.result()):
+        chart = bars(vote.sealed, result, candidate_names(vote.sealed.contest))
+        assert chart.needed is None
+        assert "the officers decide" in chart.note
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_json_has_the_corrected_result_beside_the_signed_one(is_old):
+    vote = tied(is_old=is_old)
+    vote.break_tie(TIED, ["yes"])
+    fields = result_fields(vote.sealed, vote.result())
+    assert ("corrected_result" in fields) == ("no" in fields["winners"]) == is_old
+    assert [*fields.get("corrected_result", fields)["winners"]] == ["yes"]

@@ -7,6 +7,7 @@ import socketserver
 import threading
 import time
 from functools import partial
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +31,7 @@ from ballot.web.base import api_types, jobs
 from ballot.web.base.api_types import Basis
 from ballot.web.results import other_sites as marks
 from ballot.web.results.count_job import Counted, counted
+from tests.ballot.election.counting.test_motion import TIED, tied
 from tests.ballot.report import results
 from tests.ballot.secret import secret_definition
 from tests.ballot.web.sites import StillReader, get, known, running
@@ -359,3 +361,24 @@ def test_nobody_waits_twice_for_a_silent_site(monkeypatch: pytest.MonkeyPatch) -
             assert await others.ask(KEY, 1, again=True) == {"CA": marks.NO_ANSWER}
 
     asyncio.run(run())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_corrected_result_leaves_the_compared_bytes_alone(monkeypatch, is_old):
+    vote = tied(is_old=is_old)
+    vote.break_tie(TIED, ["yes"])
+    count = answer().count
+    made = counted(KEY, "closed", count, vote.sealed, vote.result())
+    body = made.with_count(SignedCount(KEY, "closed", count)).answer
+    fields = msgspec.json.decode(body)
+    assert ("corrected_result" in fields) == is_old
+    assert fields.get("corrected_result", fields["result"])["winners"] == ["yes"]
+
+    async def fetch(*_):
+        return 200, body, True
+
+    monkeypatch.setattr(marks, "fetch", fetch)
+    sites = marks.OtherSites("MI", {"CA": "http://127.0.0.1"}, Installation())
+    other = asyncio.run(sites.ask(KEY, 1))["CA"]
+    assert other.digest == sha256(msgspec.json.encode(vote.result())).hexdigest()
