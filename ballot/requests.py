@@ -252,6 +252,8 @@ class OfficeStatus(msgspec.Struct, frozen=True, tag="office"):
     candidates: m.CandidateChanges = m.UNCHANGED
     """What has changed about them since the sealing."""
     slips: Slips = msgspec.field(default_factory=Slips)
+    invalid: tuple[bytes, ...] = ()
+    """The requested codes whose ballots were declared invalid. Older versions send none."""
 
 
 class GetOffice(otp.Request[OfficeStatus | m.Refused | m.Retry], frozen=True):

@@ -610,6 +610,9 @@ class Commands:
             mailings=election.mailings,
             candidates=election.candidates,
             slips=election.slips,
+            invalid=tuple(
+                code for code in request.codes if election.judged.get(code.hex()) is False
+            ),
         )
 
     def _answer_read(self, sender: Caller, request: GetOutcome, answer: Any) -> None:

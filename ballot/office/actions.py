@@ -185,6 +185,11 @@ class VoteState(msgspec.Struct, frozen=True):
         recorded = [{id.hex() for id in each.mailings} for each in self.questions.values()]
         return set.intersection(*recorded) if recorded else set()
 
+    def is_declared_invalid(self, code: str) -> bool:
+        """Returns whether officers have declared a ballot with this code invalid."""
+        lists = (each.invalid for each in self.questions.values() if each.invalid)
+        return any(_hash(code, "named") in each for each in lists)  # secret votes have none
+
     def is_valid(self, code: str) -> bool:
         """Returns whether a code entitles to a ballot for every question that has not closed."""
         return self.is_known(code) and all(
@@ -277,7 +282,9 @@ class OfficerActions:
                 is_missing = answer.reason == "no_such_election"
                 raise (Missing if is_missing else OfficeError)(_text(answer, key))
             parts.append(answer)
-        return parts[-1], [ballot for part in parts for ballot in part.ballots]
+        invalid = tuple(code for part in parts for code in part.invalid)
+        status = msgspec.structs.replace(parts[-1], invalid=invalid)
+        return status, [ballot for part in parts for ballot in part.ballots]
 
     async def act(
         self,

@@ -131,7 +131,7 @@ class MemberChanges:
                 text = later("{name} has voted since you opened this page. Check it and try again.")
                 raise OfficeError(say(text, name=name))
             if not member.code:
-                raise OfficeError(say("{name} has already been removed.", name=name))
+                raise OfficeError(say(_why_no_link(view, member), name=name))
             _check_no_request(view, member)
         return view, found
 
@@ -347,6 +347,18 @@ class MemberChanges:
         await self._actions.act(
             kind, click.id, click.seen, credential=code.hex(), reason=click.reason
         )
+
+
+def _why_no_link(view: VoteState, member: Member) -> str:
+    """Returns why an entry without a code cannot be changed, with a placeholder for its name."""
+    if member.request in view.request_ids and not member.old_codes:
+        return later(
+            "{name} has not been added yet. You can withdraw or decline the request on the vote's "
+            "page."
+        )
+    if member.old_codes:
+        return later("{name} has already been removed.")
+    return later("{name} was not added.")
 
 
 def _check_no_request(view: VoteState, member: Member) -> None:

@@ -19,8 +19,13 @@ from ballot.report.sentences import answer
 from ballot.report.shares import members_sentence, votes
 
 
-def turnout_sentences(vote: Vote, voted: Sequence[Member], eligible: Sequence[Member]) -> list[str]:
-    """Returns how many members have voted and, in a vote by share, how many votes they have."""
+def turnout_sentences(
+    vote: Vote, voted: Sequence[Member], eligible: Sequence[Member], invalid: int = 0
+) -> list[str]:
+    """Returns how many members have voted and, in a vote by share, how many votes they have.
+
+    `invalid` is the number of members whose ballots were declared invalid.
+    """
     found = [members_sentence(len(voted), len(eligible))]
     if vote.by_share and voted:
         present, everybody = _votes_of(voted), _votes_of(eligible)
@@ -31,6 +36,14 @@ def turnout_sentences(vote: Vote, voted: Sequence[Member], eligible: Sequence[Me
                 "They hold {votes} of {n} votes ({percent}).",
                 votes=votes(present),
                 percent=percent(present, everybody),
+            )
+        )
+    if invalid:
+        found.append(
+            say_count(
+                invalid,
+                "{n} ballot was declared invalid and is not part of the turnout in the result.",
+                "{n} ballots were declared invalid and are not part of the turnout in the result.",
             )
         )
     return found

@@ -21,12 +21,18 @@ ENTRIES_SHOWN = 4
 SAME_NUMBER = later("The member number {number} is on the list more than once: {names}.")
 SAME_NAME = later("The same name is on the list more than once: {names}.")
 ADVICE = later("Each entry gets its own vote. If someone is listed twice, remove the extra entry.")
+ADVICE_WHILE_WAITING = later(
+    "Each entry gets its own vote. If someone would be listed twice, withdraw or decline the "
+    "request."
+)
 ADVICE_BY_SHARE = later(
     "Each entry gets its own link and counts as a member. Check that no share is listed twice."
 )
 
 
-def listed_twice(members: Iterable[Member], new: Container[int] | None = None) -> list[str]:
+def listed_twice(
+    members: Iterable[Member], new: Container[int] | None = None, advice: str = ADVICE
+) -> list[str]:
     """Returns warnings about members who may be one person, followed by what to do.
 
     With `new`, only groups that include one of these places in the list count.
@@ -46,12 +52,14 @@ def listed_twice(members: Iterable[Member], new: Container[int] | None = None) -
     if more := len(groups) - len(warnings):
         warnings.append(say("Other repeated numbers or names: {n}.", n=more))
     by_share = any(group[0].share for _, group in groups)
-    return [*warnings, say(ADVICE_BY_SHARE if by_share else ADVICE)]
+    return [*warnings, say(ADVICE_BY_SHARE if by_share else advice)]
 
 
 def added_twice(members: Iterable[Member], new: Container[int]) -> list[str]:
     """Returns the warnings about additions to a sealed list. Removed members do not count."""
-    return listed_twice((each for each in members if each.code or each.number in new), new)
+    listed = [each for each in members if each.code or each.number in new]
+    are_added = all(each.code for each in listed)
+    return listed_twice(listed, new, ADVICE if are_added else ADVICE_WHILE_WAITING)
 
 
 def rows_listed_twice(people: People, new: Container[int] | None = None) -> list[str]:

@@ -47,7 +47,7 @@ class BoxWords:
     def summary(self, ballots: Ballots) -> list[str]:
         """Returns the totals, and how many ballots do not count in full."""
         invalid = sum(n for n, choice in ballots if _is_invalid(choice))
-        lines = [self._totals(ballots), say("Invalid ballots: {n}", n=invalid)]
+        lines = [self._totals(without_invalid(ballots)), say("Invalid ballots: {n}", n=invalid)]
         if irregular := sum(n for n, choice in ballots if self._is_irregular(choice)):
             text = later("Ballots that skip a rank, or repeat a rank or a name: {n}")
             lines.append(say(text, n=irregular))
@@ -116,6 +116,11 @@ class BoxWords:
         if KIND_OF_METHOD[self._contest.method] == "r":
             return say("First choices: {totals}", totals=said)
         return say("Totals: {totals}", totals=said)
+
+
+def without_invalid(ballots: Ballots) -> Ballots:
+    """Leaves out the invalid ballots, which have their own line in the summary."""
+    return tuple((n, choice) for n, choice in ballots if not _is_invalid(choice))
 
 
 def _is_invalid(choice: m.Choice) -> bool:

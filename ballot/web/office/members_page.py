@@ -138,6 +138,8 @@ def _state(member: Member, view: VoteState) -> str:
         return say(later("Removed") if member.old_codes else later("Not added"))
     if True in view.on_paper(member.code):
         return say("Votes on paper")
+    if view.is_declared_invalid(member.code):
+        return say("Ballot declared invalid")
     if view.has_voted(member.code):
         return say("Has voted")
     return say("{name} votes for this member", name=member.proxy.name) if member.proxy else ""

@@ -32,6 +32,7 @@ from ballot.office.paper_ballots import (
 )
 from ballot.office.paper_table import PaperTable
 from ballot.report.names import candidate_names, with_usual_answers
+from ballot.report.opening_news import lost_key_news
 from ballot.web.base import jobs
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.forms import ButtonForm, Files, Texts, post_form
@@ -41,6 +42,7 @@ from ballot.web.office.box_words import BoxWords
 from ballot.web.office.chosen_file import paper_table
 from ballot.web.office.context import Visit
 from ballot.web.office.members_page import search_text
+from ballot.web.office.vote_trouble import is_key_lost
 
 PATH = f"{VOTE_PATH}/slips"
 ROWS_MAX = 30
@@ -198,6 +200,7 @@ async def _page(
         given=" ".join(str(each.slips.given) for each in view.questions.values()),
         typed=typed or {},
         handed=handed,
+        lost_key=lost_key_news() if await is_key_lost(visit.office, vote) else "",
         problem=problem,
     )
 
@@ -218,6 +221,8 @@ async def paper_ballots_form(
     problem = again = ""
     if not visit.vote.sealed:
         return visit.go()
+    if await is_key_lost(visit.office, visit.vote):
+        return await _page(visit)
     value = form.in_person or form.member
     try:
         if value is not None:

@@ -24,14 +24,22 @@ from ballot.report.action_words import REVEALS_BALLOT, candidates_in_words
 from ballot.report.names import question_titles, visible
 from ballot.report.sentences import answer
 from ballot.report.shares import votes
-from ballot.web.office.box_words import BoxWords
+from ballot.web.office.box_words import BoxWords, without_invalid
+
+
+class Box(msgspec.Struct, frozen=True):
+    """The paper ballots of one question. `title` is empty if the vote has no other."""
+
+    title: str
+    summary: list[str]
+    ballots: list[str]
 
 
 class Details(msgspec.Struct):
     """The parts of a request that its first line does not say.
 
-    `members` says about whom it is, or which ballots on paper an officer has entered. `summary`
-    stands before this list. `warnings` are about what no page of this site would have asked for.
+    `members` says about whom it is, and `boxes` which paper ballots were entered. `summary`
+    stands before both. `warnings` are about what no page of this site would have asked for.
     `cautions` are consequences that the officer who asked may have overlooked.
     """
 
@@ -39,6 +47,7 @@ class Details(msgspec.Struct):
     summary: list[str] = []
     warnings: list[str] = []
     cautions: list[str] = []
+    boxes: list[Box] = []
 
 
 class Waiting(Details, kw_only=True):
@@ -270,9 +279,9 @@ class _Words:
         for key, action in request.actions.items():
             assert isinstance(action, m.CountSlips)
             words = BoxWords(self.sealed[key])
-            found.summary.append(box_line(key, box_number(action.ballots), self.sealed))
-            found.summary += _of_question(key, words.summary(action.ballots), self.sealed)
-            found.members += _of_question(key, words.grouped(action.ballots), self.sealed)
+            title = question_titles(self.sealed)[key] if len(self.sealed) > 1 else ""
+            summary = [_number_line(box_number(action.ballots)), *words.summary(action.ballots)]
+            found.boxes.append(Box(title, summary, words.grouped(without_invalid(action.ballots))))
         return found
 
 
@@ -302,13 +311,9 @@ def _foreign_links(count: int) -> str:
 
 def box_line(key: str, box: str, sealed: Mapping[str, m.Definition]) -> str:
     """Says which number the box of a question has."""
-    (line,) = _of_question(key, [say("The ballot box number is {number}.", number=box)], sealed)
-    return line
+    line = _number_line(box)
+    return answer(question_titles(sealed)[key], line) if len(sealed) > 1 else line
 
 
-def _of_question(key: str, lines: list[str], sealed: Mapping[str, m.Definition]) -> list[str]:
-    """Returns lines with the title of their question, if the vote has several."""
-    if len(sealed) < 2:
-        return lines
-    title = question_titles(sealed)[key]
-    return [answer(title, line) for line in lines]
+def _number_line(box: str) -> str:
+    return say("The ballot box number is {number}.", number=box)

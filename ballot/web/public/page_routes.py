@@ -92,7 +92,8 @@ async def _listed(
     found = []
     for known in shown:
         won = counts.headline(known) if known.has_result else ""
-        stage = known.stage(is_counted=bool(won))
+        is_lost = counts.has_lost_key(known)
+        stage = STAGES["broken"] if is_lost else known.stage(is_counted=bool(won))
         of = _of(known, communities) if communities else ()
         found.append(Listed(known.info(), stage, of, won))
     return found
@@ -124,6 +125,8 @@ async def election(
     if paper is not None and len(paper.questions) > 1:
         questions = [known for known in reader.elections() if known.key in paper.questions]
         found = await asyncio.gather(*(_warnings(reader, known) for known in questions))
+        if any(map(counts.has_lost_key, questions)):
+            found.append((lost_key_news(),))
         page = elections_page(
             Site(reader.community, last_event, paper.key),
             await _listed(counts, questions),
@@ -149,13 +152,13 @@ async def election(
         if not known.has_result and (broken := await counts.broken(known)) is not None:
             problem = f"{problem} {broken_text(broken)}".strip()
         stage = known.stage(is_counted=not isinstance(error, StillCounting))
-        if counts.has_lost_key(known):
+        if is_lost := counts.has_lost_key(known):
             stage, problem = STAGES["broken"], lost_key_news()
         page = election_page(
             site,
             details,
             stage,
-            time=_time_of(known),
+            time="" if is_lost else _time_of(known),
             problem=problem,
             history=lines,
             warnings=warnings,

@@ -248,13 +248,14 @@ class Counts:
         return bool(other_key(known.sealed, {own.name: own.public_key or ""}))
 
     def has_lost_key(self, known: KnownElection) -> bool:
-        """Returns whether voting has closed, and nobody can open the envelopes."""
+        """Returns whether voting has begun, and nobody can open the envelopes."""
         opener = self._opener
-        return known.figures.status == "opening" and bool(opener and opener.has_lost_key(known))
+        needs_key = known.figures.status in ("open", "opening")
+        return needs_key and bool(opener and opener.has_lost_key(known))
 
     def closed(self, known: KnownElection) -> KnownElection:
         """Like the function `closed`, but its error also knows of a lost key."""
-        if self.has_lost_key(known):
+        if known.figures.status == "opening" and self.has_lost_key(known):
             raise NoResult(lost_key_news())
         return closed(known)
 

@@ -122,6 +122,9 @@ def test_without_its_key_a_vote_takes_no_ballots_and_can_only_be_void(cluster, b
         assert re.findall(r'<button name="(?:action|skip)" value="(\w+)"', officers.page) == [
             "void"
         ]
+        assert KEY_IS_LOST in board.mia.send(f"{path}/slips").text
+        for page in (key, f"{key}/frame"):
+            assert KEY_IS_LOST in request(f"{url}elections/{page}").text
         for body in (None, urlencode({"action": "cast"}).encode()):
             ballot = request(f"{url}vote/{key}", body, {**FORM, "origin": url.rstrip("/")})
             assert KEY_IS_LOST in ballot.text

@@ -92,7 +92,7 @@ def test_a_meeting_with_paper_browsers_and_a_lot(board: Board, tmp_path: Path) -
     assert asked.location == hall.path, asked.text
     page = board.max.send(hall.path)
     assert "enter 2 paper ballots, which closes voting" in page.text
-    assert "Chair: 1 ballot: Ann" in page.text and "Trip: 1 ballot: 1. Lake, 2. Town" in page.text
+    assert re.search("Chair.*1 ballot: Ann.*Trip.*1 ballot: 1. Lake, 2. Town", page.text, re.S)
     id = re.search(r'name="id" value="([^"]+)"', page.page)
     assert id
     ids = {"id": id[1], "seen": seen(board.max, hall.path)}

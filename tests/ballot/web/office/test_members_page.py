@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
+from ballot.client import new_id
+from ballot.election.messages import Ballot, CastBallot
 from ballot.report.action_words import REVEALS_BALLOT
-from tests.ballot.web.board_site import PATH, board_site, words
+from tests.ballot.web.board_site import KEY, PATH, board_site, words
+from tests.ballot.web.office.test_second_officer import vote_for
 
 MEMBERS = f"{PATH}/members"
 
@@ -33,3 +38,36 @@ def test_the_page_and_its_button_warn_that_an_invalid_ballot_is_revealed(board):
     board.both(action="close")
     page = board.send("Ann", MEMBERS).text
     assert REVEALS_BALLOT in words(page) and f'data-sure="{REVEALS_BALLOT}' in page
+
+
+def selected(board, number):
+    field = f"member{number}"
+    return {field: re.search(f'name="{field}" value="([^"]*)"', board.send("Ann", MEMBERS).text)[1]}
+
+
+@pytest.mark.long
+def test_an_addition_that_still_waits_is_withdrawn_instead_of_removed(board):
+    added = board.press("Ann", MEMBERS, action="add", text="name,email\nZoe Quill,z@work.example")
+    assert "withdraw or decline" in board.send("Ann", added.headers["location"]).text
+    refused = board.press("Ann", MEMBERS, action="remove", **selected(board, 4))
+    assert "Zoe Quill has not been added yet. You can withdraw" in refused.text
+    ((_, fields),) = board.requests("Ann")
+    board.press("Ann", action="decline", **fields)
+    refused = board.press("Ann", MEMBERS, action="remove", **selected(board, 4))
+    assert "Zoe Quill was not added." in refused.text
+
+
+@pytest.mark.long
+def test_officers_see_which_ballots_were_declared_invalid(board):
+    board.both(action="open")
+    for member in board.store.members(KEY)[:2]:
+        for (key, writer), id in zip(board.writers.items(), ("jon", "lea"), strict=True):
+            ballot = Ballot(member.code, vote_for(id))
+            writer.done(CastBallot(command_id=new_id(), key=key, actor="v", ballot=ballot))
+    board.both(action="close")
+    board.both(MEMBERS, action="invalid", **selected(board, 1))
+    board.both(MEMBERS, action="valid", **selected(board, 2))
+    assert "(66.7%). 1 ballot was declared invalid" in words(board.send("Ann").text)
+    board.both(action="certify")
+    page = words(board.send("Ann", MEMBERS).text)
+    assert "Zoe Quill Ballot declared invalid" in page and "Yan Rook Has voted" in page

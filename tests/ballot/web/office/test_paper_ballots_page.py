@@ -10,7 +10,9 @@ from msgspec.structs import replace
 
 from ballot.office.database import Proxy
 from ballot.office.draft.form import QuestionForm
+from ballot.report.opening_news import KEY_IS_LOST
 from ballot.web.base import jobs
+from ballot.web.office import vote_trouble
 from tests.ballot.samples import AT
 from tests.ballot.web.board_site import CHAIR, KEY, PATH, board_site, words
 
@@ -63,7 +65,7 @@ def test_an_upload_is_entered_only_after_its_preview(board):
     text = words(page)
     assert "Row 3: 1. Lea, 2. Jon, 3. Kim" in text
     assert "Ballots with a mistake Row 4: 2. Jon Columns that are not counted: No." in text
-    assert "Yes 1, No 1, Abstain 0, too many marks 1 Invalid ballots: 1" in text
+    assert "Yes 1, No 1, Abstain 0 Invalid ballots: 1" in text
     assert not board.state(CHAIR).slips.counted_at
     assert board.press("Ann", DESK, **hidden(page), action="count").status_code == 303
     assert board.state(CHAIR).slips.counted_at
@@ -90,6 +92,7 @@ def test_the_second_officer_sees_the_same_summary(tmp_path):
         ((text, _),) = board.requests("Bob")
     for part in ("Jon 1, Kim 0, Lea 1", "Invalid ballots: 1", "a rank or a name: 1"):
         assert part in text and part in words(page)
+    assert "too many marks" not in text  # it is among the invalid ballots
 
 
 @pytest.mark.long
@@ -105,7 +108,7 @@ def test_the_minutes_name_the_proxy_who_took_a_ballot(board):
     *others, xia = board.store.members(KEY)
     proxy = Proxy(xia.number, xia.name, xia.email)
     board.store.save_members(KEY, [replace(each, proxy=proxy) for each in others])
-    assert "to Xia Stone now. It is the proxy vote for Zoe Quill." in words(hand_out(board))
+    assert "to Xia Stone now. It is the proxy vote for Zoe Quill. This" in words(hand_out(board))
     assert "Give a ballot to Yan Rook now." in words(hand_out(board, "in_person"))
     totals = {"total1.blank": "2", "total2.yes": "2"}
     board.press("Ann", DESK, action="count", box="2", given="2 2", **totals)
@@ -113,3 +116,15 @@ def test_the_minutes_name_the_proxy_who_took_a_ballot(board):
         writer.commands.follow_schedule(AT)
     minutes = words(board.send("Ann", f"{PATH}/minutes").text)
     assert "Xia Stone for Zoe Quill (on paper)" in minutes and "Yan Rook" not in minutes
+
+
+@pytest.mark.long
+def test_no_paper_is_handed_out_once_the_key_is_lost(board, monkeypatch):
+    async def is_lost(office, known):
+        return True
+
+    value = re.search('name="member" value="([^"]+)"', board.send("Ann", DESK).text)[1]
+    monkeypatch.setattr(vote_trouble, "_has_lost_key", is_lost)
+    for page in (board.send("Ann", DESK), board.press("Ann", DESK, member=value)):
+        assert KEY_IS_LOST in page.text and 'name="member"' not in page.text
+    assert not board.state(CHAIR).slips.given

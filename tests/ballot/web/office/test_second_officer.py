@@ -328,9 +328,8 @@ def test_the_second_officer_sees_the_number_and_the_totals_of_the_box(board):
     board.both(action="open")
     enter_box(board)
     ((text, fields),) = board.requests("Bob")
-    assert f"Chair: The ballot box number is {NUMBERS[0]}." in text
-    assert f"Treasurer: The ballot box number is {NUMBERS[1]}." in text
-    assert "Chair: Totals: Jon 2, Kim 0, Blank 1" in text
+    assert f"Chair The ballot box number is {NUMBERS[0]}. Totals: Jon 2, Kim 0, Blank 1" in text
+    assert f"1 ballot: Blank Treasurer The ballot box number is {NUMBERS[1]}." in text
     assert "Write this down" in board.send("Ann").text
     board.press("Bob", action="decline", **fields)
     assert "Write this down" not in board.send("Ann").text
@@ -383,9 +382,9 @@ def test_no_ballot_of_the_box_is_left_out_or_cut(tmp_path, method, kind, totals)
         )
         board.state(TREASURER).requests = {ID: box}
         page = board.send("Bob").text
-    lines = re.findall(r"<li>Trip: 2 ballots: (.*?)</li>", page)
+    lines = re.findall(r"<li>2 ballots: (.*?)</li>", page)
     assert len(lines) == 56 and all({*"ABCDEFGH"} <= {*line} for line in lines)
-    assert f"Trip: {totals}" in words(page)
+    assert totals in words(page)
 
 
 # ------------------------------------------------------------ the list before sealing

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from ballot.election.counting.tally import CountInputs, count
 from ballot.web.base.jobs import CountError
 from ballot.web.results.counts import Counts
+from tests.ballot.election.counting.test_motion import CARRIED, TIED, WHY, tied
 from tests.ballot.web.board_site import CHAIR, QUESTIONS, TREASURER, board_site, words
 from tests.ballot.web.office.test_second_officer import AT, NUMBERS, enter_box, vote_for
 
@@ -69,3 +70,22 @@ def test_both_officers_see_the_result_that_they_declare_final(board):
 def test_a_failed_count_hides_no_other_result(board, votes):
     del votes[CHAIR]
     assert_order(board.send("Ann"), "Chair The count failed.", "Treasurer A tie")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_old", [False, True])
+def test_only_an_older_motion_has_a_correction(board, monkeypatch, is_old):
+    motion = tied(is_old=is_old)
+    motion.break_tie(TIED, ["yes"])
+
+    async def result(counts, known):
+        return SimpleNamespace(result=motion.result(), eligible=5)
+
+    for key in board.writers:
+        board.state(key).definition = motion.sealed
+    with monkeypatch.context() as patch:  # it must end before the patches of `board`
+        patch.setattr(Counts, "result", result)
+        page = words(board.send("Ann").text)
+    assert CARRIED.partition(":")[2] in page
+    for text in ("(corrected result)", WHY, "The signed result reads"):
+        assert (text in page) == is_old

@@ -13,13 +13,14 @@ pytest.importorskip("litestar")
 from ballot.election.opening import ABSENT_MS
 from ballot.election.projections import Figures
 from ballot.installation import COMMUNITIES
+from ballot.report.opening_news import KEY_IS_LOST
 from ballot.web.base.api_types import Broken
-from ballot.web.base.cluster_reader import KnownElection
+from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.office import vote_trouble
 from ballot.web.results.counts import Counts
 from tests.ballot.samples import AT
 from tests.ballot.secret import CODES, NAMES, Vote, holders, secret_definition
-from tests.ballot.web.board_site import TREASURER, board_site, words
+from tests.ballot.web.board_site import KEY, TREASURER, board_site, words
 from tests.ballot.web.sites import RECORD
 
 
@@ -89,3 +90,15 @@ def test_after_a_failed_audit_the_page_names_the_question_and_offers_to_void(tmp
     )
     assert "open voting now" not in words(page).lower()
     assert "<details open><summary>Declare the vote void" in page
+
+
+@pytest.mark.long
+def test_the_public_page_of_several_questions_warns_of_a_lost_key(tmp_path, monkeypatch):
+    with board_site(tmp_path) as board:
+        board.both(action="open")
+        questions = [*map(board.office.reader.known, board.writers)]
+        monkeypatch.setattr(ClusterReader, "elections", lambda _: questions)
+        monkeypatch.setattr(ClusterReader, "paper", lambda *_: questions[0].sealed.paper)
+        monkeypatch.setattr(Counts, "has_lost_key", lambda *_: True)
+        page = words(board.send("", f"/elections/{KEY}").text)
+    assert page.count(KEY_IS_LOST) == 1 and "Voting is open" not in page
