@@ -16,7 +16,6 @@ from typing import Any
 import msgspec
 
 import otp
-from otp.cli import view
 from otp.cli.command import (
     Command,
     UsageError,
@@ -28,8 +27,9 @@ from otp.cli.command import (
     run_dir,
 )
 from otp.cli.durable import is_durable
-from otp.cli.selection import find
 from otp.client.client import Client
+from otp.client.control import view
+from otp.client.control.selection import find
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
 from otp.core import codec

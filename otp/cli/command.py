@@ -10,35 +10,26 @@ import os
 import re
 import signal
 import sys
-import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 import msgspec
 
-from otp.cli import view
-from otp.core.errors import Disconnected, OtpError
-from otp.core.requests import GetDeclared, NodeInfo, ProcessInfo, Subscribe
+from otp.client.control import view
+from otp.client.control.limits import (
+    ANSWER_SECONDS_MAX,
+    STABLE_SECONDS,
+    WAIT_SECONDS,
+)
+from otp.core.errors import OtpError
 from otp.core.text import did_you_mean, parse_duration
-
-if TYPE_CHECKING:
-    from otp.client.control_connection import ControlConnection
 
 OK, FAILURE, USAGE, CHANGES, INTERRUPTED = 0, 1, 2, 3, 130
 """Exit codes. USAGE: wrong arguments, or an error in the file. CHANGES: `otp diff` shows some."""
 DOWN = 3
 """The exit code of `otp status`, as of other supervisors, if something does not run."""
-ANSWER_SECONDS_MAX = 10.0
-"""Timeout for the reply of a node; a stopped node (SIGSTOP) never replies."""
-WAIT_SECONDS = 120.0
-"""Default of --timeout: how long a command waits for processes to start or exit."""
-STABLE_SECONDS = 1.0
-"""--wait returns when each process has run for this time without a restart."""
-POLL_SECONDS_MAX = 1.0
-"""--wait asks the node again after this time, even without a new report."""
-NAMES_MAX = 5
-"""Limit of processes that an error message lists."""
+PATH_HELP = "path of a child, such as pool/w1, 'pool/*', or root/pool/w1 as shown by `otp tree`"
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):
@@ -159,65 +150,6 @@ def timeout_argument(parser: argparse.ArgumentParser) -> None:
     """Adds --timeout, parsed to seconds."""
     text = f"stop waiting after this long, such as 90, 90s or 5m (default: {WAIT_SECONDS:g})"
     parser.add_argument("--timeout", metavar="TIME", type=duration, default=WAIT_SECONDS, help=text)
-
-
-def wait_until_stable(run_dir: str, path: str, seconds: float) -> None:
-    """Waits until all processes below `path` ("": of the node) run without restarts.
-
-    Raises OtpError after `seconds`, or if the node exits.
-    """
-    from otp.client.control_connection import ControlConnection
-    from otp.client.run_dir import exit_text
-
-    with closing(ControlConnection.of(run_dir)) as control:
-        try:
-            _wait_until_stable(control, path, seconds)
-        except (EOFError, Disconnected) as error:
-            text = exit_text(run_dir) or "the node exited while starting"
-            raise OtpError(text) from error
-
-
-def _wait_until_stable(control: ControlConnection, path: str, seconds: float) -> None:
-    control.ask(Subscribe())
-    root = control.ask(GetDeclared()).tree.id
-    deadline = time.monotonic() + seconds
-    while True:
-        # Before the request, so that a slow reply does not count as running time.
-        now = time.time()
-        rows = control.ask(NodeInfo())
-        waiting = unstable(rows, path, now)
-        # Without the root or the mailroom, the node is exiting or restarting the whole tree.
-        if not waiting and {root, "otp/mailroom"} <= {row.path for row in rows}:
-            return
-        remaining = deadline - time.monotonic()
-        if remaining <= 0:
-            why = {row.path: f" ({row.last_exit})" for row in rows if row.last_exit}
-            names = ", ".join(f"{name}{why.get(name, '')}" for name in [*waiting][:NAMES_MAX])
-            text = f"still down or restarting after {view.span(seconds)}: {names or root}"
-            raise OtpError(f"{text}; see `otp logs`")
-        control.report(time.monotonic() + min(remaining, POLL_SECONDS_MAX, *waiting.values()))
-
-
-def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, float]:
-    """Returns the processes below `path` that have run for less than STABLE_SECONDS.
-
-    Each has the seconds until then. Stopped children do not count, but supervisors that are
-    stopping do: they give up.
-    """
-    seconds_needed = {}
-    for row in rows:
-        below = not path or row.path == path or row.path.startswith(f"{path}/")
-        remaining = STABLE_SECONDS
-        if row.type == "supervisor":
-            if row.state == "running" or not (below or path.startswith(f"{row.path}/")):
-                continue
-        elif not below or row.state == "undefined":
-            continue
-        elif row.state == "running":
-            remaining -= now - row.started
-        if remaining > 0:
-            seconds_needed[row.path] = remaining
-    return seconds_needed
 
 
 # ---------------------------------------------------------------- arguments

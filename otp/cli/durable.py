@@ -18,9 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from otp.cli import view
 from otp.cli.command import (
-    ANSWER_SECONDS_MAX,
     Command,
     UsageError,
     ask,
@@ -31,8 +29,10 @@ from otp.cli.command import (
     print_lines,
     run_dir,
 )
-from otp.cli.selection import Selection, find
 from otp.client.client import Client
+from otp.client.control import view
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.selection import Selection, find
 from otp.client.keys import CountShards
 from otp.client.run_dir import socket_in
 from otp.core.errors import NoProcess, OtpError, SupervisorError

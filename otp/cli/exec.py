@@ -13,18 +13,11 @@ import msgspec
 import psutil
 from msgspec.structs import replace
 
-from otp.cli.command import (
-    ANSWER_SECONDS_MAX,
-    OK,
-    Command,
-    UsageError,
-    complain,
-    node_arguments,
-    run_dir,
-)
+from otp.cli.command import OK, Command, UsageError, complain, node_arguments, run_dir
 from otp.cli.run import enter_project, name_of, tree_of
 from otp.cli.run_options import child_name
 from otp.client import project
+from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text
 from otp.core.errors import OtpError

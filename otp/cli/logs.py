@@ -12,7 +12,6 @@ from contextlib import closing, suppress
 import msgspec
 
 from otp.cli.command import (
-    ANSWER_SECONDS_MAX,
     OK,
     Command,
     complain,
@@ -23,8 +22,9 @@ from otp.cli.command import (
     print_lines,
     run_dir,
 )
-from otp.cli.view import one_line, plain
 from otp.client.client import Channel
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.view import one_line, plain
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text, socket_in
 from otp.core import marker

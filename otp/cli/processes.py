@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import argparse
 import time
+from contextlib import closing
+from functools import partial
 
-from otp.cli import view
 from otp.cli.command import (
     DOWN,
     OK,
+    PATH_HELP,
     Command,
     UsageError,
     ask,
@@ -19,11 +21,13 @@ from otp.cli.command import (
     signal_number,
     tree_lines,
 )
-from otp.cli.selection import PATH_HELP, find, find_all
-from otp.cli.updates import as_json, describe, including
-from otp.core.errors import NoProcess, OtpError, Undecodable
-from otp.core.requests import KillProcess, ListUpdates, NodeInfo, ProcessInfo, UpdateInfo
-from otp.core.states import has_failed_run, is_down
+from otp.cli.updates import as_json
+from otp.client.control import view
+from otp.client.control.selection import find, find_all
+from otp.client.control.status import selected_rows, status
+from otp.client.control.updates import describe
+from otp.core.errors import NoProcess, OtpError
+from otp.core.requests import KillProcess, NodeInfo, ProcessInfo
 from otp.core.tree import FRONT
 
 
@@ -34,42 +38,35 @@ def _tree(arguments: argparse.Namespace) -> None:
 
 
 def _ps(arguments: argparse.Namespace) -> None:
-    rows, _ = _chosen(arguments, ask(arguments, NodeInfo()))
+    rows, _ = selected_rows(arguments.paths, ask(arguments, NodeInfo()))
     print_answer(arguments, rows, *view.table(rows, time.time(), paint()))
-
-
-def _chosen(
-    arguments: argparse.Namespace, rows: list[ProcessInfo]
-) -> tuple[list[ProcessInfo], list[ProcessInfo]]:
-    """The processes that the arguments name with all below them, and only these; all without any.
-
-    Raises OtpError for an unknown name.
-    """
-    named = [target.row for target in find_all(rows, arguments.paths)]
-    wanted = tuple(f"{row.path}/" for row in named)
-    return [row for row in rows if not named or f"{row.path}/".startswith(wanted)], named
 
 
 # ---------------------------------------------------------------- otp status
 
 
 def _status(arguments: argparse.Namespace) -> int:
+    from otp.client.control_connection import ControlConnection
+
     arguments.run_dir = run_dir(arguments)
-    everything: list[ProcessInfo] = ask(arguments, NodeInfo())
-    (rows, named), now = _chosen(arguments, everything), time.time()
-    durable, has_all_shards = _durable_problems(arguments, everything, rows)
-    down, jobs = [*filter(is_down, rows)], [*filter(has_failed_run, rows)]
-    updates = _updates(arguments, named)
-    lines = [f"{row.path}: {view.state_text(row, now)}{_why(row)}" for row in down]
-    if not down and has_all_shards:
-        lines = [f"{row.path}: {view.state_text(row, now)}" for row in named]
-    lines += [view.one_line(f"{one['path']}: {one['problem']}", None) for one in durable]
-    lines += map(view.failed_run_text, jobs)
-    lines += [describe(info, now) for info in updates]
-    is_ok = has_all_shards and not (down or (jobs and arguments.jobs))
-    answer = {"ok": is_ok, "down": down, "failed_jobs": jobs, "updates": [*map(as_json, updates)]}
-    print_answer(arguments, answer | {"durable": durable}, *(lines or ["all is well"]))
-    return OK if is_ok else DOWN
+    with closing(ControlConnection.of(arguments.run_dir)) as control:
+        found = status(
+            control, arguments.paths, partial(_durable_problems, arguments), jobs=arguments.jobs
+        )
+    lines = [f"{row.path}: {view.state_text(row, found.at)}{_why(row)}" for row in found.down]
+    if not found.down and found.has_all_shards:
+        lines = [f"{row.path}: {view.state_text(row, found.at)}" for row in found.named]
+    lines += [view.one_line(f"{one['path']}: {one['problem']}", None) for one in found.durable]
+    lines += map(view.failed_run_text, found.failed_jobs)
+    lines += [describe(info, found.at) for info in found.updates]
+    answer = {
+        "ok": found.ok,
+        "down": found.down,
+        "failed_jobs": found.failed_jobs,
+        "updates": [*map(as_json, found.updates)],
+    }
+    print_answer(arguments, answer | {"durable": found.durable}, *(lines or ["all is well"]))
+    return OK if found.ok else DOWN
 
 
 def _durable_problems(
@@ -80,15 +77,6 @@ def _durable_problems(
     from otp.cli.durable import problems_of  # only now, since health checks must start fast
 
     return problems_of(arguments, rows, among)
-
-
-def _updates(arguments: argparse.Namespace, named: list[ProcessInfo]) -> list[UpdateInfo]:
-    """The updates of these children, or of all, that run, wait or have failed."""
-    try:
-        infos = including(ask(arguments, ListUpdates()), [row.path for row in named])
-    except Undecodable:  # an older node
-        return []
-    return [info for info in infos if info.state not in ("done", "cancelled")]
 
 
 def _why(row: ProcessInfo) -> str:

@@ -26,10 +26,11 @@ from otp.cli.command import (
     print_json,
     print_lines,
     wait_arguments,
-    wait_until_stable,
 )
-from otp.cli.run_options import RunOptions, only_paths, watched
+from otp.cli.run_options import only_paths
 from otp.client import project, start
+from otp.client.control.lifecycle import wait_until_stable
+from otp.client.control.run_options import RunOptions, watched
 from otp.client.run_dir import exited, require_unused_name, signals_wait
 from otp.core import importer
 from otp.core.errors import OtpError, Problem, SpecError, StartError
@@ -45,19 +46,6 @@ from otp.spec.tree import LogOptions, NodeOptions, Supervisor, paths
 from otp.supervisor.kept import KeptStopped
 from otp.supervisor.state_file import StateFile
 from otp.telemetry.log_format import format_report
-
-
-class Variables(dict[str, str]):
-    """An environment that records which of its variables a file uses as `${NAME}`."""
-
-    def __init__(self, environ: Mapping[str, str]) -> None:
-        super().__init__(environ)
-        self.used: set[str] = set()
-
-    def get(self, name: str, default: Any = None) -> Any:
-        if name in self:
-            self.used.add(name)
-        return super().get(name, default)
 
 
 class AnyVariable(dict[str, str]):

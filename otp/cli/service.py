@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from otp.cli.command import OK, Command, UsageError, complain, print_answer, print_lines
-from otp.cli.run import Variables, file_arguments, file_words, node_name, tree_of
+from otp.cli.run import file_arguments, file_words, node_name, tree_of
+from otp.client.control.variables import Variables
 from otp.client.systemd_unit import SYSTEM_PATH, Unit
 from otp.core.errors import OtpError
 from otp.core.text import shown

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import argparse
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 
-from otp.cli.command import NAMES_MAX, run_dir
+from otp.cli.command import run_dir
 from otp.cli.run import AnyVariable, enter_project, node_name, tree_of
-from otp.cli.run_options import RunOptions
 from otp.client import project
+from otp.client.control.limits import NAMES_MAX
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError, SpecError
 from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor
 from otp.spec.replicas import INDEX
-from otp.spec.tree import Supervisor
 from otp.supervisor.releases import are_releases
 
 
@@ -31,13 +30,6 @@ def connect(arguments: argparse.Namespace) -> ControlConnection:
         if arguments.name and is_project and (own := project.node_of(arguments.file)):
             arguments.name = own.name
     return ControlConnection.of(run_dir(arguments))
-
-
-def tree_for(
-    arguments: argparse.Namespace, environ: Mapping[str, str], declared: Declared
-) -> Supervisor:
-    """Loads the tree that a running node should have, with its --only and --watch."""
-    return RunOptions.of(declared.fixed).applied_to(tree_of(arguments, environ))
 
 
 def check_folder(

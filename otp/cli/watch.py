@@ -21,11 +21,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from typing import NamedTuple
 
-from otp.cli.command import ANSWER_SECONDS_MAX, Parser, node_arguments
-from otp.cli.lifecycle import Lifecycle
+from otp.cli.command import Parser, node_arguments
 from otp.cli.run import file_arguments, tree_of
-from otp.cli.run_options import watched
-from otp.cli.view import one_line
+from otp.client.control.lifecycle import Lifecycle
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.run_options import watched
+from otp.client.control.view import one_line
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import Disconnected, NotRunning, OtpError, SpecError
 from otp.core.importer import restore_python_path

@@ -11,10 +11,10 @@ import msgspec
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
-from otp.cli.selection import find, root_of
-from otp.cli.top.layout import NodeSnapshot, Usage, summary
-from otp.cli.updates import including, title
-from otp.cli.view import Branch, as_tree, failing, one_line, span, state_text, uptime
+from otp.client.control.selection import find, root_of
+from otp.client.control.snapshot import NodeSnapshot, Usage, summary
+from otp.client.control.updates import including, title
+from otp.client.control.view import Branch, as_tree, failing, one_line, span, state_text, uptime
 from otp.core.requests import ProcessInfo
 from otp.core.states import has_failed_run, state_of
 from otp.core.text import short_size

@@ -22,9 +22,9 @@ from litestar.exceptions import HTTPException, PermissionDeniedException
 from litestar.params import Body, FromQuery
 from litestar.response import Redirect
 
-from otp.cli.lifecycle import Lifecycle
-from otp.cli.top.layout import NodeSnapshot
-from otp.cli.top.usage import Sampler, last_error, last_lines, sample, snapshot
+from otp.client.control.lifecycle import Lifecycle
+from otp.client.control.snapshot import NodeSnapshot
+from otp.client.control.usage import Sampler, last_error, last_lines, sample, snapshot
 from otp.client.control_connection import ControlConnection
 from otp.client.tasks import error_line, print_error
 from otp.core.errors import OtpError

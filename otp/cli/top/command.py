@@ -21,8 +21,9 @@ def _top(arguments: argparse.Namespace) -> None:
             raise OtpError('this node has no dashboard: add `web: "127.0.0.1:9000"` to `node:`')
         print_lines(found.dashboard)
         return
-    from otp.cli.top import layout, usage
+    from otp.cli.top import layout
     from otp.cli.updates import as_json
+    from otp.client.control import usage
 
     if sys.stdin.isatty() and sys.stdout.isatty() and not (arguments.json or arguments.once):
         from otp.cli.top.screen import Top

@@ -19,7 +19,8 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from otp.cli.view import (
+from otp.client.control.snapshot import NodeSnapshot, summary
+from otp.client.control.view import (
     as_tree,
     failed_run_text,
     one_line,
@@ -28,52 +29,11 @@ from otp.cli.view import (
     uptime,
     with_stems,
 )
-from otp.core.requests import ProcessInfo, UpdateInfo
-from otp.core.states import has_failed_run, is_down, pids_of, state_of
+from otp.core.requests import ProcessInfo
+from otp.core.states import has_failed_run, state_of
 from otp.core.text import short_size
 
 FILTER_CHARS_MAX = 60
-LOG_LINES = 200
-"""Lines of a log that are read for the log pane."""
-
-
-class Usage(msgspec.Struct, frozen=True):
-    """CPU in percent of one core since the last sample, and memory in bytes.
-
-    Memory is the proportional set size (PSS): a page that n processes share counts 1/n for each.
-    """
-
-    cpu: float = 0.0
-    memory: int = 0
-
-
-class ShownUpdate(msgspec.Struct, frozen=True):
-    """An update, and its line in `otp status` at the time of the snapshot."""
-
-    info: UpdateInfo
-    text: str
-
-    @property
-    def style(self) -> str:
-        return "bad" if self.info.state == "failed" else "busy"
-
-
-class NodeSnapshot(msgspec.Struct, frozen=True):
-    """The processes of a node and their usage by pid; `at` is seconds since the epoch.
-
-    `updates` are those that run, wait or have failed.
-    """
-
-    at: float
-    rows: tuple[ProcessInfo, ...] = ()
-    usage: dict[int, Usage] = {}
-    problem: str = ""
-    updates: tuple[ShownUpdate, ...] = ()
-
-    def usage_of(self, row: ProcessInfo) -> Usage | None:
-        """The usage of a child's processes together, or None if it has none."""
-        own = [self.usage[pid] for pid in pids_of(row) if pid in self.usage]
-        return Usage(sum(one.cpu for one in own), sum(one.memory for one in own)) if own else None
 
 
 class Row(msgspec.Struct, frozen=True):
@@ -249,23 +209,6 @@ def _cut(line: Line, columns: int) -> Iterator[Text]:
 def _fit(text: str, width: int, *, right: bool = False) -> str:
     cut = text if len(text) <= width else f"{text[: width - 1]}~" if width > 0 else ""
     return cut.rjust(width) if right else cut.ljust(width)
-
-
-def summary(snapshot: NodeSnapshot, now: float) -> list[str]:
-    """The facts about the whole node: its name, uptime, processes, CPU and memory."""
-    node = snapshot.rows[0]
-    processes = [row for row in snapshot.rows if row.type != "supervisor"]
-    down = sum(is_down(row) for row in processes)
-    cpu = sum(usage.cpu for usage in snapshot.usage.values())
-    memory = sum(usage.memory for usage in snapshot.usage.values())
-    return [
-        node.path,
-        f"up {uptime(node, now)}",
-        f"{len(processes)} processes",
-        *([f"{down} not running"] if down else []),
-        f"cpu {cpu:.1f}%",
-        f"mem {short_size(memory)}",
-    ]
 
 
 def notices(snapshot: NodeSnapshot) -> list[Text]:

@@ -14,10 +14,11 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import Any, NoReturn
 
-from otp.cli.lifecycle import Lifecycle
 from otp.cli.top import layout
-from otp.cli.top.layout import Action, NodeSnapshot, State, press
-from otp.cli.top.usage import ANSWER_SECONDS_MAX, Sampler, last_lines, sample
+from otp.cli.top.layout import Action, State, press
+from otp.client.control.lifecycle import Lifecycle
+from otp.client.control.snapshot import NodeSnapshot
+from otp.client.control.usage import ANSWER_SECONDS_MAX, Sampler, last_lines, sample
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import Disconnected, NotRunning, OtpError
 from otp.core.requests import KillProcess, Subscribe

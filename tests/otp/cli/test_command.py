@@ -4,8 +4,8 @@ from typing import Any, cast
 
 import pytest
 
-from otp.cli import command
-from otp.cli.command import unstable
+from otp.client.control import lifecycle
+from otp.client.control.lifecycle import unstable
 from otp.client.control_connection import ControlConnection
 from otp.core.requests import Declared, GetDeclared, ProcessInfo, Subscribe
 from otp.core.tree import WireSupervisor
@@ -65,4 +65,4 @@ class ExitingNode:
 
 def test_a_node_without_its_root_is_not_stable() -> None:
     with pytest.raises(EOFError):
-        command._wait_until_stable(cast(ControlConnection, ExitingNode()), "", 60.0)
+        lifecycle._wait_until_stable(cast(ControlConnection, ExitingNode()), "", 60.0)

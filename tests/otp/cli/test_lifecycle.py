@@ -306,7 +306,7 @@ def test_a_detached_node(detached: int, project: Path, otp_main: Command) -> Non
 def test_stop_of_a_frozen_node_times_out(
     detached: int, otp_main: Command, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("otp.cli.lifecycle.ANSWER_SECONDS_MAX", 0.1)
+    monkeypatch.setattr("otp.client.control.lifecycle.ANSWER_SECONDS_MAX", 0.1)
     os.kill(detached, signal.SIGSTOP)
     try:
         is_one_line(otp_main("stop"), 1, "no reply from the node in time; is it suspended")

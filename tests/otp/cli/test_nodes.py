@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 import signal
+import sys
+from importlib import import_module
 
 import pytest
 
@@ -72,16 +74,11 @@ def test_several_nodes(
 def test_a_node_that_stands_still(
     otp_main: Command, on_shared_node: Grow, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (
-        "command",
-        "lifecycle",
-        "top.screen",
-        "logs",
-        "reload",
-        "updates",
-        "older_nodes",
-    ):
-        monkeypatch.setattr(f"otp.cli.{module}.ANSWER_SECONDS_MAX", 0.05)
+    main.parser()  # imports every command
+    import_module("otp.cli.top.screen")
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("otp.cli.", "otp.client.control.")):
+            monkeypatch.setattr(module, "ANSWER_SECONDS_MAX", 0.05, raising=False)
     node = on_shared_node(programs.tree())
     os.kill(node.pid, signal.SIGSTOP)
     try:

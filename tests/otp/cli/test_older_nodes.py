@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 import otp
-from otp.cli.older_nodes import unknown_fields
+from otp.client.control.older_nodes import unknown_fields
 from otp.client.control_connection import ControlConnection
 from otp.core import requests
 from otp.core.tree import EnvFile, EnvSource, ProcessLimits, WireChild, WireSupervisor

@@ -13,7 +13,9 @@ from typing import Any
 import pytest
 
 import otp
-from otp.cli.reload import align, lines, render
+from otp.cli.reload import render
+from otp.client.control.diff import lines
+from otp.client.control.reload import align
 from otp.client.run_dir import RUNS_DIR
 from otp.core.tree import (
     Backoff,

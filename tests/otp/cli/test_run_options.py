@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 import otp
-from otp.cli.run_options import GIVE_UP, RunOptions, only_paths, watched
+from otp.cli.run_options import only_paths
+from otp.client.control.run_options import GIVE_UP, RunOptions, watched
 from otp.spec.tree import paths
 
 TREE = otp.loads("""

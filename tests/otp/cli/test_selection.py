@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import otp
-from otp.cli import selection
+from otp.client.control import selection
 from otp.core.errors import OtpError
 from otp.core.requests import ProcessInfo
 from otp.testing import eventually

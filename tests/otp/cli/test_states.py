@@ -14,7 +14,7 @@ from typing import get_args
 import pytest
 
 import otp
-from otp.cli.view import state_text
+from otp.client.control.view import state_text
 from otp.core.states import STATES, Name, is_down
 from otp.testing import Start, eventually
 from tests.gate import Gate

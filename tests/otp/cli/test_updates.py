@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 import otp
-from otp.cli.updates import describe, new_update
+from otp.client.control.updates import describe, new_update
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import RUNS_DIR
 from otp.core.requests import GetDeclared, ListUpdates, Reload, UpdateInfo

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otp.cli.run import not_started
-from otp.cli.view import (
+from otp.client.control.view import (
     TEXT_CHARS_MAX,
     UNICODE_LINES,
     as_tree,

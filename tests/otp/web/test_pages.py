@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from otp.cli.top.layout import NodeSnapshot, ShownUpdate, Usage
+from otp.client.control.snapshot import NodeSnapshot, ShownUpdate, Usage
 from otp.core.requests import ProcessInfo, UpdateInfo
 from otp.web.pages import Selected, buttons, log_line, render, table
 

@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 import otp
-from otp.cli.updates import follow, new_update
+from otp.client.control.updates import follow, new_update
 from otp.client.control_connection import ControlConnection
 from otp.core.requests import GetDeclared, UpdateInfo
 from otp.core.tree import LogFile

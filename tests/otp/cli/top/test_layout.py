@@ -5,18 +5,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from otp.cli.top.layout import (
-    FILTER_CHARS_MAX,
-    KEYS_LINE,
-    Action,
-    NodeSnapshot,
-    ShownUpdate,
-    State,
-    Usage,
-    press,
-    render,
-)
-from otp.cli.view import ASCII_LINES
+from otp.cli.top.layout import FILTER_CHARS_MAX, KEYS_LINE, Action, State, press, render
+from otp.client.control.snapshot import NodeSnapshot, ShownUpdate, Usage
+from otp.client.control.view import ASCII_LINES
 from otp.core.requests import ProcessInfo, UpdateInfo
 
 

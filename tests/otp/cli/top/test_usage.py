@@ -9,9 +9,9 @@ from typing import Any, cast
 import psutil
 import pytest
 
-from otp.cli.top import usage
-from otp.cli.top.layout import Usage
-from otp.cli.top.usage import Sampler
+from otp.client.control import usage
+from otp.client.control.snapshot import Usage
+from otp.client.control.usage import Sampler
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import Undecodable
 from otp.core.requests import NodeInfo, ProcessInfo

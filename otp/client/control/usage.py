@@ -6,12 +6,11 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import closing
 
-from otp.cli.top.layout import LOG_LINES, NodeSnapshot, ShownUpdate, Usage
-from otp.cli.updates import describe
+from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, ShownUpdate, Usage
+from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
 from otp.core import marker
-from otp.core.errors import Undecodable
-from otp.core.requests import ListUpdates, NodeInfo, RecentReports
+from otp.core.requests import NodeInfo, RecentReports
 from otp.core.states import pids_of
 from otp.core.system import linux
 from otp.telemetry import log_files
@@ -82,10 +81,7 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
 
 def _updates(control: ControlConnection) -> tuple[ShownUpdate, ...]:
     """The updates that run, then those that wait, then those that have failed."""
-    try:
-        infos = control.ask(ListUpdates(), timeout=ANSWER_SECONDS_MAX)
-    except Undecodable:  # an older node
-        return ()
+    infos = list_updates(control, ANSWER_SECONDS_MAX)
     states = ("running", "waiting", "failed")
     shown = (info for state in states for info in infos if info.state == state)
     return tuple(ShownUpdate(info, describe(info, time.time())) for info in shown)

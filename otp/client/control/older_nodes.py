@@ -9,9 +9,9 @@ from typing import Any
 
 import msgspec
 
-from otp.cli.command import ANSWER_SECONDS_MAX, STABLE_SECONDS
-from otp.cli.selection import Selection
-from otp.cli.updates import OnNews
+from otp.client.control.limits import ANSWER_SECONDS_MAX, STABLE_SECONDS
+from otp.client.control.selection import Selection
+from otp.client.control.updates import OnNews
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import Disconnected, OtpError, SupervisorError
 from otp.core.messages import Request

@@ -16,8 +16,6 @@ from otp.core.errors import OtpError
 from otp.core.requests import ProcessInfo
 from otp.core.text import did_you_mean
 
-PATH_HELP = "path of a child, such as pool/w1, 'pool/*', or root/pool/w1 as shown by `otp tree`"
-
 
 class Selection(msgspec.Struct, frozen=True):
     """The process or supervisor that PATH selects.

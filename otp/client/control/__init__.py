@@ -1,0 +1,1 @@
+"""Controls a running node, for commands, the dashboard and programs. Nothing here prints."""

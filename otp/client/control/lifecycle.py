@@ -1,0 +1,391 @@
+"""Starts, stops and restarts the children of a node, and waits until they are stable."""
+
+from __future__ import annotations
+
+import os
+import select
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from typing import cast
+
+from msgspec.structs import replace
+
+from otp.client.control import view
+from otp.client.control.limits import (
+    ANSWER_SECONDS_MAX,
+    NAMES_MAX,
+    POLL_SECONDS_MAX,
+    STABLE_SECONDS,
+)
+from otp.client.control.older_nodes import stop_and_start
+from otp.client.control.selection import Selection, children_of, find, find_all, root_of
+from otp.client.control.updates import OLDER_NODE, OnNews, carry_out, new_update
+from otp.client.control_connection import ControlConnection
+from otp.client.run_dir import exit_text
+from otp.core.errors import Disconnected, NoProcess, OtpError, SupervisorError, Undecodable
+from otp.core.requests import (
+    ChildInfo,
+    ChildNews,
+    GetDeclared,
+    KeepStopped,
+    NodeInfo,
+    ProcessInfo,
+    RestartChild,
+    StopChild,
+    StopNode,
+    Subscribe,
+    TerminateChild,
+)
+from otp.core.states import should_run, state_name
+from otp.core.system.linux import open_pidfd
+from otp.core.tree import is_forgotten
+from otp.spec.diff import spec_at
+
+
+class Lifecycle:
+    """Starts, stops and restarts children of one node, within `seconds` in total."""
+
+    def __init__(
+        self,
+        control: ControlConnection,
+        seconds: float,
+        on_change: OnNews = lambda news: None,
+        on_cancel: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._control, self._on_change = control, on_change
+        self._on_cancel = on_cancel
+        self._seconds = seconds
+        self._deadline = time.monotonic() + seconds
+
+    def rows(self) -> list[ProcessInfo]:
+        """The processes of the node. Raises OtpError if the node does not reply."""
+        rows: list[ProcessInfo] = self._control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+        return rows
+
+    def find(self, path: str) -> Selection:
+        """The target of PATH. Raises OtpError."""
+        return find(self.rows(), path)
+
+    def find_all(self, paths: Sequence[str]) -> list[Selection]:
+        """The targets of all these. Raises OtpError."""
+        return find_all(self.rows(), paths)
+
+    def stop_node(self) -> int:
+        """Shuts down the node and returns its pid after it has exited."""
+        pid = self.rows()[0].pid
+        try:
+            pidfd = open_pidfd(pid)  # readable once the process has exited
+        except ProcessLookupError:
+            return pid
+        try:
+            self._ask(StopNode(), "node", "the node")
+        except Disconnected:
+            pass  # the node exited before it could reply
+        finally:
+            poll = select.poll()
+            poll.register(pidfd, select.POLLIN)
+            poll.poll(max(0.0, self._seconds_left()) * 1000)
+            os.close(pidfd)
+        return pid
+
+    def keep_stopped(self, target: Selection) -> None:
+        """Stops a child until somebody starts it, whatever starts again. Raises OtpError."""
+        _check_restartable(target)
+        try:
+            self._control.ask(KeepStopped(target.address), timeout=ANSWER_SECONDS_MAX)
+        except Undecodable:
+            raise OtpError(f"--keep is not possible: {OLDER_NODE}") from None
+        self.stop(target)
+
+    def stop(self, target: Selection) -> None:
+        """Shuts down a child, with all below it. It stays stopped. Raises OtpError."""
+        supervisor, row = _supervisor_of(target), target.row
+        name = row.process if row.dynamic and row.process else target.id
+        try:
+            try:
+                self._ask(StopChild(name), supervisor, row.path)
+            except Undecodable:  # an older node
+                self._ask(TerminateChild(name), supervisor, row.path)
+        except SupervisorError as error:
+            if error.reason != "not_found":  # its supervisor has forgotten it since its exit
+                raise _refused(error, target) from error
+        self._on_change(ChildNews(row.path, "stopped"))
+
+    def start(self, target: Selection) -> None:
+        """Starts a stopped child and waits until it is ready. Raises OtpError."""
+        try:
+            info = self._ask(RestartChild(target.id), _supervisor_of(target), target.row.path)
+        except SupervisorError as error:
+            raise _refused(error, target) from error
+        # A job (`ready: exit`) has already finished when the answer arrives.
+        is_over = info.state == "undefined"
+        self._on_change(ChildNews(target.row.path, "finished" if is_over else "started", info.pid))
+
+    def missing_for(self, target: Selection) -> list[str]:
+        """The paths of the siblings that a child depends on, and that are not there."""
+        tree = self._control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).tree
+        try:
+            needed = spec_at(tree, tuple(target.address.split("/"))).depends_on
+        except KeyError:  # a replica, or a program has added it
+            return []
+        paths = {f"{target.row.path.rpartition('/')[0]}/{id}" for id in needed}
+        rows = (row for row in self.rows() if row.path in paths)
+        return [row.path for row in rows if state_name(row) not in ("running", "finished")]
+
+    def change(self, name: str, target: Selection) -> None:
+        """Carries out "restart", "stop" or "start". Raises OtpError."""
+        changes: dict[str, Callable[[Selection], None]]
+        changes = {"restart": self.restart, "stop": self.stop, "start": self.start}
+        changes[name](target)
+
+    def restart_paths(
+        self,
+        paths: Sequence[str],
+        *,
+        rolling: bool = False,
+        pause: float | None = None,
+        on_note: Callable[[str], object] = lambda note: None,
+    ) -> list[Selection]:
+        """Restarts what these PATHs select, and returns the selection. Raises OtpError.
+
+        `on_note` is told beforehand about matching children that stay stopped.
+        """
+        rows = self.rows()
+        targets = _with_stopped(rows, find_all(rows, paths), rolling=rolling)
+        left_out = [target.row for target in targets if not _is_taken(rows, target)]
+        if len(left_out) == len(targets):
+            on_note("no matching child is running; `otp start` starts a child")
+        else:
+            for row in filter(_is_stopped_for_now, left_out):
+                on_note(f"{row.path} stays stopped; `otp start` starts it")
+        if rolling:
+            self.rolling_restart(targets, pause)
+        else:
+            self.restart(*targets)
+        return targets
+
+    def restart(self, *targets: Selection) -> None:
+        """Restarts children, each with all below it. Raises OtpError.
+
+        For the root: its children, but none that is kept stopped or is only started by hand.
+        """
+        rows = self.rows()
+        groups = [
+            [
+                child
+                for child in children_of(rows, target)
+                if not child.row.kept
+                and (child.row.autostart or should_run(child.row))
+                and not _is_by_hand(rows, child)
+            ]
+            if target.row.path == root_of(rows).path
+            else [target]
+            for target in targets
+            if _is_taken(rows, target)
+        ]
+        below = tuple(f"{child.row.path}/" for group in groups for child in group)
+        stopped = {
+            row.path
+            for row in rows
+            if row.path.startswith(below) and row.autostart and state_name(row) == "stopped"
+        }
+        told = self._update(groups, rolling=False, pause=None)
+        for row in self.rows() if stopped else ():  # a supervisor starts all its children
+            if row.path in stopped - told and row.pid:
+                self._on_change(ChildNews(row.path, "started", row.pid))
+
+    def rolling_restart(self, targets: Sequence[Selection], pause: float | None) -> None:
+        """Restarts children one after the other. A supervisor stands for its children.
+
+        The first child that fails its trial raises OtpError; the rest is not touched. The next
+        rolling restart starts it, but not what a person has stopped. A child with a `reload_signal`
+        gets this signal instead. Without `pause`, that of each child counts.
+        """
+        rows = self.rows()
+        chosen: list[Selection] = []
+        for target in targets:
+            if target.row.type == "supervisor" and target.row.state == "running":
+                chosen += (child for child in children_of(rows, target) if _runs(rows, child))
+            elif _is_taken(rows, target):
+                chosen.append(target)
+        self._update([[child] for child in chosen], rolling=True, pause=pause)
+
+    def _update(
+        self, groups: list[list[Selection]], *, rolling: bool, pause: float | None
+    ) -> set[str]:
+        """Has the node restart these groups: see `Update`. Returns the paths with news."""
+        if not (groups := [group for group in groups if group]):
+            return set()
+        for group in groups:
+            for child in group:
+                _check_restartable(child)
+        told: set[str] = set()
+
+        def on_news(news: ChildNews) -> None:
+            told.add(news.path)
+            self._on_change(news)
+
+        addresses = tuple(tuple(child.address for child in group) for group in groups)
+        request = new_update(restart=addresses, rolling=rolling, pause=pause)
+        try:
+            end = carry_out(self._control, request, self._seconds, on_news, self._on_cancel)
+            if end.problem:
+                raise OtpError(end.problem)
+        except Undecodable:
+            stop_and_start(
+                self._control,
+                groups,
+                rolling=rolling,
+                pause=pause or 0.0,
+                seconds=self._seconds,
+                on_news=on_news,
+            )
+        return told
+
+    def _ask(self, request: object, to: str, path: str) -> ChildInfo:
+        try:
+            reply = self._control.ask(request, to=to, timeout=max(self._seconds_left(), 0.001))
+            return cast(ChildInfo, reply)
+        except NoProcess as error:
+            raise OtpError(f"the supervisor of {path} is not running; start it first") from error
+        except (Disconnected, SupervisorError, Undecodable):
+            raise
+        except OtpError as error:
+            text = f"{path}: not finished after {self._seconds:g} s; the node continues"
+            raise OtpError(f"{text}; see `otp ps`") from error
+
+    def _seconds_left(self) -> float:
+        return self._deadline - time.monotonic()
+
+
+def _is_taken(rows: Sequence[ProcessInfo], target: Selection) -> bool:
+    """Whether `otp restart` takes a target: each name, but of a pattern only what should run."""
+    return not target.by_pattern or _runs(rows, target)
+
+
+def _with_stopped(
+    rows: Sequence[ProcessInfo], targets: list[Selection], *, rolling: bool
+) -> list[Selection]:
+    """If a restart would take no target, those that `otp stop` has stopped count as named.
+
+    That is a script which stops its workers, migrates, and restarts them with the same pattern.
+    """
+    if any(_is_taken(rows, target) for target in targets):
+        return targets
+
+    def starts(row: ProcessInfo) -> bool:
+        if rolling and row.type == "supervisor":  # it stands for its running children
+            return False
+        return row.paused and row.autostart and _is_stopped_for_now(row)
+
+    return [replace(target, by_pattern=not starts(target.row)) for target in targets]
+
+
+def _is_stopped_for_now(row: ProcessInfo) -> bool:
+    return state_name(row) == "stopped" and not row.kept
+
+
+def _runs(rows: Sequence[ProcessInfo], target: Selection) -> bool:
+    return should_run(target.row) and not _is_by_hand(rows, target)
+
+
+def _is_by_hand(rows: Sequence[ProcessInfo], target: Selection) -> bool:
+    """Whether a supervisor has only jobs that people start, such as the replicas of one."""
+    if target.row.type != "supervisor":
+        return False
+    below = [row for row in rows if row.path.startswith(f"{target.row.path}/")]
+    return bool(below) and not any(row.autostart or should_run(row) for row in below)
+
+
+def _supervisor_of(target: Selection) -> str:
+    """The address of the supervisor. Raises OtpError if there is none."""
+    if target.supervisor is not None:
+        return target.supervisor
+    path = target.row.path
+    if target.row.type == "supervisor" and target.address == "/":
+        raise OtpError(f"{path} is the root supervisor; `otp stop` without PATH stops the node")
+    raise OtpError(f"{path} belongs to the node itself; `otp stop` without PATH stops the node")
+
+
+def _check_restartable(target: Selection) -> None:
+    _supervisor_of(target)
+    path = target.row.path
+    if target.row.dynamic:
+        raise OtpError(
+            f"{path} was started from a template and can only be restarted by its supervisor; "
+            "use `otp kill`"
+        )
+    if is_forgotten(target.row.restart, target.row.autostart):
+        raise OtpError(f"{path} is temporary: its supervisor removes it once it has stopped")
+
+
+def _refused(error: SupervisorError, target: Selection) -> OtpError:
+    """An error message with paths, from the supervisor's refusal."""
+    path = target.row.path
+    texts = {
+        "start_failed": f"{path} did not start: {error.detail}; see `otp logs {path}`",
+        "running": f"{path} is already running; `otp restart` restarts it",
+        "restarting": f"{path} is waiting for its next restart; `otp restart` starts it now",
+        "not_found": f"{path} no longer exists",
+        "simple_one_for_one": (
+            f"{path} was started from a template; it can only be started through the Python API"
+        ),
+    }
+    return OtpError(texts.get(error.reason) or str(error))
+
+
+def wait_until_stable(run_dir: str, path: str, seconds: float) -> None:
+    """Waits until all processes below `path` ("": of the node) run without restarts.
+
+    Raises OtpError after `seconds`, or if the node exits.
+    """
+    with closing(ControlConnection.of(run_dir)) as control:
+        try:
+            _wait_until_stable(control, path, seconds)
+        except (EOFError, Disconnected) as error:
+            text = exit_text(run_dir) or "the node exited while starting"
+            raise OtpError(text) from error
+
+
+def _wait_until_stable(control: ControlConnection, path: str, seconds: float) -> None:
+    control.ask(Subscribe())
+    root = control.ask(GetDeclared()).tree.id
+    deadline = time.monotonic() + seconds
+    while True:
+        # Before the request, so that a slow reply does not count as running time.
+        now = time.time()
+        rows = control.ask(NodeInfo())
+        waiting = unstable(rows, path, now)
+        # Without the root or the mailroom, the node is exiting or restarting the whole tree.
+        if not waiting and {root, "otp/mailroom"} <= {row.path for row in rows}:
+            return
+        remaining = deadline - time.monotonic()
+        if remaining <= 0:
+            why = {row.path: f" ({row.last_exit})" for row in rows if row.last_exit}
+            names = ", ".join(f"{name}{why.get(name, '')}" for name in [*waiting][:NAMES_MAX])
+            text = f"still down or restarting after {view.span(seconds)}: {names or root}"
+            raise OtpError(f"{text}; see `otp logs`")
+        control.report(time.monotonic() + min(remaining, POLL_SECONDS_MAX, *waiting.values()))
+
+
+def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, float]:
+    """Returns the processes below `path` that have run for less than STABLE_SECONDS.
+
+    Each has the seconds until then. Stopped children do not count, but supervisors that are
+    stopping do: they give up.
+    """
+    seconds_needed = {}
+    for row in rows:
+        below = not path or row.path == path or row.path.startswith(f"{path}/")
+        remaining = STABLE_SECONDS
+        if row.type == "supervisor":
+            if row.state == "running" or not (below or path.startswith(f"{row.path}/")):
+                continue
+        elif not below or row.state == "undefined":
+            continue
+        elif row.state == "running":
+            remaining -= now - row.started
+        if remaining > 0:
+            seconds_needed[row.path] = remaining
+    return seconds_needed

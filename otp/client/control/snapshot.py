@@ -1,0 +1,71 @@
+"""The state of a node at one moment, as `otp top` and the dashboard show it."""
+
+from __future__ import annotations
+
+import msgspec
+
+from otp.client.control.view import (
+    uptime,
+)
+from otp.core.requests import ProcessInfo, UpdateInfo
+from otp.core.states import is_down, pids_of
+from otp.core.text import short_size
+
+LOG_LINES = 200
+"""Lines of a log that are read for the log pane."""
+
+
+class Usage(msgspec.Struct, frozen=True):
+    """CPU in percent of one core since the last sample, and memory in bytes.
+
+    Memory is the proportional set size (PSS): a page that n processes share counts 1/n for each.
+    """
+
+    cpu: float = 0.0
+    memory: int = 0
+
+
+class ShownUpdate(msgspec.Struct, frozen=True):
+    """An update, and its line in `otp status` at the time of the snapshot."""
+
+    info: UpdateInfo
+    text: str
+
+    @property
+    def style(self) -> str:
+        return "bad" if self.info.state == "failed" else "busy"
+
+
+class NodeSnapshot(msgspec.Struct, frozen=True):
+    """The processes of a node and their usage by pid; `at` is seconds since the epoch.
+
+    `updates` are those that run, wait or have failed.
+    """
+
+    at: float
+    rows: tuple[ProcessInfo, ...] = ()
+    usage: dict[int, Usage] = {}
+    problem: str = ""
+    updates: tuple[ShownUpdate, ...] = ()
+
+    def usage_of(self, row: ProcessInfo) -> Usage | None:
+        """The usage of a child's processes together, or None if it has none."""
+        own = [self.usage[pid] for pid in pids_of(row) if pid in self.usage]
+        return Usage(sum(one.cpu for one in own), sum(one.memory for one in own)) if own else None
+
+
+def summary(snapshot: NodeSnapshot, now: float) -> list[str]:
+    """The facts about the whole node: its name, uptime, processes, CPU and memory."""
+    node = snapshot.rows[0]
+    processes = [row for row in snapshot.rows if row.type != "supervisor"]
+    down = sum(is_down(row) for row in processes)
+    cpu = sum(usage.cpu for usage in snapshot.usage.values())
+    memory = sum(usage.memory for usage in snapshot.usage.values())
+    return [
+        node.path,
+        f"up {uptime(node, now)}",
+        f"{len(processes)} processes",
+        *([f"{down} not running"] if down else []),
+        f"cpu {cpu:.1f}%",
+        f"mem {short_size(memory)}",
+    ]
