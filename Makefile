@@ -35,7 +35,7 @@ SOAK_VOTES ?= 100000
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint \
-	lint-to-log upgrade docs pictures references texts bench simulate chaos clean
+	test-otp-only lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
 help:
 	@echo 'make demo         run an election on real processes while some of them are killed'
@@ -43,6 +43,7 @@ help:
 	@echo 'make test-otp     only the quick tests of otp'
 	@echo 'make test-long    all other tests: more faults, rare cases, etcd, browsers'
 	@echo 'make test-lowest  run the unit tests with the lowest versions that pyproject.toml allows'
+	@echo 'make test-otp-only  install otp alone, from a wheel and from git, and run the examples of the README'
 	@echo 'make test-next    run make test with the Python of the next Debian; needs root and debootstrap'
 	@echo 'make test-portable  run make demo and make test as an ordinary user on a bare machine; needs root'
 	@echo 'make soak         run properties, random votes, simulator, fuzzer and chaos with a fresh seed; SEED=N repeats a run'
@@ -116,6 +117,9 @@ test-lowest:
 		-o $(LOWEST)/lowest.txt pyproject.toml
 	$(LOWEST)/bin/python -m pip install --quiet --disable-pip-version-check -r $(LOWEST)/lowest.txt
 	$(LOWEST)/bin/python -m pytest -n $(JOBS) --dist loadgroup -m 'not long' tests/otp tests/ballot
+
+test-otp-only: $(READY)
+	$(BIN)/python -m pytest -n 2 tests/install_otp_only.py $(ARGS)
 
 test-next: $(READY)
 	tests/next_python.sh -n $(JOBS) --dist loadgroup -m 'not long' $(ARGS)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from otp.cli.command import Command, UsageError, print_answer
 from otp.core.errors import OtpError
+from otp.core.system import extras
 from otp.spec import rules
 
 DAYS = 90
@@ -42,11 +43,11 @@ def _run(arguments: argparse.Namespace) -> None:
     try:
         from otp.cli.certificates import make
     except ImportError as error:
-        text = (
-            "cannot import `cryptography`, which is installed with otp; repair it with `pip "
-            "install --force-reinstall cryptography`"
-        )
-        raise OtpError(f"{text} ({error})") from error
+        if isinstance(error, ModuleNotFoundError) and error.name == "cryptography":
+            remedy = f"install the extra `certs`: {extras.install_command('certs')}"
+        else:
+            remedy = "repair it: pip install --force-reinstall cryptography"
+        raise OtpError(f"cannot import `cryptography` ({error}); {remedy}") from error
     made = make(arguments.folder, nodes, days=arguments.days, hosts=arguments.host)
     files = [str(file) for file in made]
     print_answer(arguments, files, *files)

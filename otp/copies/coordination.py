@@ -27,6 +27,7 @@ from otp.copies.log_user import PLAIN, Wording
 from otp.copies.records import BadRecord, CoordinationError, Records, SqliteRecords
 from otp.copies.store_watch import StoreWatch
 from otp.core.messages import Reason
+from otp.core.system import extras
 from otp.spec.etcd import EtcdOptions
 from otp.worker.gen_server import From, GenServer
 from otp.worker.rights import Rights, Senders, grant
@@ -47,7 +48,7 @@ def open_records(
     try:
         from otp.copies.etcd import EtcdRecords  # it needs 48 MB: no other process loads it
     except ImportError as error:
-        remedy = "install the extra `etcd`: pip install '.[etcd]'"
+        remedy = f"install the extra `etcd`: {extras.install_command('etcd')}"
         raise CoordinationError("etcd", str(error), remedy) from error
     return EtcdRecords(store, wording)
 
