@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Hashable, Iterable
-from typing import Final, get_args
+from typing import Final, Literal, get_args
 
 import msgspec
 
@@ -54,6 +54,24 @@ class RestartLog:
         self._period = period
 
 
+Readiness = Literal["settled", "pending", "delayed"]
+
+
+class Pause(msgspec.Struct, frozen=True):
+    """A wait before a restart, which ends with the `RetryStart` that has the same number."""
+
+    number: int
+    gave_up: bool
+    """The pause follows too many restarts, so the restart count is reset afterwards."""
+
+
+class RunningTrial(msgspec.Struct, frozen=True):
+    """A `ReplaceChild` that is answered when its new process passes or fails the trial."""
+
+    request_id: Hashable
+    request: e.ReplaceChild
+
+
 class Slot(msgspec.Struct, eq=False):
     """One child of a supervisor: its spec and, while it runs, its process.
 
@@ -61,18 +79,18 @@ class Slot(msgspec.Struct, eq=False):
     A dynamic child keeps its old `pid` meanwhile, because only the pid identifies it.
     `pause_number` identifies the running pause, 0 if there is none; `gave_up`: the pause follows
     too many restarts. `last_backoff` is the length of the last backoff pause in seconds.
-    `starts_again`: it was stopped with its siblings, and will start with them. Without this, a
+    `starts_with_siblings`: it was stopped with its siblings, and will start with them. Without this, a
     child with `autostart: false` stays stopped.
     `resume_pause` is the last pause while the child is resumed (see `ReplaceChild`), else None.
     `started_at` is when the child started last.
 
     `unready`: the child has a process, whose start has no result yet, and the supervisor does
-    other things meanwhile. `call` is the request that waits for this result. `counts`: the start is
-    a restart in reports. `delayed`: see `ProcessDelayed`. `failed`: its last start has failed, even
+    other things meanwhile. `call` is the request that waits for this result. `reported_as_restart`: the start is
+    a restart in reports. `delayed`: see `ProcessDelayed`. `last_start_failed`: its last start has failed, even
     if the next one is running. `restarts` counts those of this child, if the supervisor has
     `give_up`: then the others keep their own number.
 
-    `leaving`: the process was told to stop, and no task waits for its exit. `returns`: an update
+    `stop_requested`: the process was told to stop, and no task waits for its exit. `restarted_by_update`: an update
     starts the child again. `trial` is the `ReplaceChild` that waits for the end of the trial.
     `second` is the child's other process: the new one on trial, or the old one that leaves after
     it. That slot is not among the children, and has the child as its `first`.
@@ -85,23 +103,31 @@ class Slot(msgspec.Struct, eq=False):
     dynamic: bool
     pid: str | None = None
     restarting: bool = False
-    pause_number: int = 0
-    gave_up: bool = False
+    pause: Pause | None = None
     last_backoff: float | None = None
     resume_pause: float | None = None
     started_at: float = 0.0
-    starts_again: bool = False
-    unready: bool = False
-    counts: bool = False
-    delayed: bool = False
-    failed: bool = False
+    starts_with_siblings: bool = False
+    readiness: Readiness = "settled"
+    reported_as_restart: bool = False
+    last_start_failed: bool = False
     call: e.Call | None = None
     restarts: RestartLog | None = None
-    leaving: bool = False
-    returns: bool = False
-    trial: tuple[Hashable, e.ReplaceChild] | None = None
+    stop_requested: bool = False
+    restarted_by_update: bool = False
+    trial: RunningTrial | None = None
     second: Slot | None = None
     first: Slot | None = None
+
+    @property
+    def unready(self) -> bool:
+        """Whether the child has a process that has yet to pass its readiness probe."""
+        return self.readiness != "settled"
+
+    @property
+    def pause_number(self) -> int:
+        """The number that a `RetryStart` must have. With any other, it is stale."""
+        return 0 if self.pause is None else self.pause.number
 
     @property
     def both(self) -> tuple[Slot, ...]:
@@ -111,7 +137,7 @@ class Slot(msgspec.Struct, eq=False):
     @property
     def is_stopping(self) -> bool:
         """Whether one of its processes is leaving."""
-        return self.leaving or (self.second is not None and self.second.leaving)
+        return self.stop_requested or (self.second is not None and self.second.stop_requested)
 
     @property
     def running(self) -> bool:
@@ -178,7 +204,10 @@ class Children:
 
     def promote(self, new: Slot, old: Slot) -> None:
         """The second process takes the place of the first, which becomes the second."""
-        new.first, new.second, old.first, old.second = None, old, new, None
+        new.first = None
+        new.second = old
+        old.first = new
+        old.second = None
         del self._seconds[new.key]
         self._seconds[old.key] = old
         self.by_id[new.child.id] = new
@@ -201,9 +230,9 @@ class Children:
             self.by_pid.pop(slot.pid, None)
         slot.pid = None
         slot.restarting = False
-        slot.pause_number = 0
+        slot.pause = None
         slot.resume_pause = None
-        slot.unready = slot.delayed = False
+        slot.readiness = "settled"
 
     def remove(self, slot: Slot) -> None:
         """Remove the child and its spec, or a second process."""
@@ -218,7 +247,7 @@ class Children:
 
     def stopped(self, slot: Slot) -> None:
         """The child exited for good. Its spec stays, unless it is temporary or dynamic."""
-        is_needed = slot.returns or slot.trial is not None or slot.second is not None
+        is_needed = slot.restarted_by_update or slot.trial is not None or slot.second is not None
         is_gone = slot.first is not None or is_forgotten(slot.child.restart, slot.child.autostart)
         if slot.dynamic or (is_gone and not is_needed):
             self.remove(slot)

@@ -12,11 +12,11 @@ wait in the mailbox until the task is done, in order of arrival, with two except
 - `KillSupervisor` takes effect at once.
 
 A child with a readiness probe may need long, so no task waits until it is ready (`Slot.unready`).
-The children that come after it are in `_waits`, and start in a later task. Meanwhile the machine
+The children that come after it are in `_start_queue`, and start in a later task. Meanwhile the machine
 restarts siblings, answers requests, and stops.
 
 A stop may take long, too. `TerminateChild` waits for it, as in OTP, but `StopChild` and
-`ReplaceChild` do not (`Slot.leaving`). Until the process has exited, requests about this child are
+`ReplaceChild` do not (`Slot.stop_requested`). Until the process has exited, requests about this child are
 held, and restarts of siblings that include it are deferred.
 
 If a restart fails, the task ends, and a `RetryStart` goes to the end of the mailbox. Requests that
@@ -33,7 +33,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Hashable, Reversible
 from itertools import takewhile
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Literal, TypeVar
 
 import msgspec
 
@@ -52,7 +52,9 @@ from otp.supervisor.children import (
     Children,
     Ended,
     Mail,
+    Pause,
     RestartLog,
+    RunningTrial,
     Slot,
     SupervisorMailbox,
     check_child,
@@ -65,6 +67,7 @@ from otp.supervisor.children import (
 R = TypeVar("R")
 T = TypeVar("T", bound=Hashable)
 Task = Generator[None, Any, R]
+Startup = Literal["new", "starting", "delayed", "started"]
 
 NO_RESOURCES_SECONDS = 1.0
 """The pause before the next attempt if the system had no resources for a restart. Such attempts do
@@ -148,15 +151,19 @@ class SupervisorMachine:
         template = self.spec.children[0] if self._simple and spec.children else None
         self._children = Children(template)
         self._mailbox = SupervisorMailbox()
-        self._starting: set[int] = set()
-        self._stopping: dict[int, str | None] = {}
+        self._awaited_starts: set[int] = set()
+        self._awaited_exits: dict[int, str | None] = {}
         self._restarts = RestartLog(spec.max_restarts, spec.max_seconds)
-        self._pauses = 0  # so far
-        self._begun = self._started = self._delayed = False
-        self._waits: dict[int, bool] = {}  # children to start, in order: whether that is a restart
-        self._awaited: set[int] = set()  # the children after these wait until they are ready
+        self._last_pause_number = 0  # so far
+        self._startup: Startup = "new"
+        self._start_queue: dict[
+            int, bool
+        ] = {}  # children to start, in order: whether that is a restart
+        self._blockers: set[int] = set()  # the children after these wait until they are ready
         self._ready: set[int] = set()  # those that are ready, and jobs that have finished
-        self._deferred: list[e.RetryStart] = []  # restarts that include a child that is leaving
+        self._deferred_restarts: list[
+            e.RetryStart
+        ] = []  # restarts that include a child that is leaving
         self._task: Task[None] | None = None
         self._call: e.Call | None = None
         self._now = 0.0
@@ -169,14 +176,16 @@ class SupervisorMachine:
         if isinstance(incoming, e.KillSupervisor):
             self._kill()
         elif isinstance(incoming, e.Begin) and not self.exited:
-            assert not self._begun, "Begin comes once; a restarted supervisor is a new machine"
-            self._begun = True
+            assert self._startup == "new", "Begin comes once; a restart makes a new machine"
+            self._startup = "starting"
             self._run(self._begin())
         elif self._awaits(incoming):
             self._run(self._task, incoming)
         else:
             self._post(incoming)
-        while self._begun and self._task is None and (mail := self._mailbox.take()) is not None:
+        if self._startup == "new":
+            return self._effects
+        while self._task is None and (mail := self._mailbox.take()) is not None:
             self._run(self._handle(mail))
         return self._effects
 
@@ -210,14 +219,16 @@ class SupervisorMachine:
         return None if slot is None else slot.child
 
     def _entry(self, slot: Slot) -> e.ChildEntry:
-        entry, ended = slot.entry(), self._mailbox.exits.get(slot.key)
-        state, reason = entry.state, None if ended is None else _reason(ended)
+        entry = slot.entry()
+        ended = self._mailbox.exits.get(slot.key)
+        state = entry.state
+        reason = None if ended is None else _reason(ended)
         if reason is not None:
-            restarts = not slot.leaving and RESTARTS_AFTER[slot.child.restart](reason)
+            restarts = not slot.stop_requested and RESTARTS_AFTER[slot.child.restart](reason)
             state = "restarting" if restarts else "undefined"
-        if state == "undefined" and slot.returns:
+        if state == "undefined" and slot.restarted_by_update:
             state = "restarting"
-        waits = slot.key in self._waits and bool(self._awaited or self.spec.parallel)
+        waits = slot.key in self._start_queue and bool(self._blockers or self.spec.parallel)
         pid = entry.pid if reason is None else None
         return msgspec.structs.replace(entry, state=state, pid=pid, waits=waits, exit=reason)
 
@@ -225,26 +236,34 @@ class SupervisorMachine:
         """The child with this id or label, if it runs or is going to be started."""
         labelled = (slot for slot in self._children.by_key.values() if slot.label == name)
         slot = next(labelled, None) if self._simple else self._children.by_id.get(name)
-        if slot is None or slot.returns:
+        if slot is None or slot.restarted_by_update:
             return slot
-        if slot.leaving:
+        if slot.stop_requested:
             return None
-        is_planned = any(slot.key in keys for keys in (self._waits, self._starting, self._awaited))
-        return slot if is_planned or slot.running or slot.restarting or slot.starts_again else None
+        is_planned = any(
+            slot.key in keys for keys in (self._start_queue, self._awaited_starts, self._blockers)
+        )
+        return (
+            slot
+            if is_planned or slot.running or slot.restarting or slot.starts_with_siblings
+            else None
+        )
 
     def is_stuck(self, slot: Slot) -> bool:
         """Whether a child is given up, or waits for one that is given up or has failed for good."""
-        if slot.returns or slot.running:
+        if slot.restarted_by_update or slot.running:
             return False
-        awaited = () if slot.restarting else filter(None, map(self._children.at, self._awaited))
+        awaited = () if slot.restarting else filter(None, map(self._children.at, self._blockers))
         return any(
-            bool(one.pause_number and one.gave_up)
+            (one.pause is not None and one.pause.gave_up)
             or (one is not slot and one.state == "undefined" and not self._starts_later(one))
             for one in (slot, *awaited)
         )
 
     def _starts_later(self, slot: Slot) -> bool:
-        return slot.returns or slot.starts_again or slot.key in self._waits
+        return (
+            slot.restarted_by_update or slot.starts_with_siblings or slot.key in self._start_queue
+        )
 
     def _run(self, task: Task[None] | None, answer: e.Input | None = None) -> None:
         """Run a task until it waits for an input or is done. `answer` is the awaited input."""
@@ -259,11 +278,11 @@ class SupervisorMachine:
         """Whether the current task waits for this input."""
         match incoming:
             case e.ProcessStarted(key):
-                return key in self._starting
+                return key in self._awaited_starts
             case e.ProcessIgnored(key) | e.ProcessFinished(key) | e.StartFailed(key):
-                return key in self._starting or key in self._stopping
+                return key in self._awaited_starts or key in self._awaited_exits
             case e.ProcessExited(key, pid):
-                return key in self._stopping and self._stopping[key] == pid
+                return key in self._awaited_exits and self._awaited_exits[key] == pid
         return False
 
     # ------------------------------------------------------------ mailbox
@@ -289,8 +308,8 @@ class SupervisorMachine:
                 # At once, since the process may exit before the current task is done.
                 self._record_start(starting, incoming)
                 self._reply(starting, incoming)
-                if key in self._stopping:
-                    self._stopping[key] = pid
+                if key in self._awaited_exits:
+                    self._awaited_exits[key] = pid
                 else:
                     self._mailbox.post(incoming)
             case e.ProcessIgnored(key) | e.ProcessFinished(key) | e.StartFailed(key):
@@ -299,10 +318,11 @@ class SupervisorMachine:
             case e.ProcessDelayed(key, pid):
                 slot = self._children.at(key)
                 if slot is not None and slot.unready:
-                    slot.delayed = True
+                    slot.readiness = "delayed"
                     if slot.call is not None:  # whoever has started it cannot wait without end
                         self._effects.append(e.Reply(slot.call.request_id, e.Ok(pid)))
-                        slot.call, slot.counts = None, True
+                        slot.call = None
+                        slot.reported_as_restart = True
                     self._mailbox.post(incoming if slot.trial is None else e.TrialOver(key, pid))
 
     def _handle(self, mail: Mail) -> Task[None]:
@@ -321,8 +341,9 @@ class SupervisorMachine:
                 yield from self._handle_end(slot, mail)
             case e.TrialOver(key, pid):
                 slot = self._children.at(key)
-                if slot is not None and slot.trial and (slot.pid == pid or slot.delayed):
-                    slot.counts |= slot.delayed
+                is_delayed = slot is not None and slot.readiness == "delayed"
+                if slot is not None and slot.trial and (slot.pid == pid or is_delayed):
+                    slot.reported_as_restart |= is_delayed
                     self._pass_trial(slot, e.Ok(pid))
             case e.RetryStart(name, pause_number):
                 slot = self._children.find_retry(name)
@@ -334,8 +355,8 @@ class SupervisorMachine:
         yield from self._start_waiting()
 
     def _handle_end(self, slot: Slot, ended: Ended) -> Task[None]:
-        if slot.leaving:
-            self._has_left(slot, ended)
+        if slot.stop_requested:
+            self._handle_requested_exit(slot, ended)
         elif not isinstance(ended, e.ProcessExited):
             self._record_start(slot, ended)
             if not self._reply(slot, ended) and isinstance(ended, e.StartFailed):
@@ -349,21 +370,24 @@ class SupervisorMachine:
         if words := check_supervisor(self.spec):
             self._exit(Reason("crash", words[0]), f"bad_spec:{words[0]}")
             return
-        for child in () if self._simple else self.spec.children:
-            self._children.add(child)
+        if not self._simple:
+            for child in self.spec.children:
+                self._children.add(child)
         slots = [slot for slot in self._children.in_start_order() if slot.child.autostart]
-        self._waits = dict.fromkeys((slot.key for slot in slots), False)
+        self._start_queue = dict.fromkeys((slot.key for slot in slots), False)
         yield from self._start_waiting()
 
     def _report_start(self) -> None:
         """Say once that all children have started, or that this takes until a failed one does."""
         by_key = self._children.by_key
-        self._awaited = {key for key in self._awaited if key in by_key}
-        if not (self._waits or self._awaited):
-            self._started = True
+        self._blockers = {key for key in self._blockers if key in by_key}
+        if not (self._start_queue or self._blockers):
+            self._startup = "started"
             self._effects.append(e.SupervisorStarted())
-        elif not self._delayed and all(self._is_delayed(by_key[key]) for key in self._awaited):
-            self._delayed = True
+        elif self._startup == "starting" and all(
+            self._is_delayed(by_key[key]) for key in self._blockers
+        ):
+            self._startup = "delayed"
             self._effects.append(e.SupervisorDelayed())
 
     def _is_delayed(self, slot: Slot) -> bool:
@@ -372,15 +396,15 @@ class SupervisorMachine:
         After a failed start it counts as delayed until it is ready. Without a pause, the next start
         begins at once, so several failing children would never be between two starts together.
         """
-        if self.spec.give_up and (slot.restarting or slot.failed):
+        if self.spec.give_up and (slot.restarting or slot.last_start_failed):
             return True
-        return not slot.restarting and (slot.delayed or not slot.unready)
+        return not slot.restarting and slot.readiness != "pending"
 
     def _stop_and_exit(
         self, reason: Reason, error: str = "", *, gave_up: bool = False
     ) -> Task[None]:
         self.stopping = True
-        self._waits.clear()
+        self._start_queue.clear()
         slots = self._children.in_start_order()
         if self._simple or self.spec.parallel:
             yield from self._stop(*slots)
@@ -390,7 +414,8 @@ class SupervisorMachine:
         self._exit(reason, error, gave_up=gave_up)
 
     def _exit(self, reason: Reason, error: str = "", *, gave_up: bool = False) -> None:
-        self.exited = self.stopping = True
+        self.exited = True
+        self.stopping = True
         self._effects.append(e.SupervisorExited(reason, error, gave_up))
         waiting = [self._call, *(slot.call for slot in self._children.by_key.values())]
         for call in [*filter(None, waiting), *self._mailbox.close()]:
@@ -405,12 +430,13 @@ class SupervisorMachine:
         for slot in (one for child in self._children.in_start_order() for one in child.both):
             if slot.key in self._mailbox.exits:
                 continue
-            if slot.key in self._starting or slot.unready:
+            if slot.key in self._awaited_starts or slot.unready:
                 self._effects.append(e.AbandonProcess(slot.key))
             elif slot.running:
                 self._effects.append(e.AbandonProcess(slot.key, slot.pid))
         self._task = None
-        self._starting, self._stopping = set(), {}
+        self._awaited_starts = set()
+        self._awaited_exits = {}
         self._exit(KILLED)
 
     # ------------------------------------------------------------ exits and restarts of children
@@ -437,7 +463,7 @@ class SupervisorMachine:
         any_significant = self.spec.auto_shutdown == "any_significant"
         if slot.child.significant and (any_significant or not self._significant_left()):
             self._report("auto_shutdown", slot, reason)
-            if not self._started:
+            if self._startup != "started":
                 self._effects.append(e.SupervisorStarted())
             yield from self._stop_and_exit(SHUTDOWN)
 
@@ -449,9 +475,12 @@ class SupervisorMachine:
     def _significant_left(self) -> bool:
         """Whether a significant child runs, will be restarted, or waits for its start."""
         return any(
-            slot.returns
+            slot.restarted_by_update
             or (slot.second is not None and slot.second.trial is not None)
-            or (not slot.leaving and (slot.state != "undefined" or slot.key in self._waits))
+            or (
+                not slot.stop_requested
+                and (slot.state != "undefined" or slot.key in self._start_queue)
+            )
             for slot in self._children.by_key.values()
             if slot.child.significant
         )
@@ -465,7 +494,7 @@ class SupervisorMachine:
 
     def _restarts_anyway(self, slot: Slot) -> bool:
         """Whether a deferred restart includes this child. As in OTP, both count as one."""
-        others = (self._children.find_retry(retry.child) for retry in self._deferred)
+        others = (self._children.find_retry(retry.child) for retry in self._deferred_restarts)
         return any(one and one.restarting and slot.key in self._plan(one).stop for one in others)
 
     def _count_restart(self, slot: Slot) -> bool:
@@ -483,7 +512,8 @@ class SupervisorMachine:
             return
         pause = self.spec.give_up
         if allowed and (backoff := self._backoff(slot)) is not None:
-            pause = slot.last_backoff = next_pause(backoff, slot.last_backoff)
+            pause = next_pause(backoff, slot.last_backoff)
+            slot.last_backoff = pause
         elif allowed:
             pause = 0.0
         if pause:
@@ -495,7 +525,7 @@ class SupervisorMachine:
         """Restart the child, with the siblings that the strategy restarts too."""
         if self._must_defer(slot):
             self._children.clear_process(slot)
-            self._deferred.append(self._next_retry(slot))
+            self._deferred_restarts.append(self._next_retry(slot))
         else:
             yield from self._start_group((yield from self._stop_group(slot)))
 
@@ -504,7 +534,7 @@ class SupervisorMachine:
         if slot.child.essential:
             self._effects.append(e.EssentialExited(slot.key, slot.name))
         self._children.stopped(slot)
-        error = "" if self._started else f"child:{slot.child.id}"
+        error = "" if self._startup == "started" else f"child:{slot.child.id}"
         yield from self._stop_and_exit(SHUTDOWN, error, gave_up=True)
 
     def _restart_later(self, slot: Slot, seconds: float, *, gave_up: bool) -> Task[None]:
@@ -517,22 +547,24 @@ class SupervisorMachine:
 
     def _next_retry(self, slot: Slot, *, gave_up: bool = False) -> e.RetryStart:
         """Let the child wait for the input that is returned."""
-        self._pauses += 1
-        slot.restarting, slot.pause_number, slot.gave_up = True, self._pauses, gave_up
+        self._last_pause_number += 1
+        slot.restarting = True
+        slot.pause = Pause(self._last_pause_number, gave_up)
         return e.RetryStart(slot.retry_name, slot.pause_number)
 
     def _pause(self, slot: Slot, seconds: float, *, gave_up: bool = False) -> None:
-        retry, backoff = self._next_retry(slot, gave_up=gave_up), self._backoff(slot)
+        retry = self._next_retry(slot, gave_up=gave_up)
+        backoff = self._backoff(slot)
         jitter = backoff.jitter if backoff and not gave_up else 0.0
         self._effects.append(e.Delay(slot.key, slot.name, seconds, jitter, retry, gave_up))
 
     def _retry(self, slot: Slot) -> Task[None]:
-        if not slot.pause_number:  # the last attempt failed; the next one counts as a restart
+        if slot.pause is None:  # the last attempt failed; the next one counts as a restart
             yield from self._restart(slot, self._count_restart(slot))
             return
-        if slot.gave_up:
+        if slot.pause.gave_up:
             slot.restarts = None
-        slot.pause_number = 0
+        slot.pause = None
         if slot.resume_pause is None:
             yield from self._restart_group(slot)
         elif isinstance(result := (yield from self._start(slot, reserved=True)), e.StartFailed):
@@ -546,21 +578,22 @@ class SupervisorMachine:
         if plan.stop and slot.second is not None and slot.second.trial is not None:
             yield from self._stop(slot.second, restart=True)
         if plan.stop:  # they start with it
-            self._awaited.difference_update(plan.start)
-            self._awaited.add(slot.key)
+            self._blockers.difference_update(plan.start)
+            self._blockers.add(slot.key)
         for key in plan.start:
-            self._waits.pop(key, None)
+            self._start_queue.pop(key, None)
         for key in plan.stop:
             sibling = self._children.by_key[key]
             restarts = sibling.child.restart not in ("temporary", "never")
-            sibling.starts_again |= restarts and sibling.state != "undefined"
+            sibling.starts_with_siblings |= restarts and sibling.state != "undefined"
             yield from self._stop(sibling, restart=restarts)
             self._children.stopped(sibling)
-        by_key, slot.starts_again = self._children.by_key, True
+        by_key = self._children.by_key
+        slot.starts_with_siblings = True
         return [
             key
             for key in plan.start
-            if key in by_key and (by_key[key].child.autostart or by_key[key].starts_again)
+            if key in by_key and (by_key[key].child.autostart or by_key[key].starts_with_siblings)
         ]
 
     def _start_group(self, keys: list[int]) -> Task[None]:
@@ -568,9 +601,9 @@ class SupervisorMachine:
         first, *others = keys
         slot = self._children.by_key[first]
         if others:
-            self._awaited.difference_update(keys)
-            self._waits |= dict.fromkeys(keys, True)
-            if slot.returns:
+            self._blockers.difference_update(keys)
+            self._start_queue |= dict.fromkeys(keys, True)
+            if slot.restarted_by_update:
                 self._children.clear_process(slot)
                 return
         result = yield from self._start(slot, restart=True)
@@ -586,7 +619,7 @@ class SupervisorMachine:
         supervisor fails with that of a child, as in OTP."""
         if slot.resume_pause is not None:
             self._pause_resume(slot)
-        elif not (slot.counts or self.spec.give_up):
+        elif not (slot.reported_as_restart or self.spec.give_up):
             reason = Reason("shutdown", "failed_to_start_child")
             # People have not declared the processes of a durable child, so an id tells nothing.
             cause = failed.reason.text if self.spec.durable else ""
@@ -597,9 +630,9 @@ class SupervisorMachine:
             # The next attempt starts the siblings that the strategy restarts with this child.
             plan = self._plan(slot)
             if len(plan.start) > 1:
-                self._awaited.add(slot.key)
+                self._blockers.add(slot.key)
             for key in plan.start:
-                self._waits.pop(key, None)
+                self._start_queue.pop(key, None)
             slot.restarting = True
             self._effects.append(e.Requeue(e.RetryStart(slot.retry_name)))
 
@@ -612,32 +645,32 @@ class SupervisorMachine:
 
     def _start_waiting(self) -> Task[None]:
         """Start the children that wait for no other one any more, or for their update."""
-        while not self.stopping and (slot := self._next_waiting()) and not slot.returns:
+        while not self.stopping and (slot := self._next_waiting()) and not slot.restarted_by_update:
             if self.spec.parallel:
                 yield from self._start_in_parallel()
                 continue
-            result = yield from self._start(slot, restart=self._waits[slot.key])
+            result = yield from self._start(slot, restart=self._start_queue[slot.key])
             if isinstance(result, e.StartFailed):
                 yield from self._start_failed(slot, result)
-        if not (self._started or self.stopping):
+        if self._startup != "started" and not self.stopping:
             self._report_start()
 
     def _next_waiting(self) -> Slot | None:
         """The next child to start, unless one before it has to be ready first."""
         by_key = self._children.by_key
-        while self._waits and (key := next(iter(self._waits))) not in by_key:
-            del self._waits[key]  # deleted by a request
-        if not self._waits:
+        while self._start_queue and (key := next(iter(self._start_queue))) not in by_key:
+            del self._start_queue[key]  # deleted by a request
+        if not self._start_queue:
             return None
-        self._awaited = {key for key in self._awaited if key in by_key}
+        self._blockers = {key for key in self._blockers if key in by_key}
         if self.spec.parallel:
-            return next((by_key[key] for key in self._waits if self._may_start(key)), None)
-        if not self._awaited:
+            return next((by_key[key] for key in self._start_queue if self._may_start(key)), None)
+        if not self._blockers:
             return by_key[key]
         for key, slot in by_key.items():
-            if key in self._awaited:
+            if key in self._blockers:
                 return None
-            if key in self._waits:
+            if key in self._start_queue:
                 return slot
         return None
 
@@ -666,46 +699,50 @@ class SupervisorMachine:
     ) -> None:
         reserved = restart or reserved
         self._effects.append(e.StartProcess(slot.key, spec, slot.label, slot.args, reserved))
-        slot.counts, slot.starts_again, slot.returns = restart, False, False
+        slot.reported_as_restart = restart
+        slot.starts_with_siblings = False
+        slot.restarted_by_update = False
         self._ready.discard(slot.key)
-        slot.unready = takes_time(spec)
-        others_wait = self._waits.pop(slot.key, None) is not None
+        slot.readiness = "pending" if takes_time(spec) else "settled"
+        others_wait = self._start_queue.pop(slot.key, None) is not None
         if not slot.unready:
-            self._starting.add(slot.key)
-        elif others_wait or (self.spec.parallel and self._waits):
-            self._awaited.add(slot.key)
+            self._awaited_starts.add(slot.key)
+        elif others_wait or (self.spec.parallel and self._start_queue):
+            self._blockers.add(slot.key)
 
     def _record_start(self, slot: Slot, result: e.StartResult) -> None:
-        self._starting.discard(slot.key)
-        slot.unready = slot.delayed = False
-        slot.failed = isinstance(result, e.StartFailed)
-        if not slot.failed:
-            self._awaited.discard(slot.key)
+        self._awaited_starts.discard(slot.key)
+        slot.readiness = "settled"
+        slot.last_start_failed = isinstance(result, e.StartFailed)
+        if not slot.last_start_failed:
+            self._blockers.discard(slot.key)
         match result:
             case e.ProcessStarted(_, pid):
                 self._children.set_process(slot, pid)
                 slot.started_at = self._now
-                self._report("child_started", slot, restart=slot.counts)
+                self._report("child_started", slot, restart=slot.reported_as_restart)
             case e.ProcessIgnored():
                 self._children.stopped(slot)
             case e.ProcessFinished(_, pid):
                 self._children.set_process(slot, pid)
-                self._report("child_started", slot, restart=slot.counts)
+                self._report("child_started", slot, restart=slot.reported_as_restart)
                 self._record_exit(slot, NORMAL)
                 self._children.stopped(slot)
             case e.StartFailed(_, reason):
-                self._report("child_start_failed", slot, reason, restart=slot.counts)
+                self._report("child_start_failed", slot, reason, restart=slot.reported_as_restart)
                 return
         self._ready.add(slot.key)
 
     def _start_in_parallel(self) -> Task[None]:
         """Start all waiting children at the same time."""
         failures = []
-        chosen = [(key, restart) for key, restart in self._waits.items() if self._may_start(key)]
+        chosen = [
+            (key, restart) for key, restart in self._start_queue.items() if self._may_start(key)
+        ]
         for key, restart in chosen:
             slot = self._children.by_key[key]
             self._order_start(slot, slot.child, restart=restart)
-        while self._starting:
+        while self._awaited_starts:
             result = yield
             slot = self._children.by_key[result.key]
             self._record_start(slot, result)
@@ -727,7 +764,7 @@ class SupervisorMachine:
         """Stop these children: each when those that depend on it have exited, else at once."""
         for child in children:
             if restart and any(slot.trial is not None for slot in child.both):
-                (child.first or child).returns = True  # the update tries again
+                (child.first or child).restarted_by_update = True  # the update tries again
             self._end_trials(child, e.RequestError("interrupted" if restart else "cancelled"))
         todo = [slot for child in children for slot in child.both]
         told: dict[int, Slot] = {}
@@ -741,7 +778,7 @@ class SupervisorMachine:
                 told |= {slot.key: slot for slot in self._order_stops(free, restart)}
             else:
                 ended = yield
-                del self._stopping[ended.key]
+                del self._awaited_exits[ended.key]
                 self._record_end(told.pop(ended.key), ended, restart=restart)
 
     def _order_stops(self, slots: list[Slot], restart: bool) -> list[Slot]:
@@ -751,19 +788,21 @@ class SupervisorMachine:
                 self._record_end(slot, ended, restart=restart)
         running = [slot for slot in slots if slot.running]
         for slot in running:
-            self._stopping[slot.key] = self._order_stop(slot)
+            self._awaited_exits[slot.key] = self._order_stop(slot)
         return running
 
     def _order_stop(self, slot: Slot) -> str:
         """Returns the pid of the process, or "" if it is not ready."""
         pid = "" if slot.unready else slot.pid or ""
-        if not slot.leaving:  # at a second signal, many programs abort their last job
+        if not slot.stop_requested:  # at a second signal, many programs abort their last job
             self._effects.append(e.StopProcess(slot.key, pid, slot.child.shutdown))
         return pid
 
     def _record_end(self, slot: Slot, ended: Ended, *, restart: bool = False) -> None:
         """Record the exit of a process that was stopped, perhaps before it was ready."""
-        call, slot.call, slot.leaving = slot.call, None, False
+        call = slot.call
+        slot.call = None
+        slot.stop_requested = False
         self._record_exit(slot, _reason(ended), restart=restart)
         if call is not None and not isinstance(ended, e.ProcessExited):
             self._effects.append(e.Reply(call.request_id, start_result(ended)))
@@ -820,7 +859,8 @@ class SupervisorMachine:
 
     def _result(self, slot: Slot, result: e.StartResult) -> e.Result:
         """The result of the request that has started a child, with all that follows from it."""
-        call, slot.call = slot.call, None
+        call = slot.call
+        slot.call = None
         if isinstance(result, e.StartFailed) and call is not None:
             if isinstance(call.request, StartChild | StartDynamic):
                 self._children.remove(slot)
@@ -862,28 +902,35 @@ class SupervisorMachine:
         slot = self._children.find(request.id)
         if slot is None:  # an exited pid may have been a dynamic child: no error
             return e.RequestError("not_found") if not self._simple or pid_alive else e.Ok()
-        slot.starts_again = False
-        slot.returns = isinstance(request, StopChild) and request.returns
-        self._waits.pop(slot.key, None)
+        slot.starts_with_siblings = False
+        slot.restarted_by_update = isinstance(request, StopChild) and request.returns
+        self._start_queue.pop(slot.key, None)
         if isinstance(request, TerminateChild):
             yield from self._stop(slot)
         else:
-            for call in () if slot.returns else self._mailbox.take_held(slot.key, e.ReplaceChild):
-                self._effects.append(e.Reply(call.request_id, e.RequestError("cancelled")))
-            if self._dismiss(slot):
+            if not slot.restarted_by_update:
+                for call in self._mailbox.take_held(slot.key, e.ReplaceChild):
+                    self._effects.append(e.Reply(call.request_id, e.RequestError("cancelled")))
+            if self._request_stop(slot):
                 self._hold(slot)
                 return None
-        if not slot.returns or not slot.restarting:  # else `ReplaceChild` ends the pause
+        if (
+            not slot.restarted_by_update or not slot.restarting
+        ):  # else `ReplaceChild` ends the pause
             self._children.stopped(slot)
-        if not (self._waits or slot.returns):  # otherwise they still wait, as for a migration
-            self._awaited.discard(slot.key)
+        if not (
+            self._start_queue or slot.restarted_by_update
+        ):  # otherwise they still wait, as for a migration
+            self._blockers.discard(slot.key)
         return e.Ok()
 
     def _restart_child(self, id: str) -> Task[e.Result | None]:
         slot = self._children.find_stopped(id)
         if isinstance(slot, e.RequestError):
             return slot
-        slot.last_backoff = slot.restarts = None  # somebody has perhaps repaired it
+        # The operator may have repaired the child, so its earlier failures no longer count.
+        slot.last_backoff = None
+        slot.restarts = None
         return (yield from self._start_requested(slot, reserved=True))
 
     def _amend(self, request: e.Amend) -> e.Result:
@@ -916,26 +963,26 @@ class SupervisorMachine:
         assert self._call is not None
         self._mailbox.hold(slot.key, self._call)
 
-    def _dismiss(self, child: Slot) -> bool:
+    def _request_stop(self, child: Slot) -> bool:
         """Tell the processes of a child to stop. False if it has none."""
         self._end_trials(child, e.RequestError("cancelled"))
         running = [slot for slot in child.both if slot.running]
         for slot in running:
             if slot.key not in self._mailbox.exits:
                 self._order_stop(slot)
-            slot.leaving = True
+            slot.stop_requested = True
         if running and not child.running:
             self._children.clear_process(child)  # no restart meanwhile
         return bool(running)
 
-    def _has_left(self, slot: Slot, ended: Ended) -> None:
+    def _handle_requested_exit(self, slot: Slot, ended: Ended) -> None:
         child = slot.first or slot
         self._record_end(slot, ended)
         if slot.dynamic:
             self._children.remove(slot)
         if not child.is_stopping:
-            self._mailbox.release(child.key, self._deferred)
-            self._deferred = []
+            self._mailbox.release(child.key, self._deferred_restarts)
+            self._deferred_restarts = []
 
     def _replace_child(self, request: e.ReplaceChild) -> Task[e.Result | None]:
         assert self._call is not None
@@ -943,24 +990,28 @@ class SupervisorMachine:
         if slot is None:
             return e.RequestError("not_found")
         if self.must_wait(request.id):
-            slot.returns = True
+            slot.restarted_by_update = True
             return e.RequestError("waiting")
         if any(one.trial is not None for one in slot.both):
             return e.RequestError("running")
         spec = request.spec or slot.child
         if request.start_first and slot.running and not slot.unready:
             slot = self._children.add_second(slot, spec)
-        elif self._dismiss(slot):
-            slot.returns = True
+        elif self._request_stop(slot):
+            slot.restarted_by_update = True
             self._hold(slot)
             return None
         elif slot.restarting:  # its siblings may have been stopped, to start with it
             siblings = (self._children.by_key[key] for key in self._plan(slot).start)
-            stopped = (one for one in siblings if one.starts_again and one.state == "undefined")
-            self._waits |= dict.fromkeys((one.key for one in stopped), True)
+            stopped = (
+                one for one in siblings if one.starts_with_siblings and one.state == "undefined"
+            )
+            self._start_queue |= dict.fromkeys((one.key for one in stopped), True)
             self._children.clear_process(slot)
-        slot.last_backoff = slot.restarts = None
-        slot.trial, self._call = (self._call.request_id, request), None
+        slot.last_backoff = None
+        slot.restarts = None
+        slot.trial = RunningTrial(self._call.request_id, request)
+        self._call = None
         result = yield from self._start(slot, reserved=True, spec=request.run or spec)
         if result is not None:
             self._started_on_trial(slot, result)
@@ -970,14 +1021,14 @@ class SupervisorMachine:
         """Whether a child starts only after a sibling that is not ready."""
         if (slot := self._children.by_id.get(id)) is None:
             return False
-        if slot.key in self._waits:
+        if slot.key in self._start_queue:
             return not self.spec.parallel and self._next_waiting() is not slot
-        return slot.starts_again and slot.state == "undefined"
+        return slot.starts_with_siblings and slot.state == "undefined"
 
     def _started_on_trial(self, slot: Slot, result: e.StartResult) -> None:
         assert slot.trial is not None
         match result:
-            case e.ProcessStarted(key, pid) if seconds := slot.trial[1].stable_for:
+            case e.ProcessStarted(key, pid) if seconds := slot.trial.request.stable_for:
                 self._effects.append(e.Trial(seconds, e.TrialOver(key, pid)))
             case e.ProcessStarted(key, pid):  # not at once: a task may be running
                 self._mailbox.post(e.TrialOver(key, pid))
@@ -989,7 +1040,8 @@ class SupervisorMachine:
     def _finishes_trial(self, slot: Slot, reason: Reason) -> bool:
         """End the trial of a process that has exited. True if it has only done its work."""
         assert slot.trial is not None
-        request, is_crash = slot.trial[1], RESTARTS_AFTER["transient"](reason)
+        request = slot.trial.request
+        is_crash = RESTARTS_AFTER["transient"](reason)
         if request.may_finish and not is_crash:
             self._pass_trial(slot, e.Ok(ignored=True))
             return True
@@ -1002,13 +1054,14 @@ class SupervisorMachine:
 
     def _pass_trial(self, slot: Slot, result: e.Ok) -> None:
         """The new process is that of the child from now on, and an old one leaves."""
-        request, old = self._end_trial(slot, result), slot.first
+        request = self._end_trial(slot, result)
+        old = slot.first
         slot.child = request.spec or (old or slot).child
         if old is not None:
             self._children.promote(slot, old)
-            self._waits.pop(old.key, None)
-            self._awaited.discard(old.key)
-            if not self._dismiss(old):
+            self._start_queue.pop(old.key, None)
+            self._blockers.discard(old.key)
+            if not self._request_stop(old):
                 self._children.remove(old)
         if not slot.running:
             self._children.stopped(slot)
@@ -1019,7 +1072,7 @@ class SupervisorMachine:
         if slot.first is not None:
             self._children.remove(slot)
         elif request.if_failed == "again":
-            slot.returns = True
+            slot.restarted_by_update = True
         elif request.if_failed == "resume":
             self._pause_resume(slot)
         elif request.if_failed == "fail":
@@ -1032,18 +1085,23 @@ class SupervisorMachine:
 
     def _end_trial(self, slot: Slot, result: e.Result) -> e.ReplaceChild:
         assert slot.trial is not None
-        (request_id, request), slot.trial = slot.trial, None
-        self._effects.append(e.Reply(request_id, result))
-        return request
+        trial = slot.trial
+        slot.trial = None
+        self._effects.append(e.Reply(trial.request_id, result))
+        return trial.request
 
     def _start_after(self, request: e.StartAfter) -> e.Result:
         by_id = self._children.by_id
         for slot in filter(None, map(by_id.get, request.ids)):
-            if slot.returns and not (slot.running or slot.starts_again):
-                self._waits[slot.key] = True
-            slot.returns = False
-        if self._waits and (first := by_id.get(request.first)) is not None and first.pid is None:
-            self._awaited.add(first.key)
+            if slot.restarted_by_update and not (slot.running or slot.starts_with_siblings):
+                self._start_queue[slot.key] = True
+            slot.restarted_by_update = False
+        if (
+            self._start_queue
+            and (first := by_id.get(request.first)) is not None
+            and first.pid is None
+        ):
+            self._blockers.add(first.key)
         return e.Ok()
 
 
