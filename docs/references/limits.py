@@ -9,7 +9,9 @@ from typing import Final
 
 from docs.references import markdown as md
 
-LIMITS: Final[Mapping[str, str]] = {
+# The rows of each table, as `subject | limit`. A row can continue on lines that are indented
+# further. `{module:CONSTANT unit}` stands for the value of a constant, in one of `_UNITS`.
+BALLOT: Final[Mapping[str, str]] = {
     "ballot paper": """
         questions in a vote | {ballot.office.draft.election_file:QUESTIONS_MAX}
         candidates in a question | {ballot.election.validation:CANDIDATES_MAX}
@@ -120,6 +122,8 @@ LIMITS: Final[Mapping[str, str]] = {
         the log of an election that has moved to other nodes, in a node's journal
             | {ballot.actors.journal_file:KEEP_SECONDS seconds}
     """,
+}
+OTP: Final[Mapping[str, str]] = {
     "otp messages": """
         a message within a node | {otp.core.messages:MESSAGE_BYTES_MAX bytes}, unless you set
             `message_max`
@@ -168,8 +172,6 @@ LIMITS: Final[Mapping[str, str]] = {
         metrics of one process | {otp.worker.gen_server:METRICS_MAX}
     """,
 }
-"""The rows of each table, as `subject | limit`. A row can continue on lines that are indented
-further. `{module:CONSTANT unit}` stands for the value of a constant, in one of `_UNITS`."""
 
 _VALUE: Final = re.compile(r"\{([\w.]+:\w+) ?(\w*)\}")
 _SIZES: Final = {"GiB": 1 << 30, "MiB": 1 << 20, "MB": 10**6, "KiB": 1 << 10, "kB": 1000, "B": 1}
@@ -197,10 +199,10 @@ _UNITS: Final[Mapping[str, Callable[[float], str]]] = {
 }
 
 
-def regions() -> dict[str, str]:
+def regions(limits: Mapping[str, str]) -> dict[str, str]:
     """Returns a table for each region."""
     tables = {}
-    for region, text in LIMITS.items():
+    for region, text in limits.items():
         lines = re.sub(r"\n {12}", " ", text).strip().splitlines()
         rows = [_VALUE.sub(_value, line.strip()).split(" | ") for line in lines]
         headings = ("data", "kept for") if region == "retention" else ("subject", "limit")

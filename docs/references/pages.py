@@ -23,9 +23,10 @@ def generate() -> dict[str, str]:
         "elections/node-yaml.md": yaml_files.node_regions(),
         "elections/environment.md": environment.regions(environment.BALLOT),
         "elections/client-api.md": client_api.regions(),
-        "elections/limits.md": limits.regions(),
+        "elections/limits.md": limits.regions(limits.BALLOT),
         "otp/commands.md": commands.otp_regions(),
         "otp/environment.md": environment.regions(environment.OTP),
+        "otp/limits.md": limits.regions(limits.OTP),
     }
     return {
         name: fill(name, (DOCS / name).read_text(encoding="utf-8"), texts)
