@@ -6,7 +6,6 @@ import argparse
 import errno
 import os
 import signal
-from collections.abc import Iterator
 from contextlib import closing
 
 import msgspec
@@ -26,7 +25,7 @@ from otp.core.requests import Declared, GetDeclared, NodeInfo, ProcessInfo
 from otp.core.system import executables, notify
 from otp.core.system.linux import set_parent_death_signal
 from otp.core.system.safe_paths import ROOT
-from otp.core.tree import ProcessLimits, WireChild, WireSupervisor
+from otp.core.tree import ProcessLimits, WireChild, WireSupervisor, walk
 from otp.spec import encode, environment
 from otp.spec.diff import spec_at
 from otp.spec.replicas import expanded, is_replica_group
@@ -113,7 +112,7 @@ def _like_running(folder: str) -> _Node:
 
 def _child(tree: WireSupervisor, path: str) -> WireChild:
     """Returns the child at a path, or the first of its replicas or shards."""
-    specs = dict(_specs(expanded(tree), ""))
+    specs = {path: spec for path, spec, _ in walk(expanded(tree))}
     known = {spec.name: spec for spec in specs.values() if spec.name}
     known |= {f"{tree.id}/{path}": spec for path, spec in specs.items()} | specs
     spec = known[child_name(path, known)]
@@ -124,13 +123,6 @@ def _child(tree: WireSupervisor, path: str) -> WireChild:
         return first
     example = f", such as {path.rstrip('/')}/{first.id}" if first else ""
     raise UsageError(f"{path} is a supervisor; specify one of its children{example}")
-
-
-def _specs(tree: WireSupervisor, prefix: str) -> Iterator[tuple[str, WireChild | WireSupervisor]]:
-    for child in tree.children:
-        yield prefix + child.id, child
-        if isinstance(child, WireSupervisor):
-            yield from _specs(child, f"{prefix}{child.id}/")
 
 
 def _apply(limits: ProcessLimits) -> None:

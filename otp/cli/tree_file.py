@@ -14,7 +14,7 @@ from otp.client.control.limits import NAMES_MAX
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError, SpecError
 from otp.core.requests import Declared
-from otp.core.tree import WireSupervisor
+from otp.core.tree import WireSupervisor, walk
 from otp.spec.replicas import INDEX
 from otp.supervisor.releases import are_releases
 
@@ -59,9 +59,6 @@ def check_folder(
 
 def _children(tree: WireSupervisor, path: str) -> Iterator[str]:
     """The paths below a supervisor. The replicas of a child count as one."""
-    for child in tree.children:
-        if isinstance(child, WireSupervisor):
-            yield f"{path}/{child.id}"
-            yield from _children(child, f"{path}/{child.id}")
-        elif INDEX not in child.env:
-            yield f"{path}/{child.id}"
+    for below, child, _ in walk(tree, f"{path}/"):
+        if isinstance(child, WireSupervisor) or INDEX not in child.env:
+            yield below

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -260,6 +260,17 @@ class WireSupervisor(msgspec.Struct, frozen=True, tag="supervisor"):
     depends_on: tuple[str, ...] = ()
     update: UpdateConfig | None = None
     durable: DurableConfig | None = None
+
+
+def walk(
+    tree: WireSupervisor, prefix: str = ""
+) -> Iterator[tuple[str, WireChild | WireSupervisor, WireSupervisor]]:
+    """Yields (prefix + path, spec, its supervisor) for everything below `tree`, parents first."""
+    for child in tree.children:
+        path = prefix + child.id
+        yield path, child, tree
+        if isinstance(child, WireSupervisor):
+            yield from walk(child, f"{path}/")
 
 
 class MetricsConfig(msgspec.Struct, frozen=True):

@@ -13,7 +13,7 @@ import msgspec
 
 from otp.core.frames import NodeConfig
 from otp.core.system.safe_paths import remove_file
-from otp.core.tree import ChildKind, HealthConfig, MetricsConfig, WireChild, WireSupervisor
+from otp.core.tree import ChildKind, HealthConfig, MetricsConfig, WireChild, WireSupervisor, walk
 from otp.supervisor.spawner import ChildProcess
 
 RESTARTS_MAX, RESTARTS_SECONDS = 20, 10.0
@@ -71,10 +71,8 @@ def preloaded_modules(
 
 
 def _modules(tree: WireSupervisor) -> list[str]:
-    modules: list[str] = []
-    for child in tree.children:
-        modules += child.modules if isinstance(child, WireChild) else _modules(child)
-    return modules
+    children = (spec for _, spec, _ in walk(tree) if isinstance(spec, WireChild))
+    return [module for child in children for module in child.modules]
 
 
 def is_service(process: ChildProcess) -> bool:

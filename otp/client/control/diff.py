@@ -19,6 +19,7 @@ from otp.core.tree import (
     WireChild,
     WireProbe,
     WireSupervisor,
+    walk,
 )
 from otp.spec.diff import (
     Add,
@@ -73,17 +74,9 @@ def lines(
     changed = [_line(old, change, restarts) for change in changes]
     seen = {line.path for line in changed}
     whole = tuple(f"{line.path}/" for line in changed if line.change in ("add", "restart", "later"))
-    rest = [path for path in _paths(new, new.id) if path not in seen and not path.startswith(whole)]
+    paths = [new.id, *(path for path, _, _ in walk(new, f"{new.id}/"))]
+    rest = [path for path in paths if path not in seen and not path.startswith(whole)]
     return changed + [DiffLine(path, "unchanged") for path in rest]
-
-
-def _paths(tree: WireSupervisor, path: str) -> Iterator[str]:
-    yield path
-    for child in tree.children:
-        if isinstance(child, WireSupervisor):
-            yield from _paths(child, f"{path}/{child.id}")
-        else:
-            yield f"{path}/{child.id}"
 
 
 def _line(old: WireSupervisor, change: AnyChange, restarts: Callable[[Replace], bool]) -> DiffLine:
