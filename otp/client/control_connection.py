@@ -39,6 +39,10 @@ _WAITS_FOR_CHILD = SupervisorRequest | StopChild | StopNode
 _PING = KillProcess("zygote", 0)  # sends no signal, and costs the same in a tree of any size
 
 
+class NoReplyInTime(OtpError):
+    """The node has not replied within the timeout. It may still carry out the request."""
+
+
 class ControlConnection:
     """A connection to the node's control socket. Threads share it, with one request at a time.
 
@@ -92,7 +96,9 @@ class ControlConnection:
         finally:
             answer = self._replies.pop(ref, None)
         if answer is None:
-            raise OtpError(f"{what}: no reply from the node in time; is it suspended (SIGSTOP)?")
+            raise NoReplyInTime(
+                f"{what}: no reply from the node in time; is it suspended (SIGSTOP)?"
+            )
         return codec.load_answer(request, to, answer)
 
     def ask_first(self, request: Any) -> Any:

@@ -24,7 +24,7 @@ import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final, NoReturn, Protocol
+from typing import Final, Protocol
 
 import msgspec
 
@@ -79,10 +79,15 @@ class CoordinationError(Exception):
     """The record store cannot be used; the message has its path, the problem and a remedy.
 
     The change was not saved, unless `remedy` says that it may have been.
+    `is_damaged` means that the file's content is lost or unusable, not merely out of reach.
     """
 
+    is_damaged = False
+
     def __init__(self, path: str, problem: str, remedy: str) -> None:
-        self.path, self.problem, self.remedy = path, problem, remedy
+        self.path = path
+        self.problem = problem
+        self.remedy = remedy
         super().__init__(path, problem, remedy)
 
     def __str__(self) -> str:
@@ -243,7 +248,8 @@ class SqliteRecords(Records):
     ) -> None:
         self.path, self._wording = os.path.abspath(path), wording
         if not allow_tmpfs and (kind := refused_file_system(self.path)):
-            self._fail(
+            raise CoordinationError(
+                self.path,
                 f"the path is in RAM ({kind}), so a reboot would delete the epochs "
                 f"of all {wording.many}",
                 "choose a path on a disk",
@@ -348,11 +354,15 @@ class SqliteRecords(Records):
             for name in ("user_version", "journal_mode", "synchronous", "quick_check(1)")
         )
         if schema != SCHEMA:
-            self._fail(f"its tables have version {schema}, not {SCHEMA}", "choose another path")
+            raise self._damaged(
+                f"its tables have version {schema}, not {SCHEMA}", "choose another path"
+            )
         if (mode, level) != ("wal", 2):
-            self._fail(f"it is not durable (mode {mode}, level {level})", "choose another path")
+            raise self._damaged(
+                f"it is not durable (mode {mode}, level {level})", "choose another path"
+            )
         if health != "ok":
-            self._fail(*self._fault(sqlite3.SQLITE_CORRUPT))
+            raise self._damaged(*self._fault(sqlite3.SQLITE_CORRUPT))
 
     def _read(self, key: str) -> Record | None:
         row = self._db.execute("SELECT body FROM records WHERE key = ?", (key,)).fetchone()
@@ -363,7 +373,7 @@ class SqliteRecords(Records):
             return msgspec.json.decode(body, type=Record)
         except msgspec.MsgspecError as error:
             _, remedy = self._fault(sqlite3.SQLITE_CORRUPT)
-            self._fail(f"the record of {key!r} is corrupt ({error})", remedy)
+            raise self._damaged(f"the record of {key!r} is corrupt ({error})", remedy) from error
 
     def _read_members(self) -> ClusterNodes | None:
         row = self._db.execute("SELECT body FROM members").fetchone()
@@ -386,6 +396,8 @@ class SqliteRecords(Records):
             code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
             general = (f"SQLite failed ({error})", "check the file and the disk")
             problem, remedy = self._fault(code) if code in _FAULTS else general
+            if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
+                raise self._damaged(problem, remedy) from error
             raise CoordinationError(self.path, problem, remedy) from error
         except OSError as error:
             _, remedy = self._fault(sqlite3.SQLITE_CANTOPEN)
@@ -398,11 +410,15 @@ class SqliteRecords(Records):
         except OSError:
             same = False
         if not same:
-            self._fail("the file was deleted or replaced while in use", "restore it and restart")
+            raise self._damaged(
+                "the file was deleted or replaced while in use", "restore it and restart"
+            )
 
     def _fault(self, code: int) -> tuple[str, str]:
         problem, remedy = _FAULTS[code]
         return problem, remedy.format(many=self._wording.many)
 
-    def _fail(self, problem: str, remedy: str) -> NoReturn:
-        raise CoordinationError(self.path, problem, remedy)
+    def _damaged(self, problem: str, remedy: str) -> CoordinationError:
+        error = CoordinationError(self.path, problem, remedy)
+        error.is_damaged = True
+        return error

@@ -64,4 +64,4 @@ class SingleKeeper(Coordinator):
 
 def _remedy(error: CoordinationError) -> str:
     """Replaces the advice for a damaged record store: no other path would have the records."""
-    return RESTORE if error.remedy.startswith(("choose another", "restore")) else error.remedy
+    return RESTORE if error.is_damaged else error.remedy

@@ -60,7 +60,10 @@ def follow(
     control: ControlConnection, info: UpdateInfo, seconds: float, on_news: OnNews
 ) -> UpdateInfo:
     """Returns the end of an update. Raises OtpError after `seconds` plus trials and pauses."""
-    deadline, seen = time.monotonic() + seconds, 0
+    from otp.client.control_connection import NoReplyInTime  # late: `--help` needs no client
+
+    deadline = time.monotonic() + seconds
+    seen = 0
     while not info.has_ended:
         left = max(deadline + info.waited - time.monotonic(), 0.001)
         try:
@@ -68,9 +71,7 @@ def follow(
             info = control.ask(request, timeout=min(left, WATCH_SECONDS_MAX))
         except Disconnected as error:
             raise OtpError("the node exited during the update") from error
-        except OtpError as error:
-            if type(error) is not OtpError:
-                raise
+        except NoReplyInTime as error:
             if left > WATCH_SECONDS_MAX:
                 continue
             text = f"{info.child or title(info)}: not finished after {seconds:g} s"
