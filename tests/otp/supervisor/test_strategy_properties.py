@@ -30,6 +30,7 @@ from otp.supervisor.events import (
     EssentialExited,
     Input,
     KillSupervisor,
+    ProcessDelayed,
     ProcessExited,
     ProcessFinished,
     ProcessIgnored,
@@ -47,6 +48,7 @@ from otp.supervisor.events import (
     SupervisorStarted,
 )
 from otp.supervisor.strategy import SupervisorMachine
+from tests.otp.supervisor.invariants import assert_invariants
 
 BACKOFF = Backoff(initial=1.0, factor=2.0, max=3.0, jitter=0.1, stable_after=6.0)
 EARLIEST_END = 5  # most walks should get somewhere first
@@ -131,6 +133,7 @@ class Everything(RuleBasedStateMachine):
     def feed(self, message: Input) -> None:
         for effect in self.machine.step(message, self.now):
             self.check(effect)
+        assert_invariants(self.machine)
 
     def check(self, effect: Effect) -> None:
         match effect:
@@ -208,6 +211,12 @@ class Everything(RuleBasedStateMachine):
         else:
             failed = StartFailed(key, Reason("crash"))
             self.feed(ProcessFinished(key, pid) if outcome == "done" else failed)
+
+    @precondition(lambda self: self.unready)
+    @rule(data=st.data())
+    def a_slow_start_is_delayed(self, data: st.DataObject) -> None:
+        key = data.draw(st.sampled_from(sorted(self.unready)))
+        self.feed(ProcessDelayed(key, "<delayed>"))
 
     @precondition(lambda self: self.live)
     @rule(data=st.data(), reason=REASONS)

@@ -20,7 +20,9 @@ from otp.core.requests import (
 )
 from otp.core.tree import Backoff, HealthConfig, WireChild, WireProbe, WireSupervisor
 from otp.supervisor import events as e
+from otp.supervisor.children import Children
 from otp.supervisor.strategy import SupervisorMachine
+from tests.otp.supervisor.invariants import assert_invariants
 
 CRASH = Reason("crash", "exit code 1")
 STEPS = 80
@@ -89,6 +91,7 @@ class World:
                     self.later.append(effect.input)
                 case e.SupervisorExited():
                     assert not self.processes, "an orphan"
+        assert_invariants(self.machine)
         return effects
 
     def move(self, key, fails):
@@ -198,3 +201,30 @@ def test_one_reply_for_each_request_one_signal_for_each_process_and_no_orphan(st
     if strategy != "simple_one_for_one":
         assert all(seen[what] > 0 for what in ("two processes", "cancelled", "start_failed"))
         assert (seen["interrupted"] > 0) == (strategy != "one_for_one")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("owner", "method", "field", "violation"),
+    [
+        (Children, "clear_process", "pause", "a pause without a pending restart"),
+        (Children, "clear_process", "resume_pause", "a pause without a pending restart"),
+        (Children, "clear_process", "pid", "wrong index of pids|keeps an old pid"),
+        (Children, "promote", "first", "three processes|wrong index of keys"),
+        (SupervisorMachine, "_record_end", "stop_requested", "a stop request without a process"),
+        (SupervisorMachine, "_result", "call", "a request waits for no start"),
+        (SupervisorMachine, "_fail_trial", "trial", "a trial without a process"),
+    ],
+)
+def test_the_invariants_catch_a_forgotten_reset(monkeypatch, owner, method, field, violation):
+    original = getattr(owner, method)
+
+    def forgetful(self, slot, *args, **options):
+        before = getattr(slot, field)
+        original(self, slot, *args, **options)
+        setattr(slot, field, before)
+
+    monkeypatch.setattr(owner, method, forgetful)
+    with pytest.raises(AssertionError, match=violation):
+        for seed in range(500):
+            World(seed, "one_for_one").run()
