@@ -75,49 +75,80 @@ class RunningTrial(msgspec.Struct, frozen=True):
 class Slot(msgspec.Struct, eq=False):
     """One child of a supervisor: its spec and, while it runs, its process.
 
-    `restarting`: the last attempt to restart it failed, or a pause before the next one is running.
-    A dynamic child keeps its old `pid` meanwhile, because only the pid identifies it.
-    `pause_number` identifies the running pause, 0 if there is none; `gave_up`: the pause follows
-    too many restarts. `last_backoff` is the length of the last backoff pause in seconds.
-    `starts_with_siblings`: it was stopped with its siblings, and will start with them. Without this, a
-    child with `autostart: false` stays stopped.
-    `resume_pause` is the last pause while the child is resumed (see `ReplaceChild`), else None.
-    `started_at` is when the child started last.
+    situation            pid   readiness           restarting  pause   stop_requested
+    stopped              None  settled             no          None    no
+    starting, no probe   None  settled             either      either  no
+    starting with probe  None  pending or delayed  either      either  either
+    ready                set   settled             no          None    either
+    retry is queued      None  settled             yes         None    no
+    retry after a pause  None  settled             yes         set     no
 
-    `unready`: the child has a process, whose start has no result yet, and the supervisor does
-    other things meanwhile. `call` is the request that waits for this result. `reported_as_restart`: the start is
-    a restart in reports. `delayed`: see `ProcessDelayed`. `last_start_failed`: its last start has failed, even
-    if the next one is running. `restarts` counts those of this child, if the supervisor has
-    `give_up`: then the others keep their own number.
+    These situations overlap, so they are not one enum: a retry stays `restarting` until its process
+    is ready, and a process can be told to stop before it is ready.
 
-    `stop_requested`: the process was told to stop, and no task waits for its exit. `restarted_by_update`: an update
-    starts the child again. `trial` is the `ReplaceChild` that waits for the end of the trial.
-    `second` is the child's other process: the new one on trial, or the old one that leaves after
-    it. That slot is not among the children, and has the child as its `first`.
+    The invariants beside the fields hold between two steps of the machine. The property tests
+    assert them with `tests/otp/supervisor/invariants.py`.
     """
 
     key: int
+    """Identifies the slot in inputs and effects. Keys are never reused."""
     child: e.ChildTree
     label: str
     args: object
     dynamic: bool
+    """The child belongs to a simple_one_for_one supervisor. It never has a `trial` or `second`."""
     pid: str | None = None
+    """Set from when the process is ready until its exit is handled. As an exception to the table, a
+    dynamic child keeps its old pid during a restart, because requests name it by that pid.
+    """
     restarting: bool = False
+    """A restart has failed or been postponed, and no later attempt has succeeded yet."""
     pause: Pause | None = None
+    """The wait before the next restart attempt. Only set while `restarting`."""
     last_backoff: float | None = None
+    """The previous backoff delay in seconds. If None, the next restart is immediate."""
     resume_pause: float | None = None
+    """The latest delay in seconds while the child is resumed after a failed update (see
+    `ReplaceChild`). Only set while `restarting`.
+    """
     started_at: float = 0.0
+    """When the latest process became ready, in monotonic seconds."""
     starts_with_siblings: bool = False
+    """A group restart has stopped the child and will start it, even with `autostart: false`."""
     readiness: Readiness = "settled"
+    """The progress of a start for which no task waits (see `takes_time`).
+
+    "pending": the process exists, but its start has no result yet. "delayed": the same, after a
+    `ProcessDelayed`. "settled": no such start is in progress.
+    """
     reported_as_restart: bool = False
+    """Reports call the latest start a restart. If such a start fails, the supervisor retries it
+    instead of failing its own startup.
+    """
     last_start_failed: bool = False
+    """Stays set during further attempts, until one succeeds. A static child then has no `pid`."""
     call: e.Call | None = None
+    """The request to answer when the start has a result. Only set while `readiness` is "pending",
+    and never together with `trial`.
+    """
     restarts: RestartLog | None = None
+    """The child's own restart count under `give_up`, so that it cannot use up its siblings' limit.
+    """
     stop_requested: bool = False
+    """A request or an update has told the process to stop, without blocking the supervisor. Its
+    exit is therefore not a crash. Implies `running`, and excludes `trial`.
+    """
     restarted_by_update: bool = False
+    """An update will start the child again, so its spec is kept even if it is temporary."""
     trial: RunningTrial | None = None
+    """The update that is testing this process. Only set while the process starts or runs."""
     second: Slot | None = None
+    """The child's other process in a `start_first` update: the new one during the trial, then the
+    old one until it exits. While this is set, `second.first` is this slot, and this slot has
+    neither a `first` nor a `trial`.
+    """
     first: Slot | None = None
+    """In a second slot, the child's main slot. A second slot lasts only as long as its process."""
 
     @property
     def unready(self) -> bool:
@@ -131,12 +162,12 @@ class Slot(msgspec.Struct, eq=False):
 
     @property
     def both(self) -> tuple[Slot, ...]:
-        """This slot, and that of its second process."""
+        """This slot and, during a `start_first` update, the slot of the other process."""
         return (self,) if self.second is None else (self, self.second)
 
     @property
     def is_stopping(self) -> bool:
-        """Whether one of its processes is leaving."""
+        """Whether either of the child's processes has `stop_requested` set."""
         return self.stop_requested or (self.second is not None and self.second.stop_requested)
 
     @property
@@ -180,9 +211,13 @@ class Children:
     def __init__(self, template: e.ChildTree | None = None) -> None:
         self.template = template
         self.by_key: dict[int, Slot] = {}
+        """The main slot of every child, in start order."""
         self.by_id: dict[str, Slot] = {}
+        """The same slots as `by_key`, or none if the children are dynamic."""
         self.by_pid: dict[str, Slot] = {}
+        """Exactly the slots that have a pid, including second slots."""
         self._seconds: dict[int, Slot] = {}
+        """Exactly the slots that have a `first`. Restart strategies do not see them."""
         self._last_key = 0
 
     def add(self, child: e.ChildTree, *, label: str = "", args: object = None) -> Slot:
@@ -203,7 +238,7 @@ class Children:
         return first.second
 
     def promote(self, new: Slot, old: Slot) -> None:
-        """The second process takes the place of the first, which becomes the second."""
+        """Swap the two slots of a child after a passed trial, keeping its place in the order."""
         new.first = None
         new.second = old
         old.first = new
@@ -360,9 +395,10 @@ def start_result(result: e.StartResult) -> e.Ok | e.RequestError:
 
 
 def takes_time(child: e.ChildTree) -> bool:
-    """Whether a child is ready only some time after its start, because of a readiness probe.
+    """Whether the child, or a descendant that starts with it, has a readiness probe.
 
-    Its supervisor does other things meanwhile. It waits for all others, as in OTP.
+    The supervisor keeps handling its mailbox while such a child starts. Any other start blocks the
+    supervisor, as in OTP.
     """
     if isinstance(child, WireSupervisor):
         starts = () if child.strategy == "simple_one_for_one" else child.children
@@ -394,15 +430,16 @@ class SupervisorMailbox:
     """A queue of inputs. The exit of a child can also be taken out of order.
 
     A supervisor that is about to stop a child checks in this way whether it has already exited.
-    `exits` has the exits in the queue, by the child's key.
 
     Requests about a child that is being stopped are held outside of the queue until it has exited.
     """
 
     def __init__(self) -> None:
         self.exits: dict[int, Ended] = {}
+        """The queued exits by key. Their slots are still `running`, and no task awaits them."""
         self._queue: deque[Mail] = deque()
         self._held: dict[int, list[e.Call]] = {}
+        """Held requests by key. When the machine is idle, each of these children `is_stopping`."""
         self._calls = 0
         self._stopping = False
 
@@ -441,7 +478,11 @@ class SupervisorMailbox:
         return taken
 
     def release(self, key: int, restarts: Iterable[e.RetryStart]) -> None:
-        """Put first the request that has stopped a child, then `restarts`, then those after it."""
+        """Move a child's held requests and the deferred `restarts` to the front of the queue.
+
+        The request that stopped the child goes first, so that it completes before a group restart
+        can start the child again. The restarts follow, then the other held requests.
+        """
         held = self._held.pop(key, [])
         self._queue.extendleft(reversed([*held[:1], *restarts, *held[1:]]))
 
@@ -456,6 +497,7 @@ class SupervisorMailbox:
             if isinstance(mail, e.Call):
                 self._calls -= 1
             elif isinstance(mail, Ended):
+                # `claim_exit` leaves its exit in the queue, to avoid a linear search.
                 if self.exits.get(mail.key) is not mail:
                     continue
                 del self.exits[mail.key]

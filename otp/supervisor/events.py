@@ -11,7 +11,7 @@
     other effects   -> no answer
 
 A `key` identifies one child of one machine and is never reused. A second process of a child has a
-key of its own, which the child has after the trial. A `pid` identifies one process. A process that
+key of its own, which the child takes after a trial. A `pid` identifies one process. A process that
 exits before `ProcessStarted` is a `StartFailed`. `ProcessExited` comes once for each pid, also when
 the process exits while it is being stopped.
 """
@@ -190,7 +190,7 @@ class StartFailed(msgspec.Struct, frozen=True):
 class ProcessDelayed(msgspec.Struct, frozen=True):
     """The child is a supervisor that is not ready, since one of its own children did not start.
 
-    It tries again and again, and may still send `ProcessStarted`.
+    That supervisor keeps retrying, so `ProcessStarted` may still follow.
     """
 
     key: int
@@ -207,7 +207,7 @@ class ProcessExited(msgspec.Struct, frozen=True):
 
 
 class Call(msgspec.Struct, frozen=True):
-    """A request, answered by exactly one `Reply`. Those about one child keep their order.
+    """A request, answered by exactly one `Reply`. Requests about one child keep their order.
 
     `pid_alive` is True if the request names a process by its pid and that process runs.
     """
@@ -300,13 +300,13 @@ class Reply(msgspec.Struct, frozen=True):
 
 
 class Requeue(msgspec.Struct, frozen=True):
-    """Give this input back after all inputs that have already arrived."""
+    """Feed `input` back to the machine, after all inputs that have already arrived."""
 
     input: RetryStart
 
 
 class Delay(msgspec.Struct, frozen=True):
-    """Give this input back after `seconds`, shortened at random by up to the share `jitter`.
+    """Feed `input` back after `seconds`, shortened at random by up to the fraction `jitter`.
 
     `gave_up`: there were too many restarts, and the child stays down for this time.
     """
@@ -320,7 +320,7 @@ class Delay(msgspec.Struct, frozen=True):
 
 
 class Trial(msgspec.Struct, frozen=True):
-    """Give this input back after `seconds`."""
+    """Start the timer of a trial: feed `input` back to the machine after `seconds`."""
 
     seconds: float
     input: TrialOver
@@ -342,7 +342,7 @@ class SupervisorStarted(msgspec.Struct, frozen=True):
 
 
 class SupervisorDelayed(msgspec.Struct, frozen=True):
-    """A child did not start, and others wait for it. `SupervisorStarted` follows when all have."""
+    """A failed child is holding up startup. `SupervisorStarted` follows once all have started."""
 
 
 class SupervisorExited(msgspec.Struct, frozen=True):

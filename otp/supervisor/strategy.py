@@ -11,13 +11,14 @@ wait in the mailbox until the task is done, in order of arrival, with two except
   So two children of a `one_for_all` supervisor that crash together cause one restart.
 - `KillSupervisor` takes effect at once.
 
-A child with a readiness probe may need long, so no task waits until it is ready (`Slot.unready`).
-The children that come after it are in `_start_queue`, and start in a later task. Meanwhile the machine
-restarts siblings, answers requests, and stops.
+A readiness probe can take a long time, so no task waits for one (`Slot.readiness`). Later children
+stay in `_start_queue`, and start in another task. Meanwhile the machine can restart siblings,
+answer requests and shut down.
 
-A stop may take long, too. `TerminateChild` waits for it, as in OTP, but `StopChild` and
-`ReplaceChild` do not (`Slot.stop_requested`). Until the process has exited, requests about this child are
-held, and restarts of siblings that include it are deferred.
+Stopping can be slow too. `TerminateChild` blocks the supervisor, as in OTP, but `StopChild` and
+`ReplaceChild` do not (`Slot.stop_requested`). Until the process has exited, requests about this
+child are held, and group restarts that include it are deferred. A group restart is the restart of a
+child together with the siblings that the strategy selects.
 
 If a restart fails, the task ends, and a `RetryStart` goes to the end of the mailbox. Requests that
 wait are therefore answered between two attempts, as in OTP. With `backoff` and `give_up`, which OTP
@@ -132,7 +133,7 @@ def next_pause(backoff: Backoff, last: float | None) -> float:
 
 
 def is_stable(backoff: Backoff, up_seconds: float) -> bool:
-    """Whether the child ran long enough (`stable_after`) that the backoff starts anew."""
+    """Whether the child ran long enough (`stable_after`) that the backoff is reset."""
     return up_seconds >= float(backoff.stable_after)
 
 
@@ -140,32 +141,56 @@ def is_stable(backoff: Backoff, up_seconds: float) -> bool:
 
 
 class SupervisorMachine:
-    """One supervisor, from `Begin` to `SupervisorExited`. A restart makes a new machine."""
+    """One supervisor, from `Begin` to `SupervisorExited`. A restart makes a new machine.
+
+    As in `Slot`, the invariants beside the fields hold between two steps.
+    """
 
     def __init__(self, spec: WireSupervisor) -> None:
         self.spec = _with_groups(spec)
         self.exited = False
+        """`SupervisorExited` has been emitted. Implies `stopping`, and that no slots remain."""
         self.stopping = False
-        """True from the moment when it stops its children, to exit after that."""
+        """Shutdown has begun. From then until the exit, no child starts or is queued to start."""
         self._simple = spec.strategy == "simple_one_for_one"
         template = self.spec.children[0] if self._simple and spec.children else None
         self._children = Children(template)
         self._mailbox = SupervisorMailbox()
         self._awaited_starts: set[int] = set()
+        """The keys whose start result the task waits for. None of them is `unready`, and only a
+        parallel supervisor has more than one.
+        """
         self._awaited_exits: dict[int, str | None] = {}
+        """The pids by key whose exit the task waits for, with "" for an unready process. All these
+        slots are `running`. Empty whenever `_awaited_starts` is not.
+        """
         self._restarts = RestartLog(spec.max_restarts, spec.max_seconds)
-        self._last_pause_number = 0  # so far
+        """The restart count that all children share. With `give_up`, see `Slot.restarts`."""
+        self._last_pause_number = 0
         self._startup: Startup = "new"
-        self._start_queue: dict[
-            int, bool
-        ] = {}  # children to start, in order: whether that is a restart
-        self._blockers: set[int] = set()  # the children after these wait until they are ready
-        self._ready: set[int] = set()  # those that are ready, and jobs that have finished
-        self._deferred_restarts: list[
-            e.RetryStart
-        ] = []  # restarts that include a child that is leaving
+        """Advances with `Begin`, `SupervisorDelayed` (if any) and `SupervisorStarted`."""
+        self._start_queue: dict[int, bool] = {}
+        """The keys of children to start, in order, each with whether its start is a restart. None
+        of them is starting or running. Keys of deleted children are dropped lazily.
+        """
+        self._blockers: set[int] = set()
+        """The keys of children that must be ready before later children start, and before startup
+        is complete. Keys of deleted children are dropped lazily.
+        """
+        self._ready: set[int] = set()
+        """The keys whose latest start succeeded, for `depends_on`. A key stays after its process
+        exits, because a finished job still satisfies its dependents.
+        """
+        self._deferred_restarts: list[e.RetryStart] = []
+        """Group restarts that wait for a sibling to exit. When the machine is idle, this is empty
+        unless some child `is_stopping`.
+        """
         self._task: Task[None] | None = None
+        """The suspended task. Set exactly when a start or an exit is awaited."""
         self._call: e.Call | None = None
+        """The request that the task is handling, kept so that a kill can still answer it. None
+        between tasks, until the supervisor has exited.
+        """
         self._now = 0.0
         self._effects: list[e.Effect] = []
 
@@ -183,6 +208,7 @@ class SupervisorMachine:
             self._run(self._task, incoming)
         else:
             self._post(incoming)
+        # Early requests stay in the mailbox, since there are no children before `Begin`.
         if self._startup == "new":
             return self._effects
         while self._task is None and (mail := self._mailbox.take()) is not None:
@@ -196,15 +222,15 @@ class SupervisorMachine:
 
     @property
     def specs(self) -> list[e.ChildTree]:
-        """The specs of all children, also of those that a request has added."""
+        """The specs of all children, including children added by requests."""
         return [slot.child for slot in self._children.in_start_order()]
 
     def entries(self) -> tuple[e.ChildEntry, ...]:
-        """The children as they are now, in start order, even if the current task is behind."""
+        """The state of all children in start order, allowing for exits still in the mailbox."""
         return tuple(map(self._entry, self._children.by_key.values()))
 
     def entry(self, id: str) -> e.ChildEntry | None:
-        """One of `entries`."""
+        """The current state of the child with this id."""
         slot = self._children.by_id.get(id)
         return None if slot is None else self._entry(slot)
 
@@ -214,7 +240,7 @@ class SupervisorMachine:
         return None if slot is None else slot.key
 
     def spec_of(self, id: str) -> e.ChildTree | None:
-        """One of `specs`."""
+        """The spec of the child with this id."""
         slot = self._children.by_id.get(id)
         return None if slot is None else slot.child
 
@@ -288,6 +314,7 @@ class SupervisorMachine:
     # ------------------------------------------------------------ mailbox
 
     def _post(self, incoming: e.Input) -> None:
+        """Queue an input that the current task does not wait for, or drop it if it is stale."""
         match incoming:
             case e.Call(request_id):
                 if self.exited:
@@ -305,10 +332,12 @@ class SupervisorMachine:
                 if starting is None:  # the supervisor was killed while the child started
                     self._effects.append(e.AbandonProcess(key, pid))
                     return
-                # At once, since the process may exit before the current task is done.
+                # Record the pid now, or an exit during the current task would be dropped as stale.
                 self._record_start(starting, incoming)
                 self._reply(starting, incoming)
                 if key in self._awaited_exits:
+                    # The process became ready after it was told to stop. Its exit will have this
+                    # pid, and the task would otherwise never recognise it.
                     self._awaited_exits[key] = pid
                 else:
                     self._mailbox.post(incoming)
@@ -319,7 +348,8 @@ class SupervisorMachine:
                 slot = self._children.at(key)
                 if slot is not None and slot.unready:
                     slot.readiness = "delayed"
-                    if slot.call is not None:  # whoever has started it cannot wait without end
+                    # The nested supervisor may retry for ever, so answer the caller now.
+                    if slot.call is not None:
                         self._effects.append(e.Reply(slot.call.request_id, e.Ok(pid)))
                         slot.call = None
                         slot.reported_as_restart = True
@@ -378,7 +408,7 @@ class SupervisorMachine:
         yield from self._start_waiting()
 
     def _report_start(self) -> None:
-        """Say once that all children have started, or that this takes until a failed one does."""
+        """Report that startup is complete, or that a failed child is delaying it."""
         by_key = self._children.by_key
         self._blockers = {key for key in self._blockers if key in by_key}
         if not (self._start_queue or self._blockers):
@@ -456,7 +486,8 @@ class SupervisorMachine:
             if backoff and is_stable(backoff, self._now - slot.started_at):
                 slot.last_backoff = None
             elif slot.last_backoff and self.spec.pool is not None:
-                slot.last_backoff = 0.0  # a bad call says nothing about the next start
+                # A pool worker may have crashed on one bad call, so its delay does not grow.
+                slot.last_backoff = 0.0
             yield from self._restart(slot, allowed)
             return
         self._children.stopped(slot)
@@ -468,7 +499,7 @@ class SupervisorMachine:
             yield from self._stop_and_exit(SHUTDOWN)
 
     def _is_early(self, slot: Slot, reason: Reason) -> bool:
-        """Whether the child has failed so early that it starts again, whatever `restart` says."""
+        """Whether the child crashed within `retry_within`, which overrides its `restart` type."""
         seconds = slot.child.retry_within if isinstance(slot.child, WireChild) else 0.0
         return self._now - slot.started_at < seconds and RESTARTS_AFTER["transient"](reason)
 
@@ -498,7 +529,7 @@ class SupervisorMachine:
         return any(one and one.restarting and slot.key in self._plan(one).stop for one in others)
 
     def _count_restart(self, slot: Slot) -> bool:
-        """Whether one more restart is allowed."""
+        """Record a restart, and return whether it is within the restart intensity."""
         if not self.spec.give_up:
             return self._restarts.add(self._now)
         if slot.restarts is None:
@@ -523,6 +554,7 @@ class SupervisorMachine:
 
     def _restart_group(self, slot: Slot) -> Task[None]:
         """Restart the child, with the siblings that the strategy restarts too."""
+        # Waiting here for the stopping sibling would block the whole supervisor.
         if self._must_defer(slot):
             self._children.clear_process(slot)
             self._deferred_restarts.append(self._next_retry(slot))
@@ -539,14 +571,14 @@ class SupervisorMachine:
 
     def _restart_later(self, slot: Slot, seconds: float, *, gave_up: bool) -> Task[None]:
         """Stop the siblings that the strategy restarts too, then wait."""
-        if self._must_defer(slot):  # they stop after the pause
+        if self._must_defer(slot):  # the siblings are stopped after the pause instead
             self._children.clear_process(slot)
         else:
             yield from self._stop_group(slot)
         self._pause(slot, seconds, gave_up=gave_up)
 
     def _next_retry(self, slot: Slot, *, gave_up: bool = False) -> e.RetryStart:
-        """Let the child wait for the input that is returned."""
+        """Begin a new pause, and return the `RetryStart` that ends it."""
         self._last_pause_number += 1
         slot.restarting = True
         slot.pause = Pause(self._last_pause_number, gave_up)
@@ -577,7 +609,8 @@ class SupervisorMachine:
             self._children.clear_process(slot)
         if plan.stop and slot.second is not None and slot.second.trial is not None:
             yield from self._stop(slot.second, restart=True)
-        if plan.stop:  # they start with it
+        # The siblings restart with this child, so only this child still blocks later starts.
+        if plan.stop:
             self._blockers.difference_update(plan.start)
             self._blockers.add(slot.key)
         for key in plan.start:
@@ -615,13 +648,15 @@ class SupervisorMachine:
         self._pause(slot, slot.resume_pause)
 
     def _start_failed(self, slot: Slot, failed: e.StartFailed) -> Task[None]:
-        """Try a child again that no request has started. Without `give_up`, the first start of the
-        supervisor fails with that of a child, as in OTP."""
+        """Handle a failed start that no request waits for, usually by scheduling a retry.
+
+        Without `give_up`, a child that fails its first start shuts the supervisor down, as in OTP.
+        """
         if slot.resume_pause is not None:
             self._pause_resume(slot)
         elif not (slot.reported_as_restart or self.spec.give_up):
             reason = Reason("shutdown", "failed_to_start_child")
-            # People have not declared the processes of a durable child, so an id tells nothing.
+            # A durable actor's processes are internal, so their ids mean nothing to the user.
             cause = failed.reason.text if self.spec.durable else ""
             yield from self._stop_and_exit(reason, cause or f"child:{slot.child.id}")
         elif failed.no_resources:  # more attempts at once would fail, too
@@ -637,14 +672,14 @@ class SupervisorMachine:
             self._effects.append(e.Requeue(e.RetryStart(slot.retry_name)))
 
     def _backoff(self, slot: Slot) -> Backoff | None:
-        """The child's own backoff or its supervisor's. A supervisor's own is for its children."""
+        """The backoff for this child. A nested supervisor's setting is only for its children."""
         own = slot.child.backoff if isinstance(slot.child, WireChild) else None
         return own or self.spec.backoff
 
     # ------------------------------------------------------------ starting and stopping processes
 
     def _start_waiting(self) -> Task[None]:
-        """Start the children that wait for no other one any more, or for their update."""
+        """Start queued children, until the next one has to wait for a sibling or an update."""
         while not self.stopping and (slot := self._next_waiting()) and not slot.restarted_by_update:
             if self.spec.parallel:
                 yield from self._start_in_parallel()
@@ -682,10 +717,10 @@ class SupervisorMachine:
         reserved: bool = False,
         spec: e.ChildTree | None = None,
     ) -> Task[e.StartResult | None]:
-        """Start a child. Without a result, it has a readiness probe, and the result comes later.
+        """Start a child. Returns None if it has a readiness probe: the result then comes later.
 
-        `restart`: the start counts as a restart in reports. `reserved`: it may use the descriptors
-        that are reserved for restarts. `spec` takes the place of its own for this start.
+        `restart`: report the start as a restart. `reserved`: the start may use the descriptors
+        reserved for restarts. `spec` overrides the child's spec for this start only.
         """
         self._order_start(slot, spec or slot.child, restart=restart, reserved=reserved)
         if slot.unready:
@@ -734,7 +769,7 @@ class SupervisorMachine:
         self._ready.add(slot.key)
 
     def _start_in_parallel(self) -> Task[None]:
-        """Start all waiting children at the same time."""
+        """Start all queued children whose dependencies are ready, at the same time."""
         failures = []
         chosen = [
             (key, restart) for key, restart in self._start_queue.items() if self._may_start(key)
@@ -748,6 +783,8 @@ class SupervisorMachine:
             self._record_start(slot, result)
             if isinstance(result, e.StartFailed):
                 failures.append((slot, result))
+        # Failures are handled last, because a shutdown cannot stop a child whose start result is
+        # still outstanding.
         for slot, failed in failures:
             if not self.stopping:
                 yield from self._start_failed(slot, failed)
@@ -761,7 +798,7 @@ class SupervisorMachine:
         return all(other.key in self._ready and not other.restarting for other in slots)
 
     def _stop(self, *children: Slot, restart: bool = False) -> Task[None]:
-        """Stop these children: each when those that depend on it have exited, else at once."""
+        """Stop these children concurrently, but each only after its dependents have exited."""
         for child in children:
             if restart and any(slot.trial is not None for slot in child.both):
                 (child.first or child).restarted_by_update = True  # the update tries again
@@ -772,7 +809,7 @@ class SupervisorMachine:
             rest = (*todo, *told.values()) if todo else ()
             needed = {id for slot in rest for id in slot.child.depends_on}
             if not told and all(slot.child.id in needed for slot in todo):
-                needed.clear()  # `depends_on` has a circle
+                needed.clear()  # `depends_on` has a cycle
             if free := [slot for slot in todo if slot.child.id not in needed]:
                 todo = [slot for slot in todo if slot.child.id in needed]
                 told |= {slot.key: slot for slot in self._order_stops(free, restart)}
@@ -784,6 +821,7 @@ class SupervisorMachine:
     def _order_stops(self, slots: list[Slot], restart: bool) -> list[Slot]:
         """Tell these processes to stop. Returns those whose exit has not arrived yet."""
         for slot in slots:
+            # An exit arrives only once, so waiting for one that is already queued would hang.
             if (ended := self._mailbox.claim_exit(slot.key)) is not None:
                 self._record_end(slot, ended, restart=restart)
         running = [slot for slot in slots if slot.running]
@@ -792,7 +830,7 @@ class SupervisorMachine:
         return running
 
     def _order_stop(self, slot: Slot) -> str:
-        """Returns the pid of the process, or "" if it is not ready."""
+        """Tell a process to stop, at most once. Returns its pid, or "" if it is not ready."""
         pid = "" if slot.unready else slot.pid or ""
         if not slot.stop_requested:  # at a second signal, many programs abort their last job
             self._effects.append(e.StopProcess(slot.key, pid, slot.child.shutdown))
@@ -822,7 +860,7 @@ class SupervisorMachine:
     # ------------------------------------------------------------ requests
 
     def _answer(self, request: e.AnyRequest, pid_alive: bool) -> Task[e.Result | None]:
-        """Without a result, the reply comes when the child is ready, or has exited."""
+        """Carry out a request. Returns None if the reply is sent separately."""
         match request:
             case StartChild(child):
                 return (yield from self._start_child(group(child, self.spec)))
@@ -858,7 +896,7 @@ class SupervisorMachine:
         return call is not None
 
     def _result(self, slot: Slot, result: e.StartResult) -> e.Result:
-        """The result of the request that has started a child, with all that follows from it."""
+        """Build the reply to a start request. If the start failed, remove or retry the child."""
         call = slot.call
         slot.call = None
         if isinstance(result, e.StartFailed) and call is not None:
@@ -914,13 +952,11 @@ class SupervisorMachine:
             if self._request_stop(slot):
                 self._hold(slot)
                 return None
-        if (
-            not slot.restarted_by_update or not slot.restarting
-        ):  # else `ReplaceChild` ends the pause
+        # During an update, a pending restart is kept for `ReplaceChild` to take over.
+        if not slot.restarted_by_update or not slot.restarting:
             self._children.stopped(slot)
-        if not (
-            self._start_queue or slot.restarted_by_update
-        ):  # otherwise they still wait, as for a migration
+        # Queued children keep waiting for a stopped blocker: it may be an unfinished migration.
+        if not (self._start_queue or slot.restarted_by_update):
             self._blockers.discard(slot.key)
         return e.Ok()
 
@@ -948,10 +984,11 @@ class SupervisorMachine:
                 log.allow(new.max_restarts, new.max_seconds)
         return e.Ok()
 
-    # ------------------------------------------------------------ updates, for which no task waits
+    # ------------------------------------------------------------ non-blocking stops and updates
 
     def _holder(self, request: e.AnyRequest) -> Slot | None:
         """The child that this request is about, if the request has to wait for its exit."""
+        # A final stop must overtake held updates in order to cancel them.
         if isinstance(request, StopChild) and not request.returns:
             return None
         id = request.child.id if isinstance(request, StartChild) else getattr(request, "id", "")
@@ -1030,7 +1067,8 @@ class SupervisorMachine:
         match result:
             case e.ProcessStarted(key, pid) if seconds := slot.trial.request.stable_for:
                 self._effects.append(e.Trial(seconds, e.TrialOver(key, pid)))
-            case e.ProcessStarted(key, pid):  # not at once: a task may be running
+            case e.ProcessStarted(key, pid):
+                # Passing the trial swaps slots, which a suspended task may still be using.
                 self._mailbox.post(e.TrialOver(key, pid))
             case e.StartFailed():
                 self._fail_trial(slot, start_result(result))
@@ -1038,7 +1076,7 @@ class SupervisorMachine:
                 self._pass_trial(slot, e.Ok(ignored=True))
 
     def _finishes_trial(self, slot: Slot, reason: Reason) -> bool:
-        """End the trial of a process that has exited. True if it has only done its work."""
+        """End the trial of a process that has exited. True if the exit counts as a pass."""
         assert slot.trial is not None
         request = slot.trial.request
         is_crash = RESTARTS_AFTER["transient"](reason)
@@ -1053,7 +1091,7 @@ class SupervisorMachine:
         return False
 
     def _pass_trial(self, slot: Slot, result: e.Ok) -> None:
-        """The new process is that of the child from now on, and an old one leaves."""
+        """Make the new process the child's main process, and stop the old one, if any."""
         request = self._end_trial(slot, result)
         old = slot.first
         slot.child = request.spec or (old or slot).child
