@@ -8,7 +8,9 @@ YAML as line and column.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -18,8 +20,8 @@ from otp.core.errors import Problem, SpecError
 from otp.core.messages import Request
 from otp.core.system import executables
 from otp.core.system.safe_paths import ROOT, effective_user, foreign_folder, user_name
-from otp.core.text import did_you_mean, shown
-from otp.core.tree import SOCKET_MARK, Backoff, EnvSource, names_descriptor
+from otp.core.text import did_you_mean, parse_tcp, shown
+from otp.core.tree import SOCKET_MARK, Backoff, EnvSource, UserIds, names_descriptor
 from otp.spec import environment, rules, socket_address
 from otp.spec.etcd import EtcdOptions
 from otp.spec.replicas import MARK
@@ -53,6 +55,7 @@ from otp.spec.tree import (
     TlsFiles,
     TopologySpec,
     UpdateOptions,
+    inherited,
     paths,
     probes,
 )
@@ -103,6 +106,7 @@ def faults(tree: Any, *, imports: bool = True) -> Iterator[Fault]:
     for place in places:
         if isinstance(place.spec, Supervisor):
             yield from _supervisor(place)
+            yield from _shared_env_files(place, on_this_machine=imports)
         elif isinstance(place.spec, ChildSpec):
             yield from _child(place, imports)
         else:
@@ -580,7 +584,28 @@ def _limits(spec: ChildSpec, where: Where, *, on_this_machine: bool) -> Iterator
             user = environment.find(spec.user)
         except LookupError as error:
             yield (*where, "user"), str(error)
-    files: Any = spec.env_file
+    yield from _env_files(spec.env_file, where, user, on_this_machine)
+
+
+def _shared_env_files(place: _Place, *, on_this_machine: bool) -> Iterator[Fault]:
+    """Checks the `env_file` of a supervisor. Which links are followed depends on a child's user."""
+    if (files := place.spec.env_file) is None:
+        return
+    users: list[UserIds | None] = []
+    for _, _, spec, _ in _walk(place.spec, place.where, place.path) if on_this_machine else ():
+        if isinstance(spec, ChildSpec) and (spec.user is None or not rules.USER(spec.user)):
+            with suppress(LookupError):  # reported for the child
+                users.append(environment.find(spec.user) if spec.user else None)
+    yield from dict.fromkeys(
+        fault
+        for user in dict.fromkeys(users or [None])
+        for fault in _env_files(files, place.where, user, on_this_machine)
+    )
+
+
+def _env_files(
+    files: Any, where: Where, user: UserIds | None, on_this_machine: bool
+) -> Iterator[Fault]:
     for index, file in enumerate(files if is_list(files) else [] if files is None else [files]):
         place = (*where, "env_file", index) if is_list(files) else (*where, "env_file")
         problems = list(_env_file(file, place))
@@ -825,7 +850,7 @@ def missing(tree: Supervisor) -> Iterator[Problem]:
     That is no mistake in the tree, which may be for another machine. Neither is a `{socket}`
     without a `socket`, which may be meant as text.
     """
-    for path, spec in paths(tree):
+    for path, spec in paths(inherited(tree)):
         if not isinstance(spec, ChildSpec):
             continue
         if spec.socket is None and names_descriptor(spec.command or ()):
@@ -864,11 +889,45 @@ def _missing(spec: ChildSpec) -> Iterator[tuple[str, str]]:
             yield field, f"there is no program {shown(command[0])} on this machine"
 
 
+def misdirected(tree: Supervisor) -> Iterator[Problem]:
+    """Yields each liveness probe of a valid tree that a process other than its own may answer."""
+    for path, spec in paths(tree):
+        if isinstance(spec, ChildSpec) and isinstance(spec.liveness, Liveness):
+            (kind,) = probes(spec.liveness)
+            if text := _misdirected(spec, spec.liveness):
+                yield Problem(text, path=f"{tree.id}/{path}.liveness.{kind}")
+
+
+def _misdirected(spec: ChildSpec, probe: Liveness) -> str:
+    held = socket_address.parse(spec.socket.replace(MARK, "0")) if spec.socket else None
+    target = probe.tcp or ""
+    if probe.http:
+        target = probe.http.split("/")[2]  # the path of a URL does not select a process
+    elif probe.exec and held:
+        name = os.path.basename(held) if isinstance(held, str) else str(held[1])
+        target = next((one for one in probe.exec if re.search(rf"\b{re.escape(name)}\b", one)), "")
+    if target and MARK not in target and (spec.replicas or 0) > 1:
+        return (
+            "all replicas are probed at the same address, so a healthy one can be killed for a "
+            f"broken one: give each its own health port, such as 127.0.0.1:900{MARK}, or use an "
+            f"`exec` probe that checks only replica {MARK}"
+        )
+    if probe.tcp and isinstance(held, tuple):
+        asked = parse_tcp(probe.tcp.replace(MARK, "0"))
+        if asked.port == held[1] and any(_overlap(held[0], host) for host in asked.addresses):
+            return (
+                "the node keeps `socket` open, so this probe succeeds even if the program hangs: "
+                "use `http` or `exec`"
+            )
+    return ""
+
+
 def unsafe(tree: Supervisor) -> Iterator[Problem]:
     """Yields each folder where another user can replace a file that a node of root uses.
 
     A tree with `user` is for a node of root, whoever checks it.
     """
+    tree = inherited(tree)
     children = [(path, spec) for path, spec in paths(tree) if isinstance(spec, ChildSpec)]
     if effective_user() != ROOT and all(spec.user is None for _, spec in children):
         return

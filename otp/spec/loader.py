@@ -315,7 +315,7 @@ _CHILD_READERS = {
     "socket": _socket,
     "watch": _patterns,
 }
-"""The fields of a child whose type does not say how to read them."""
+"""The fields of a child or a supervisor whose type does not say how to read them."""
 _PATHS = frozenset(["ca", "cert", "cwd", "dir", "file", "key", "stdin", "textfile"])
 """The fields that are read by `_path`, besides those whose names end with `_file` or `_dir`."""
 _TITLES = {
@@ -345,7 +345,7 @@ def _fields(kind: type[msgspec.Struct]) -> dict[str, _Field]:
         is_path = field.name in _PATHS or field.name.endswith(("_file", "_dir"))
         classes = (one for one in _options(hint) if isinstance(one, type))
         struct = next((one for one in classes if issubclass(one, msgspec.Struct)), None)
-        own = _CHILD_READERS.get(field.name) if kind is ChildSpec else None
+        own = _CHILD_READERS.get(field.name) if kind in (ChildSpec, Supervisor) else None
         read = own or (_path if is_path else _reader(hint, is_tree=kind.__module__ in _OWN_MODULES))
         found[field.name] = _Field(read, struct, field.required)
     return found

@@ -572,6 +572,9 @@ class Supervisor(msgspec.Struct, frozen=True):
       child whose first start fails is also retried, while the others start normally.
     - `backoff`: delay between restarts, for all children.
     - `update`: how processes are replaced, for all children below it. See `UpdateOptions`.
+    - `cwd`: the working directory of all children declared below it, unless they set their own.
+    - `env_file`: variables for all children declared below it. Their own `env_file` and `env` add
+      to these variables, and override them.
     - `parallel`: the children start at the same time, and stop at the same time. With `depends_on`,
       a child starts after its dependencies, and stops before them.
     - `auto_shutdown`: shuts the supervisor down after the exit of "any_significant" child, or of
@@ -597,9 +600,13 @@ class Supervisor(msgspec.Struct, frozen=True):
     autostart: bool = True
     node: NodeOptions | None = None
     update: UpdateOptions | Mapping[str, Any] | None = None
+    cwd: str | None = None
+    env_file: Annotated[
+        str | Mapping[str, Any] | Sequence[str | Mapping[str, Any]] | None, rules.ENV_FILES
+    ] = None
 
     def __post_init__(self) -> None:
-        normalise(self, durations=("shutdown", "max_seconds"), sequences=("children",))
+        normalise(self, durations=("shutdown", "max_seconds"), sequences=("children", "env_file"))
         _to_structs(self, backoff=Backoff, update=UpdateOptions)
 
 
@@ -621,6 +628,30 @@ def paths(tree: Supervisor) -> Iterator[tuple[str, Spec]]:
         yield child.id, child
         if isinstance(child, Supervisor):
             yield from ((f"{child.id}/{path}", spec) for path, spec in paths(child))
+
+
+def inherited(tree: Supervisor) -> Supervisor:
+    """Moves `cwd` and `env_file` of each supervisor of a checked tree to the children below it.
+
+    A node only sees the result. So a reload replaces exactly the children that a change affects,
+    and older nodes can run the tree.
+    """
+    replace = msgspec.structs.replace
+    children = []
+    for declared in tree.children:
+        child = declared
+        if tree.cwd and not child.cwd:
+            child = replace(child, cwd=tree.cwd)
+        if tree.env_file:
+            child = replace(child, env_file=(*_env_files(tree), *_env_files(child)))
+        children.append(inherited(child) if isinstance(child, Supervisor) else child)
+    return replace(tree, children=tuple(children), cwd=None, env_file=None)
+
+
+def _env_files(spec: Spec) -> Sequence[str | Mapping[str, Any]]:
+    if not spec.env_file:
+        return ()
+    return (spec.env_file,) if isinstance(spec.env_file, str | Mapping) else spec.env_file
 
 
 def task_supervisor(
