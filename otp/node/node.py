@@ -67,6 +67,25 @@ def handled_signals() -> list[signal.Signals]:
     return [signal.SIGTERM, signal.SIGINT, *hangup]
 
 
+def _orphans_hint(process: ChildProcess, reason: Reason) -> str | None:
+    """Returns the advice for a report of killed orphans, or None if the kill needs no report."""
+    spec = process.spec
+    if not (process.stopping or process.exit_order):
+        if process.kill_reason:
+            return None
+        is_daemon = spec.kind == "program" and reason == NORMAL
+        return "; `daemon: true` prevents this" if is_daemon else ""
+    gets_stop_signal = spec.kind in ("program", "function") and spec.shutdown != "brutal_kill"
+    if not gets_stop_signal or is_service(process):
+        return None
+    # The shutdown of a wrapper such as `npm start` looks clean, although its server got SIGKILL.
+    if not spec.stop_group:
+        return "; with `stop_group: true`, subprocesses get the stop signal and time to exit"
+    if process.kill_reason:
+        return None  # the exit reason already says that the group was killed
+    return "; `stop_group` does not reach processes that leave the process group"
+
+
 class NodeProcess:
     """One node, from start to exit. `run` returns its exit code.
 
@@ -352,9 +371,7 @@ class NodeProcess:
         linked and monitoring processes get a message. The supervisor comes last."""
         self._logger.process_exited(process)
         self._mailroom.process_exited(process, reason)
-        if process.orphans and not (process.stopping or process.kill_reason or process.exit_order):
-            is_daemon = process.spec.kind == "program" and reason == NORMAL
-            hint = "; `daemon: true` prevents this" if is_daemon else ""
+        if process.orphans and (hint := _orphans_hint(process, reason)) is not None:
             text = f"{process.orphan}{hint}"
             self.report(OrphansKilled(process.path, time.time(), process.orphans, text))
 

@@ -387,3 +387,13 @@ def test_a_scheduled_job_runs_when_asked_with_the_env_file_of_today(
     job = row(node, "root/job")
     assert (job.state, job.last_exit) == ("undefined", "normal")
     assert job.next_start > time.time()
+
+
+def test_a_server_killed_behind_its_wrapper_is_reported(
+    on_shared_node: Grow, tmp_path: Path
+) -> None:
+    node = on_shared_node(one("sh", SH, "-c", f"sleep 1000 & : >{tmp_path}/up; wait"))
+    eventually((tmp_path / "up").exists)
+    with node.expect(otp.OrphansKilled, "root/sh") as killed:
+        node.terminate_child("/", "sh")
+    assert "stop_group: true" in killed.report.text
