@@ -170,7 +170,12 @@ def measure_programs(times: Times, kills: int, siblings: int) -> None:
             measure_in_turn(times, measurements, kills // BENCH_RUNS)
             own = programs(make(f"bench{number}"), others, 1)
             result = Benchmark(
-                own, ["tiny"], kills=kills // BENCH_RUNS, settle=CALM_S, timeout=RESTART_S_MAX
+                own,
+                ["tiny"],
+                kills=kills // BENCH_RUNS,
+                settle=CALM_S,
+                observe=0,
+                timeout=RESTART_S_MAX,
             ).run()
             times.setdefault("otp_bench", []).extend(
                 kill.seconds for kill in result.children["tiny"].kills

@@ -455,6 +455,7 @@ def bench(
     kills: int = results.KILLS,
     settle: float = results.SETTLE_SECONDS,
     timeout: float = results.TIMEOUT_SECONDS,
+    observe: float | None = None,
 ) -> BenchResult:
     """Starts a tree, kills each child `kills` times, and measures how long recovery takes::
 
@@ -463,7 +464,8 @@ def bench(
 
     This is the same as `otp bench`, but does not ask for confirmation. `paths` selects the
     children. After each kill, the tree must stay ready for `settle` seconds. `timeout` limits the
-    start and each recovery. If a child does not recover, the result says so.
+    start and each recovery. If a child does not recover, the result says so. After its last kill,
+    a child is watched for `observe` seconds: by default 5, or its `stable_for` if that is longer.
 
     Raises StartError if the tree does not start, OtpError if one of its ports or folders is in use,
     and ValueError if there is no child to kill.
@@ -471,7 +473,9 @@ def bench(
     check_can_start()
     from otp.bench.benchmark import Benchmark  # only here, since each pytest loads this plugin
 
-    return Benchmark(tree, paths, kills=kills, settle=settle, timeout=timeout).run()
+    return Benchmark(
+        tree, paths, kills=kills, settle=settle, timeout=timeout, observe=observe
+    ).run()
 
 
 def eventually(

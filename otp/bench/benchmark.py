@@ -14,7 +14,7 @@ import msgspec
 from otp.bench import results
 from otp.bench.conflicts import conflicts
 from otp.bench.pace import Pace
-from otp.bench.plan import make_plan, short
+from otp.bench.plan import make_plan, short, stable_for
 from otp.bench.private_node import TICK_SECONDS, PrivateNode
 from otp.bench.recovery import Recovery
 from otp.bench.results import BenchResult, Kill
@@ -53,15 +53,28 @@ class Benchmark:
     """One run of `otp bench`. Raises SpecError for the tree, and ValueError for other arguments."""
 
     def __init__(
-        self, tree: Supervisor, paths: Sequence[str], *, kills: int, settle: float, timeout: float
+        self,
+        tree: Supervisor,
+        paths: Sequence[str],
+        *,
+        kills: int,
+        settle: float,
+        timeout: float,
+        observe: float | None = None,
     ) -> None:
         if not 1 <= kills <= results.KILLS_MAX:
             raise ValueError(f"kills is {kills}; use 1 to {results.KILLS_MAX}")
         if settle < 0 or timeout <= 0:
             text = f"settle is {settle:g} and timeout is {timeout:g}"
             raise ValueError(f"{text}; use 0 or more for settle, and more than 0 for timeout")
+        if observe is not None and observe < 0:
+            raise ValueError(f"observe is {observe:g}; use 0 or more")
         check(tree)
         self.plan = make_plan(encode.tree(tree), paths)
+        self.observe: dict[str, float] = {}
+        for path in self.plan.targets:
+            default = max(results.OBSERVE_SECONDS, stable_for(self.plan, path))
+            self.observe[path] = default if observe is None else observe
         self._options = tree.node or NodeOptions()
         self._settle, self._timeout, self._total = settle, timeout, kills * len(self.plan.targets)
         self._remaining = dict.fromkeys(self.plan.targets, kills)
@@ -194,6 +207,37 @@ class Benchmark:
             self._remaining[path] -= 1
             if not self._remaining[path]:
                 del self._remaining[path]
+                self._observe(path)
+
+    def _observe(self, path: str) -> None:
+        """Watches the tree after the last kill of a child, for crashes that `settle` misses.
+
+        A program may run for seconds before it fails on a stale lock. Until now, the next kill has
+        always come before that crash.
+        """
+        recovery = self._recovery
+        doing = f"checking that {short(path)} stays up"
+        relapses = recovery.relapses
+        last_exit = recovery.last_exit
+        until = recovery.ready_at + self.observe[path]
+        while recovery.relapses == relapses and not recovery.problem:
+            if (rest := until - time.time()) <= 0:
+                if recovery.last_exit != last_exit:
+                    self._note_late_exit(recovery.last_exit)
+                return
+            self._read(min(rest, TICK_SECONDS), doing)
+        # The recovery was not over, so its measurement continues.
+        self._kills[path].pop()
+        self._unmeasured[path] += 1
+        self._await_ready(doing, self.observe[path])
+        if not recovery.problem:
+            self._kills[path].append(recovery.measured())
+            self._unmeasured[path] -= 1
+
+    def _note_late_exit(self, text: str) -> None:
+        if kills := self._kills.get(self._victim):
+            crashes = (*kills[-1].crashes, f"later {text}")
+            kills[-1] = msgspec.structs.replace(kills[-1], crashes=crashes)
 
     def _disturbed(self) -> None:
         """A child has started or exited between two kills, perhaps as a late effect of the last."""
@@ -201,15 +245,13 @@ class Benchmark:
         self._await_ready("waiting until the tree is ready")
         if not recovery.first_exit:
             return
-        if kills := self._kills.get(self._victim):
-            crashes = (*kills[-1].crashes, f"later {recovery.first_exit}")
-            kills[-1] = msgspec.structs.replace(kills[-1], crashes=crashes)
+        self._note_late_exit(recovery.first_exit)
         self._disturbances += 1
         if self._disturbances >= DISTURBANCES_MAX:
             recovery.fail(f"children keep restarting without being killed: {recovery.first_exit}")
 
-    def _await_ready(self, doing: str) -> None:
-        """Returns when the tree has been ready for `settle`, or with a problem."""
+    def _await_ready(self, doing: str, at_least: float = 0.0) -> None:
+        """Returns when the tree has been ready for `settle` and `at_least`, or with a problem."""
         recovery, begun = self._recovery, time.time()
         asked_at = begun
         while not recovery.problem:
@@ -218,7 +260,7 @@ class Benchmark:
             if recovery.needs_rows or (not recovery.is_ready and now - asked_at > TICK_SECONDS):
                 self._confirm()
                 asked_at = now
-            rest = recovery.changed_at + self._settle - now
+            rest = recovery.changed_at + max(self._settle, at_least) - now
             if recovery.is_ready and rest <= 0:
                 return
             if not recovery.is_ready and now - begun > self._timeout:

@@ -8,6 +8,7 @@ waits until every child could restart once. Later ones wait for as many restarts
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
+from collections.abc import Mapping
 
 import msgspec
 
@@ -124,8 +125,14 @@ class Pace:
         return self._started_at.get(path, 0.0) + seconds + MARGIN_SECONDS, why
 
 
-def forecast(plan: Plan, kills: int, settle: float) -> Forecast:
-    """Simulates a benchmark that watches the tree for `settle` seconds after each kill."""
+def forecast(
+    plan: Plan, kills: int, settle: float, observe: Mapping[str, float] | None = None
+) -> Forecast:
+    """Simulates a benchmark that watches the tree for `settle` seconds after each kill.
+
+    `observe` has the time for which it does so after the last kill of each child.
+    """
+    extra = {path: max(0.0, seconds - settle) for path, seconds in (observe or {}).items()}
     pace, remaining = Pace(plan), dict.fromkeys(plan.targets, kills)
     total = kills * len(plan.targets)
     simulated = min(total, SIMULATED_KILLS_MAX)
@@ -144,4 +151,7 @@ def forecast(plan: Plan, kills: int, settle: float) -> Forecast:
         remaining[turn.path] -= 1
         if not remaining[turn.path]:
             del remaining[turn.path]
-    return Forecast(now * total / simulated, waiting * total / simulated, tuple(reasons))
+            if simulated == total:  # else the extrapolation would multiply it
+                now += extra.pop(turn.path, 0.0)
+    seconds = now * total / simulated + sum(extra.values())
+    return Forecast(seconds, waiting * total / simulated, tuple(reasons))

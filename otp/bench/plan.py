@@ -61,6 +61,15 @@ def make_plan(tree: WireSupervisor, wanted: Sequence[str] = ()) -> Plan:
     return Plan(_for_itself(tree), places, tuple(targets), left_out)
 
 
+def stable_for(plan: Plan, path: str) -> float:
+    """Returns the `stable_for` that a child sets or inherits, or 0 if the tree sets none."""
+    for one in _with_parents(path):
+        update = (plan.places[one].spec if one in plan.places else plan.tree).update
+        if update is not None and update.stable_for is not None:
+            return update.stable_for
+    return 0.0
+
+
 def short(path: str) -> str:
     """Returns a path without the root, as people type it."""
     return path.partition("/")[2] or path

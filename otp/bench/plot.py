@@ -39,12 +39,7 @@ def svg(result: BenchResult, title: str, max_seconds: float | None = None) -> st
         f"<title>{escape(title)}</title>",
         f'<rect width="{width}" height="{height}" fill="#fff"/>',
         _text(MARGIN, 30, title, more='font-size="17" font-weight="600"'),
-        _dot(MARGIN + 5, 52, ""),
-        _text(MARGIN + 16, 56, "one kill, until everything is ready again", FAINT),
-        _square(MARGIN + 255, 52, ""),
-        _text(MARGIN + 266, 56, "otp's share", FAINT),
-        _line(MARGIN + 375, 44, 60, INK, 'stroke-width="2"'),
-        _text(MARGIN + 384, 56, "median", FAINT),
+        *_legend(),
         _text(width - MARGIN - 80, TOP - 8, "median", FAINT, "end"),
         _text(width - MARGIN, TOP - 8, "slowest", FAINT, "end"),
         _text(
@@ -65,6 +60,18 @@ def svg(result: BenchResult, title: str, max_seconds: float | None = None) -> st
         parts.append(f'<path d="M{MARGIN} {top}H{width - MARGIN}" stroke="#dfe4e9"/>')
         parts += _row(child, top + ROW / 2, x, width - MARGIN)
     return "\n".join((*parts, "</svg>\n"))
+
+
+def _legend() -> Iterator[str]:
+    """The viewer chooses the font, so each label gets room for a wide one."""
+    labels = ("one kill, until everything is ready again", "otp's share", "median")
+    places = [MARGIN + 5]
+    for label in labels:
+        yield _text(places[-1] + 11, 56, label, FAINT)
+        places.append(places[-1] + 11 + CHARACTER * len(label) + MARGIN)
+    yield _dot(places[0], 52, "")
+    yield _square(places[1], 52, "")
+    yield _line(places[2], 44, 60, INK, 'stroke-width="2"')
 
 
 def _row(child: ChildResult, y: float, x: Callable[[float], float], right: int) -> Iterator[str]:

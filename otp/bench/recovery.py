@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from otp.bench.plan import Plan, short
 from otp.bench.results import Kill
-from otp.core.messages import AUTO_SHUTDOWN
+from otp.core.messages import AUTO_SHUTDOWN, NORMAL
 from otp.core.reports import (
     BACKOFF,
     ChildExited,
@@ -36,7 +36,8 @@ class Recovery:
 
     `problem` says why the tree does not recover, and `culprit` is the child whose output explains
     it. `ready_at` is the time of the last start, and `changed_at` that of the last start or exit.
-    `first_exit` describes the exit that has caused the first restart.
+    `first_exit` describes the exit that has caused the first restart, and `last_exit` the latest.
+    `relapses` counts the failures of children that had already restarted.
     """
 
     def __init__(self, plan: Plan, since: float, victim: str = "") -> None:
@@ -44,6 +45,8 @@ class Recovery:
         self.problem, self.culprit, self.first_exit = "", victim, ""
         self.ready_at = self.changed_at = since
         self.is_ready = False
+        self.last_exit = ""
+        self.relapses = 0
         self._down = {victim} - {""}
         self._started: dict[str, None] = {}
         self._stopped: dict[str, None] = {}
@@ -76,12 +79,18 @@ class Recovery:
                 self._stopped[path] = None
                 if not self._started and (self._exits or path == self._victim):
                     self._exits.append(report.at)
+                if is_restart:
+                    self.last_exit = f"{short(path)} exited ({report.reason})"
                 if is_restart and not self.first_exit:
-                    self.first_exit = f"{short(path)} exited ({report.reason})"
+                    self.first_exit = self.last_exit
                     self.culprit = path
                 if is_restart and path in self._started:
                     self._crashed(path, f"exited again ({report.reason})")
+                    # Another child may exit regularly by design, such as after each batch.
+                    if path == self._victim or report.reason != NORMAL:
+                        self.relapses += 1
             case ChildStartFailed():
+                self.relapses += 1
                 self._crashed(path, f"did not start ({report.reason})")
             case GaveUp() if report.reason != AUTO_SHUTDOWN:
                 self.fail(report_text(report))

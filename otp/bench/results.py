@@ -10,6 +10,8 @@ KILLS, KILLS_MAX = 5, 1_000
 """The default and the limit for the kills of each child."""
 SETTLE_SECONDS = 0.5
 """By default, a tree has recovered if it stays ready for this time."""
+OBSERVE_SECONDS = 5.0
+"""By default, a child is observed for this time after its last kill, or for its `stable_for`."""
 TIMEOUT_SECONDS = 120.0
 """The default limit for the start of the tree, and for each recovery."""
 NAMES_MAX = 5

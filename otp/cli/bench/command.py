@@ -53,6 +53,7 @@ def _bench(arguments: argparse.Namespace) -> int:
                 kills=arguments.kills,
                 settle=arguments.settle,
                 timeout=arguments.timeout,
+                observe=arguments.observe,
             )
         except ValueError as error:
             raise UsageError(str(error)) from None
@@ -126,7 +127,7 @@ def _announcement(arguments: argparse.Namespace, benchmark: Benchmark) -> Iterat
     yield (
         f"It kills each of these children {times} with kill -9: {names(map(short, plan.targets))}."
     )
-    expected = forecast(plan, kills, arguments.settle)
+    expected = forecast(plan, kills, arguments.settle, benchmark.observe)
     if expected.waiting:
         yield f"Between kills, it waits about {time_text(expected.waiting)} in total because of:"
         yield from (f"- {reason}" for reason in expected.reasons[: results.NAMES_MAX])
@@ -168,6 +169,11 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     add("--plot", metavar="FILE", help="plot every measurement in this SVG file")
     text = f"how long the tree must stay ready after a kill (default: {results.SETTLE_SECONDS:g}s)"
     add("--settle", metavar="TIME", type=duration, default=results.SETTLE_SECONDS, help=text)
+    text = (
+        "how long to watch for late crashes after the last kill of each child "
+        f"(default: {results.OBSERVE_SECONDS:g}s, or its `stable_for` if that is longer)"
+    )
+    add("--observe", metavar="TIME", type=duration, help=text)
     text = (
         "timeout for starting the tree and for each "
         f"recovery (default: {results.TIMEOUT_SECONDS:g}s)"

@@ -37,7 +37,7 @@ def test_it_waits_so_that_no_supervisor_gives_up_or_pauses() -> None:
         shell("warm", "true", ready="exit", restart="transient"),
     ]
     tree = otp.Supervisor("root", children, strategy="rest_for_one", max_seconds=0.1)
-    result = bench(tree, "db", "app/web", "warm", kills=2, settle=0, timeout=60)
+    result = bench(tree, "db", "app/web", "warm", kills=2, settle=0, observe=0, timeout=60)
     assert result.problems() == []
     db, web = result.children.values()
     assert [kill.also_restarted for kill in db.kills] == [("app/web", "app/idle", "warm")] * 2
@@ -48,7 +48,7 @@ def test_it_waits_so_that_no_supervisor_gives_up_or_pauses() -> None:
 
 def test_a_child_that_does_not_come_back_is_a_result_with_its_output(tmp_path: Path) -> None:
     db = shell("db", f"mkdir lock || {{ echo stale lock; exit 1; }}; {UP}", cwd=str(tmp_path))
-    result = bench(otp.Supervisor("root", [db], max_seconds="1h"), settle=0)
+    result = bench(otp.Supervisor("root", [db], max_seconds="1h"), settle=0, observe=0)
     (problem,) = result.problems()
     assert problem.startswith("db: did not recover: root: gave up")
     assert problem.endswith("last crash: db did not start (crash: exit code 1)")
@@ -62,7 +62,9 @@ def test_a_child_that_does_not_come_back_is_a_result_with_its_output(tmp_path: P
 def test_after_a_failure_the_others_get_a_new_node(stays_broken: bool, tmp_path: Path) -> None:
     repair = "" if stays_broken else "rmdir lock;"
     db = shell("db", f"mkdir lock || {{ {repair} exit 1; }}; {UP}", cwd=str(tmp_path))
-    result = bench(otp.Supervisor("root", [db, shell("web")], max_seconds="1h"), kills=1, settle=0)
+    result = bench(
+        otp.Supervisor("root", [db, shell("web")], max_seconds="1h"), kills=1, settle=0, observe=0
+    )
     web = result.children["web"]
     assert result.children["db"].problem.startswith("did not recover")
     assert len(web.kills) == web.killed == (not stays_broken)
@@ -72,7 +74,7 @@ def test_after_a_failure_the_others_get_a_new_node(stays_broken: bool, tmp_path:
 @pytest.mark.long
 def test_an_interruption_names_the_children_that_were_not_reached() -> None:
     tree = otp.Supervisor("root", [shell("db"), shell("web")], max_restarts=10)
-    benchmark = Benchmark(tree, (), kills=1, settle=0, timeout=60)
+    benchmark = Benchmark(tree, (), kills=1, settle=0, observe=0, timeout=60)
     result = benchmark.run(lambda progress: benchmark.interrupt() if progress.done else None)
     assert ([*result.children], result.left_out) == (["db"], {"web": NOT_REACHED})
     assert f"left out: web ({NOT_REACHED})" in str(result)
@@ -81,7 +83,7 @@ def test_an_interruption_names_the_children_that_were_not_reached() -> None:
 @pytest.mark.long
 def test_a_failed_start_before_the_recovery_is_noted(tmp_path: Path) -> None:
     db = shell("db", f"mkdir lock || {{ rmdir lock; exit 1; }}; {UP}", cwd=str(tmp_path))
-    result = bench(otp.Supervisor("root", [db], max_restarts=2), kills=1, settle=0)
+    result = bench(otp.Supervisor("root", [db], max_restarts=2), kills=1, settle=0, observe=0)
     assert result.problems() == []
     assert "db: after 1 of 1 kills, db did not start (crash: exit code 1)" in str(result)
 
@@ -102,7 +104,7 @@ def test_pools_durable_children_and_a_held_socket(tmp_path: Path) -> None:
         otp.Pool("pool", Idle, size=2, depends_on=["bank"]),
         shell("web", socket=f"127.0.0.1:{port}"),
     ]
-    result = bench(otp.Supervisor("root", children, parallel=True), kills=1, settle=0)
+    result = bench(otp.Supervisor("root", children, parallel=True), kills=1, settle=0, observe=0)
     assert result.problems() == []
     assert [*result.children] == ["bank/records", "bank/0", "bank/front", "pool/0", "pool/1", "web"]
 
@@ -123,7 +125,7 @@ def test_its_node_has_no_address_no_log_files_and_no_state_of_another(
             logs=otp.LogOptions(dir=str(tmp_path / "logs")),
         )
         web = shell("web", logs={"file": str(tmp_path / "web.log")})
-        result = bench(otp.Supervisor("root", [web], node=options), kills=1, settle=0)
+        result = bench(otp.Supervisor("root", [web], node=options), kills=1, settle=0, observe=0)
         taken.setblocking(False)
         with pytest.raises(BlockingIOError):
             taken.accept()
@@ -175,3 +177,13 @@ def test_processes_that_outlive_the_node_are_found_and_killed(tmp_path: Path) ->
         for process in all:
             process.kill()
             process.wait()
+
+
+@pytest.mark.long
+def test_a_late_crash_after_the_last_kill_is_no_recovery(tmp_path: Path) -> None:
+    db = shell("db", f"mkdir lock || {{ echo up; sleep 0.5; exit 1; }}; {UP}", cwd=str(tmp_path))
+    tree = otp.Supervisor("root", [db], max_restarts=2, max_seconds="1h", update={"stable_for": 60})
+    benchmark = Benchmark(tree, (), kills=1, settle=0, timeout=60)
+    result = benchmark.run().children["db"]
+    assert result.problem.startswith("did not recover")
+    assert (result.killed, result.kills, benchmark.observe) == (1, (), {"root/db": 60})

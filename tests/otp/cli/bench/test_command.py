@@ -61,7 +61,9 @@ def test_json_a_picture_and_exit_code_3_above_the_limit(
     otp_main: Command, project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys, "stdin", Terminal("y\n"))
-    done = otp_main("bench", "--kills=1", "--settle=0", "--max=0", "--json", "--plot=web.svg")
+    done = otp_main(
+        "bench", "--kills=1", "--settle=0", "--observe=0", "--max=0", "--json", "--plot=web.svg"
+    )
     result = json.loads(done.stdout)
     assert (done.returncode, result["ok"], result["left_behind"]) == (3, False, [])
     assert result["children"]["web"]["median"] == result["children"]["web"]["kills"][0]["seconds"]
@@ -71,7 +73,9 @@ def test_json_a_picture_and_exit_code_3_above_the_limit(
 
 @pytest.mark.long
 def test_the_table_and_exit_code_0(otp_main: Command) -> None:
-    done = otp_main("bench", "supervisors.yaml", "-y", "--kills=1", "--settle=0", "--max=1h")
+    done = otp_main(
+        "bench", "supervisors.yaml", "-y", "--kills=1", "--settle=0", "--observe=0", "--max=1h"
+    )
     _, web, summary = done.stdout.splitlines()
     assert (done.returncode, web.split()[:2]) == (0, ["web", "1"])
     assert summary.endswith("no process was left behind")
@@ -116,7 +120,7 @@ def test_the_bar_says_why_it_waits() -> None:
 def running_bench(project: Path) -> Iterator[subprocess.Popen[str]]:
     """Yields the command, and checks that none of its programs outlives it."""
     with subprocess.Popen(
-        programs.otp_command("bench", "--yes", "--settle=0", "--json"),
+        programs.otp_command("bench", "--yes", "--settle=0", "--observe=0", "--json"),
         cwd=project,
         env=programs.environ(),
         stdout=subprocess.PIPE,
