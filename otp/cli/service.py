@@ -37,7 +37,8 @@ _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,246}")
 
 def unit(arguments: argparse.Namespace, tree: Supervisor, name: str, path: str) -> Unit:
     """Returns the unit that runs the file, with `path` as its PATH."""
-    command = [sys.executable, "-m", "otp", "run", *file_words(arguments)]
+    # Without -P, an otp.py in the working directory would run instead.
+    command = [sys.executable, "-P", "-m", "otp", "run", *file_words(arguments)]
     if arguments.name is not None and node_name(tree) is None:
         command += ["--name", arguments.name]  # so that it runs next to other nodes
     # Without `User=`, a unit of the system has no HOME, USER and SHELL.

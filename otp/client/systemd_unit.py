@@ -18,11 +18,14 @@ from otp.spec.tree import ChildSpec, Supervisor
 MARK = "# Written by `otp install-service`, which may overwrite this file."
 STOP_MARGIN_SECONDS = 10
 """How much longer systemd waits than the children need to exit."""
+RESTART_SECONDS = 2
+"""The pause before systemd restarts a node. Without a start limit, its 100 ms are a busy loop."""
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The PATH that systemd sets. The programs of the virtual environment come first."""
 SYSTEM_FOLDER = Path("/etc/systemd/system")
 _START = re.compile(r'^ExecStart=.* -m \w+ \w+(?: --\w+)? ("(?:\\.|[^"\\])*"|\S+)', re.MULTILINE)
 """Finds what a unit runs: the file or folder that is the first argument of its command."""
+_CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 
 class Unit(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,7 +47,7 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
     reloads: bool = False
 
     def text(self) -> str:
-        """Returns the content of its file."""
+        """Returns the content of its file. Raises OtpError for a value that it cannot hold."""
         seconds, system = stop_seconds(self.tree) + STOP_MARGIN_SECONDS, bool(self.system_user)
         reload = (
             "# systemctl reload applies a changed file, as `otp reload` does.",
@@ -53,7 +56,7 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
         lines = [
             MARK,
             "[Unit]",
-            f"Description={_escape(self.description)}",
+            f"Description={_description(self.description)}",
             # The manager of a user does not know this target.
             *(f"{key}=network-online.target" for key in ("After", "Wants") if system),
             # Else five quick failures, such as of a full disk, are the last.
@@ -63,13 +66,18 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
             "# The unit counts as started when the whole tree is ready.",
             "Type=notify",
             "TimeoutStartSec=infinity",
-            *([f"User={self.system_user}"] if system else []),
-            f"WorkingDirectory={_escape(self.folder)}",
-            f'Environment="PATH={_escape(self.path)}"',
-            *([f"EnvironmentFile={_escape(glob.escape(self.env_file))}"] if self.env_file else []),
+            *([f"User={_verbatim(self.system_user)}"] if system else []),
+            f"WorkingDirectory={_verbatim(self.folder)}",
+            f'Environment="PATH={_in_quotes(self.path)}"',
+            *(
+                [f"EnvironmentFile={_verbatim(glob.escape(self.env_file))}"]
+                if self.env_file
+                else []
+            ),
             f"ExecStart={' '.join(_quote(word) for word in self.command)}",
             *(reload if self.reloads else ()),
             "Restart=on-failure",
+            f"RestartSec={RESTART_SECONDS}",
             "# Only the node receives SIGTERM. It stops its children in order, each "
             "within its `shutdown`.",
             "KillMode=mixed",
@@ -139,7 +147,25 @@ def _escape(text: str) -> str:
     return text.replace("%", "%%")
 
 
+def _description(text: str) -> str:
+    """A line break would start another setting, and a final backslash would swallow the next."""
+    return _escape(_CONTROL.sub(" ", text).rstrip("\\ "))
+
+
+def _verbatim(text: str) -> str:
+    """Returns the value of a setting that has no quoting. Raises OtpError if it would need any."""
+    if "\n" in text or "\r" in text or text.endswith(("\\", " ", "\t")):
+        problem = "it has a line break, or ends with a backslash or a space"
+        raise OtpError(f"a systemd unit cannot contain {text!r}: {problem}; use another name")
+    return _escape(text)
+
+
+def _in_quotes(text: str) -> str:
+    text = re.sub(r'(["\\])', r"\\\1", _escape(text))
+    return _CONTROL.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
+
+
 def _quote(word: str) -> str:
     """Quotes a word of a command line for systemd."""
-    word = _escape(word).replace("$", "$$")
-    return word if shlex.quote(word) == word else '"' + re.sub(r'(["\\])', r"\\\1", word) + '"'
+    word = word.replace("$", "$$")
+    return _escape(word) if shlex.quote(word) == word else f'"{_in_quotes(word)}"'

@@ -15,7 +15,7 @@ import pytest
 
 import otp
 from otp.cli.service import systemd_variables
-from otp.client.systemd_unit import MARK, SYSTEM_PATH, stop_seconds
+from otp.client.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
 from tests.otp.programs import Command
 
 TREE = "id: shop\nchildren:\n  - {id: web, command: [sleep, '60'], shutdown: 20s}\n"
@@ -53,6 +53,7 @@ def test_systemd_accepts_the_unit(config: Path, otp_main: Command, tmp_path: Pat
     assert json.loads(done.stdout)["unit"] == str(unit)
     text = unit.read_text()
     assert f'run "{tmp_path}/50%% $$HOME \\"tree\\".yaml"\n' in text
+    assert " -P -m otp run " in text and "\nRestartSec=2\n" in text
     assert "TimeoutStopSec=30\n" in text
     assert "\nOOMPolicy=continue\n" in text
     assert f'Environment="PATH={Path(sys.executable).parent}:/usr/local/sbin:' in text
@@ -277,3 +278,23 @@ def test_systemd_waits_until_all_children_have_stopped() -> None:
     inner = otp.Supervisor("inner", slow, shutdown=10)
     assert stop_seconds(otp.Supervisor("root", [inner, child("d", 1)])) == 11
     assert stop_seconds(otp.Supervisor("root", [child("a", "infinity")])) == math.inf
+
+
+def test_no_value_spills_into_another_line() -> None:
+    def lines(folder: str) -> list[str]:
+        odd = "a\nb\\"
+        unit = Unit(
+            name="x",
+            description=odd,
+            command=[odd],
+            tree=otp.Supervisor("x"),
+            folder=folder,
+            path=odd,
+        )
+        return unit.text().splitlines()
+
+    assert {"Description=a b", r'ExecStart="a\x0ab\\"', r'Environment="PATH=a\x0ab\\"'} <= {
+        *lines("/")
+    }
+    with pytest.raises(otp.OtpError, match="line break"):
+        lines("/a\nb")
