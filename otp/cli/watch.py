@@ -17,7 +17,7 @@ import stat
 import sys
 import threading
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from typing import NamedTuple
 
@@ -60,13 +60,58 @@ def scan(patterns: Iterable[str]) -> Files:
     """Returns the files that match, without those that Python and editors write on their own."""
     files = {}
     for pattern in patterns:
-        for path in glob.iglob(pattern, recursive=True):
+        for path in _matches(pattern):
             if path.endswith(("~", "#")) or "/__pycache__/" in path:
                 continue
             with suppress(OSError):  # it was removed a moment ago, or is a link to nothing
                 if stat.S_ISREG((status := os.stat(path)).st_mode):
                     files[path] = Version(status.st_mtime, status.st_size, status.st_ino)
     return files
+
+
+def _matches(pattern: str) -> Iterator[str]:
+    """Yields the paths that match. A folder that is named without a wildcard means its files."""
+    is_named = not glob.has_magic(os.path.basename(pattern))
+    for path in _glob(pattern):
+        if is_named and os.path.isdir(path):
+            yield from _glob(os.path.join(glob.escape(path), "**"))
+        else:
+            yield path
+
+
+def _glob(pattern: str) -> Iterator[str]:
+    """A recursive `glob` that ends even if folders link to each other, as those of pnpm do."""
+    parts = pattern.split("/")
+    if "**" not in parts:
+        yield from glob.iglob(pattern)
+        return
+    index = parts.index("**")
+    tops = glob.glob("/".join(parts[:index]) + "/") if index else [""]
+    rest = "/".join(parts[index + 1 :]).lstrip("/") or "*"
+    for folder in _folders(tops):
+        yield from _glob(os.path.join(glob.escape(folder), rest))
+
+
+def _folders(tops: Iterable[str]) -> Iterator[str]:
+    """Yields these folders and all below them, each once, without the hidden ones."""
+    direct = sorted(tops)
+    linked: list[str] = []  # visited last, so that a folder is found under its own name
+    seen = set()
+    while direct or linked:
+        folder = (direct or linked).pop()
+        with suppress(OSError):  # it was removed a moment ago, or cannot be read
+            status = os.stat(folder or ".")
+            if (status.st_dev, status.st_ino) in seen:
+                continue
+            seen.add((status.st_dev, status.st_ino))
+            yield folder
+            for entry in sorted(os.scandir(folder or "."), key=lambda entry: entry.name):
+                if entry.name.startswith("."):
+                    continue
+                if entry.is_dir(follow_symlinks=False):
+                    direct.append(os.path.join(folder, entry.name))
+                elif entry.is_symlink() and os.path.isdir(entry):
+                    linked.append(os.path.join(folder, entry.name))
 
 
 class Changes:

@@ -120,3 +120,13 @@ def test_new_patterns_count_and_the_watcher_exits_with_a_killed_node(
     family = [child.pid for child in node.children(recursive=True)]
     os.kill(node.pid, signal.SIGKILL)
     assert_gone(family)
+
+
+@pytest.mark.parametrize("pattern", ["src", "src/", "src/**/*.js"])
+def test_linked_folders_are_visited_once(pattern: str, tmp_path: Path) -> None:
+    for name in "ab":
+        (tmp_path / "src" / name).mkdir(parents=True)
+        (tmp_path / "src" / name / "x.js").touch()
+    (tmp_path / "src/a/up").symlink_to("..")
+    found = scan([f"{glob.escape(str(tmp_path))}/{pattern}"])
+    assert {*found} == {f"{tmp_path}/src/{name}/x.js" for name in "ab"}
