@@ -93,6 +93,10 @@ def _like_running(folder: str) -> _Node:
     with closing(ControlConnection.of(folder)) as control:
         declared: Declared = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX)
         row: ProcessInfo = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)[0]
+        # Here, its pid would name an unrelated process, and its folders and users may differ too.
+        if control.node_pid() != row.pid:
+            text = f"node {row.path} runs in another container or PID namespace"
+            raise OtpError(f"{text}; run `otp exec` there, for example with `docker exec`")
     try:
         process = psutil.Process(row.pid)
         variables, cwd = process.environ(), process.cwd()

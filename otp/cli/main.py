@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import gc
 import os
+import signal
 import sys
 from collections.abc import Sequence
 from importlib import import_module
@@ -67,6 +68,10 @@ WITHOUT_LINUX = ("check", "schema", "import", "certs", "completion", "durable")
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Runs a command and returns its exit code."""
+    if argv is None and os.getpid() == 1:
+        # Linux drops a signal that pid 1 does not handle. SystemExit would not do, since a module
+        # of the tree could catch it during its import.
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     words = sys.argv[1:] if argv is None else argv
     only = next((word for word in words if word in COMMANDS), "")
     problem = platform_problem()

@@ -19,6 +19,7 @@ from otp.core.errors import Disconnected, OtpError
 from otp.core.frames import CALL, ERROR, INFO, REPLY, Envelope
 from otp.core.reports import AnyReport
 from otp.core.requests import KillProcess, StopChild, StopNode, SupervisorRequest
+from otp.core.transport import peer_pid
 
 CONTROL_SECONDS_MAX = 30.0
 """How long a node may be silent, unless a request has its own timeout."""
@@ -61,6 +62,10 @@ class ControlConnection:
     def of(cls, run_dir: str) -> ControlConnection:
         """Connects to the node with this run directory. Raises NotRunning."""
         return cls(Channel.connect(socket_in(run_dir, "control.sock")), run_dir)
+
+    def node_pid(self) -> int:
+        """Returns the node's pid as this process sees it, which a container may change."""
+        return peer_pid(self._channel.frames.sock)
 
     def another(self) -> ControlConnection:
         """Connects again to the node of a connection from `of`. Raises NotRunning."""

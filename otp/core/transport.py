@@ -387,6 +387,12 @@ def peer_uid(sock: socket.socket) -> int:
     return int(struct.unpack("3i", credentials)[1])
 
 
+def peer_pid(sock: socket.socket) -> int:
+    """Returns the pid of the other end in this PID namespace, or 0 if it is not visible here."""
+    credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
+    return int(struct.unpack("3i", credentials)[0])
+
+
 def is_same_user(sock: socket.socket) -> bool:
     """Returns whether the process at the other end runs as this user or as root."""
     return peer_uid(sock) in (os.getuid(), 0)
