@@ -1,4 +1,4 @@
-"""`otp durable`, and what `otp status` says about durable children.
+"""`otp durable`: inspects, exports and imports durable children.
 
 Each action imports only its own part of `otp.durable`, so that short ones start fast.
 """
@@ -11,7 +11,6 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from itertools import islice
 from typing import TYPE_CHECKING, Any
@@ -30,25 +29,23 @@ from otp.cli.command import (
     run_dir,
 )
 from otp.client.client import Client
-from otp.client.control import view
-from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control import durable, view
 from otp.client.control.selection import Selection, find
+from otp.client.control_connection import ControlConnection
 from otp.client.keys import CountShards
 from otp.client.run_dir import socket_in
-from otp.core.errors import NoProcess, OtpError, SupervisorError
-from otp.core.requests import GetChildSpec, NodeInfo, ProcessInfo
-from otp.core.tree import FRONT, RECORDS
+from otp.core.errors import OtpError
+from otp.core.requests import NodeInfo, ProcessInfo
+from otp.core.tree import FRONT
 
 if TYPE_CHECKING:
-    from otp.durable.health import Health
     from otp.durable.operations import OverdueCall
+    from otp.telemetry.durable_health import Health
 
 SHARD_SECONDS = 30.0
 """Default of --timeout: the time for one reply of a shard."""
 LINES_AT_ONCE = 1000
 """So many keys are printed together."""
-THREADS_MAX = 16
-"""So many children are asked for their health at the same time."""
 
 
 # ---------------------------------------------------------------- durable children
@@ -56,56 +53,8 @@ THREADS_MAX = 16
 
 def is_durable(arguments: argparse.Namespace, target: Selection) -> bool:
     """Returns whether a child of the chosen node is durable."""
-    if target.row.type != "supervisor" or target.supervisor is None:
-        return False
-    try:
-        spec = ask(arguments, GetChildSpec(target.id), to=target.supervisor)
-    except (NoProcess, SupervisorError):  # it has stopped meanwhile
-        return False
-    return getattr(spec, "durable", None) is not None
-
-
-def _running(
-    arguments: argparse.Namespace, rows: Sequence[ProcessInfo], among: Sequence[ProcessInfo]
-) -> list[Selection]:
-    """Returns the durable children whose front runs. `rows` are all processes of the node."""
-    paths = {row.path for row in rows}
-    fronts = {row.path for row in rows if row.state == "running"}
-    likely = (r for r in among if f"{r.path}/{RECORDS}" in paths and f"{r.path}/{FRONT}" in fronts)
-    return [one for one in (find(rows, row.path) for row in likely) if is_durable(arguments, one)]
-
-
-def _health(arguments: argparse.Namespace, targets: list[Selection]) -> list[Health | OtpError]:
-    from otp.durable.health import GetHealth
-
-    def health_of(target: Selection) -> Health | OtpError:
-        try:
-            return client.call(f"{target.address}/{FRONT}", GetHealth(), timeout=ANSWER_SECONDS_MAX)
-        except OtpError as error:
-            return error
-
-    with _client(arguments) as client, ThreadPoolExecutor(THREADS_MAX) as threads:
-        return list(threads.map(health_of, targets))
-
-
-def problems_of(
-    arguments: argparse.Namespace, rows: Sequence[ProcessInfo], among: Sequence[ProcessInfo]
-) -> tuple[list[dict[str, str]], bool]:
-    """Returns the problems of durable children, each as `path` and `problem`.
-
-    Also returns whether all shards are complete. They may be, while the record store is away.
-    """
-    if not (targets := _running(arguments, rows, among)):
-        return [], True
-    found, is_complete = [], True
-    for target, health in zip(targets, _health(arguments, targets), strict=True):
-        if isinstance(health, OtpError):
-            problems, note = [str(health)], ""
-        else:
-            problems, note = health.problems(), health.note
-        is_complete &= not problems
-        found += [{"path": target.row.path, "problem": one} for one in (*problems, note) if one]
-    return found, is_complete
+    with closing(ControlConnection.of(run_dir(arguments))) as control:
+        return durable.is_durable(control, target)
 
 
 def _client(arguments: argparse.Namespace) -> Client:
@@ -144,9 +93,13 @@ def _target(arguments: argparse.Namespace, rows: Sequence[ProcessInfo]) -> Selec
 
 def _show(arguments: argparse.Namespace) -> None:
     rows: list[ProcessInfo] = ask(arguments, NodeInfo())
-    targets = [_target(arguments, rows)] if arguments.path else _running(arguments, rows, rows)
+    with closing(ControlConnection.of(arguments.run_dir)) as control:
+        targets = (
+            [_target(arguments, rows)] if arguments.path else durable.running(control, rows, rows)
+        )
+        replies = durable.ask_health(control, targets)
     answers, lines = [], list[str]()
-    for target, health in zip(targets, _health(arguments, targets), strict=True):
+    for target, health in zip(targets, replies, strict=True):
         if isinstance(health, OtpError):
             raise health
         path, problems = target.row.path, health.problems()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import time
 from contextlib import closing
-from functools import partial
 
 from otp.cli.command import (
     DOWN,
@@ -28,7 +27,6 @@ from otp.client.control.status import selected_rows, status
 from otp.client.control.updates import describe
 from otp.core.errors import NoProcess, OtpError
 from otp.core.requests import KillProcess, NodeInfo, ProcessInfo
-from otp.core.tree import FRONT
 
 
 def _tree(arguments: argparse.Namespace) -> None:
@@ -50,33 +48,26 @@ def _status(arguments: argparse.Namespace) -> int:
 
     arguments.run_dir = run_dir(arguments)
     with closing(ControlConnection.of(arguments.run_dir)) as control:
-        found = status(
-            control, arguments.paths, partial(_durable_problems, arguments), jobs=arguments.jobs
-        )
+        found = status(control, arguments.paths, jobs=arguments.jobs)
     lines = [f"{row.path}: {view.state_text(row, found.at)}{_why(row)}" for row in found.down]
     if not found.down and found.has_all_shards:
         lines = [f"{row.path}: {view.state_text(row, found.at)}" for row in found.named]
-    lines += [view.one_line(f"{one['path']}: {one['problem']}", None) for one in found.durable]
-    lines += map(view.failed_run_text, found.failed_jobs)
-    lines += [describe(info, found.at) for info in found.updates]
+    warnings = [f"{one.path}: {one.text}" for one in found.warnings]
+    problems = (view.one_line(f"{one['path']}: {one['problem']}", None) for one in found.durable)
+    # A problem of the record store is in both lists.
+    lines += [text for text in problems if not any(one.startswith(text) for one in warnings)]
+    lines += warnings
+    lines += [describe(info, found.at) for info in found.updates if not info.has_ended]
     answer = {
         "ok": found.ok,
         "down": found.down,
         "failed_jobs": found.failed_jobs,
         "updates": [*map(as_json, found.updates)],
+        "durable": found.durable,
+        "warnings": found.warnings,
     }
-    print_answer(arguments, answer | {"durable": found.durable}, *(lines or ["all is well"]))
-    return OK if found.ok else DOWN
-
-
-def _durable_problems(
-    arguments: argparse.Namespace, rows: list[ProcessInfo], among: list[ProcessInfo]
-) -> tuple[list[dict[str, str]], bool]:
-    if not any(row.path.endswith(f"/{FRONT}") for row in among):
-        return [], True
-    from otp.cli.durable import problems_of  # only now, since health checks must start fast
-
-    return problems_of(arguments, rows, among)
+    print_answer(arguments, answer, *(lines or ["all is well"]))
+    return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
 
 
 def _why(row: ProcessInfo) -> str:
@@ -131,6 +122,8 @@ def _ps_arguments(parser: argparse.ArgumentParser) -> None:
 def _status_arguments(parser: argparse.ArgumentParser) -> None:
     text = "also exit with code 3 if the last run of any job failed"
     parser.add_argument("--jobs", action="store_true", help=text)
+    text = "also exit with code 3 if there is any warning"
+    parser.add_argument("--strict", action="store_true", help=text)
 
 
 def _kill_arguments(parser: argparse.ArgumentParser) -> None:
@@ -167,21 +160,22 @@ examples:
 STATUS = Command(
     arguments=(_ps_arguments, _status_arguments, node_arguments),
     run=_status,
-    json="print one JSON object: ok, down, failed_jobs, updates, durable",
+    json="print one JSON object: ok, down, failed_jobs, updates, durable, warnings",
     examples="""\
 examples:
   otp status                      check the whole node
   otp status web                  only this child and its descendants
   otp status || exit 1            as a container health check
-  otp status --jobs               for alerts: a failed job, such as a backup, also counts
+  otp status --strict             for alerts: any warning also counts
+  otp status --jobs               a failed job, such as a backup, also counts
 
 The command exits with code 3 if a child should be running but is not, and prints one line for each
 such child. Children that have finished, are waiting for their schedule or were stopped on request
 do not count. The exit code is also 3 if a shard of a durable child has no writer or is missing a
 copy; see `otp durable`.
 
-The output also lists running and failed updates, jobs whose last run failed, and any record store
-that a durable child cannot use.""",
+The output also lists running updates, and warnings such as a crash loop or a failed update.
+Warnings change the exit code only with --strict.""",
 )
 PS = Command(
     arguments=(_ps_arguments, node_arguments),

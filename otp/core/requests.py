@@ -112,6 +112,9 @@ class ProcessInfo(msgspec.Struct, frozen=True):
 
     While an update replaces a child with `start_first`, it has two processes. `second_pid` is the
     new one during its trial, then the old one until it has exited.
+
+    `crashes` is the length of its latest series of crashes, which began at `failing_since`. It is
+    None for the node and its zygote, and on older nodes.
     """
 
     path: str
@@ -133,6 +136,8 @@ class ProcessInfo(msgspec.Struct, frozen=True):
     paused: bool = False
     kept: bool = False
     second_pid: int = 0
+    crashes: int | None = None
+    failing_since: float = 0.0
 
 
 class NodeInfo(Request[list[ProcessInfo]], frozen=True, tag="otp.NodeInfo"):
@@ -272,6 +277,7 @@ class UpdateInfo(msgspec.Struct, frozen=True):
     The current `child` has been in its `phase` since the time `since`, for at most `seconds` (0: no
     known limit). `waited` are the seconds of all trials and pauses that have begun. `problem` says
     why it has failed or was cancelled. `version` grows with each change of these fields.
+    The time `ended` and `is_reload` are set when it ends, except by older nodes.
     """
 
     id: str
@@ -287,6 +293,8 @@ class UpdateInfo(msgspec.Struct, frozen=True):
     problem: str = ""
     version: int = 0
     news: tuple[ChildNews, ...] = ()
+    ended: float = 0.0
+    is_reload: bool | None = None
 
     @property
     def has_ended(self) -> bool:

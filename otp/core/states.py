@@ -28,6 +28,11 @@ Name: TypeAlias = Literal[
 ]
 Style: TypeAlias = Literal["good", "busy", "bad", ""]
 
+LOOP_CRASHES = 2
+"""This many crashes in a row are a crash loop."""
+LOOP_SECONDS = 60.0
+"""A process that runs for this long ends a series of crashes."""
+
 
 class State(msgspec.Struct, frozen=True):
     """How people read a state, and its colour. `is_down`: the child should run, and does not."""
@@ -114,6 +119,17 @@ def should_run(row: ProcessInfo) -> bool:
 def has_failed_run(row: ProcessInfo) -> bool:
     """Returns whether this is a job whose last complete run has failed."""
     return _is_job(row) and exit_kind(row) not in ("", "normal", "shutdown")
+
+
+def is_in_crash_loop(row: ProcessInfo, now: float) -> bool:
+    """Returns whether a child keeps crashing, even if it is running at the moment."""
+    name = state_name(row)
+    is_recent = name == "running" and now - row.started < LOOP_SECONDS
+    if not is_recent and name not in ("starting", "unready", "waiting", "restarting"):
+        return False
+    if row.crashes is None:  # an older node only counts restarts
+        return row.restarts >= LOOP_CRASHES and exit_kind(row) not in ("", "normal", "shutdown")
+    return row.crashes >= LOOP_CRASHES
 
 
 def _is_job(row: ProcessInfo) -> bool:

@@ -199,3 +199,16 @@ def _as_seconds(value: Any) -> Any:
     if isinstance(value, str) and _DURATION.fullmatch(value):
         return parse_duration(value)
     return float(value) if type(value) is int and abs(value) < _INT_MAX else value
+
+
+TEXT_CHARS_MAX = 200
+"""Longer reasons of an exit are cut; `otp events` shows them in full."""
+
+
+def one_line(text: str, chars_max: int | None = TEXT_CHARS_MAX) -> str:
+    """Makes text from outside safe for a terminal: one line, no control characters."""
+    words = " ".join(text.split())
+    shown = "".join(c if c.isprintable() else "?" for c in words)
+    if chars_max is None or len(shown) <= chars_max:
+        return shown
+    return shown[: chars_max - 3] + "..."

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 import msgspec
 
 from otp.core.frames import Failure
-from otp.durable.operations import UNFINISHED_IMPORT, carry_out, decode_operation, is_change
+from otp.durable.operations import carry_out, decode_operation, is_change
 from otp.durable.rows import (
     Answer,
     Answered,
@@ -30,6 +30,7 @@ from otp.durable.rows import (
 from otp.durable.table import Table
 from otp.replication import events as r
 from otp.replication.messages import Batch, batch
+from otp.telemetry.durable_health import UNFINISHED_IMPORT
 
 TURN_SECONDS, TURN_BYTES = 0.05, 1 << 20
 """A turn begins no further call after this time, or with so many bytes of rows and answers."""

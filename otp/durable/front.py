@@ -19,7 +19,7 @@ from otp.core.messages import NodeLost, NodeUp, Reason
 from otp.core.tree import RECORDS, DurableConfig
 from otp.durable.call_queue import CallQueue, Waiting
 from otp.durable.commands import not_run
-from otp.durable.health import GetHealth, GetNodeFigures
+from otp.durable.health import GetNodeFigures
 from otp.durable.operations import Operation
 from otp.durable.rows import (
     LATER_ID,
@@ -33,6 +33,7 @@ from otp.durable.rows import (
 from otp.durable.survey import Survey, SurveyDue
 from otp.durable.table import SESSION_SECONDS
 from otp.durable.writer_search import WriterSearch
+from otp.telemetry.durable_health import GetHealth
 from otp.worker.gen_server import Forwarded, From, GenServer, NoReply
 from otp.worker.handles import key_problem
 from otp.worker.rights import Rights, Senders, grant

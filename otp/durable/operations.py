@@ -14,12 +14,12 @@ from otp.client.keys import KeyPage, ListKeys
 from otp.core.messages import Request
 from otp.durable.rows import Answered, Import, Later, Remembered, State
 from otp.durable.table import Table
+from otp.telemetry.durable_health import UNFINISHED_IMPORT
 
 PAGE_KEYS = 1000
 """The keys in one reply."""
 LISTED_MAX = 100
 """The overdue calls that one shard lists."""
-UNFINISHED_IMPORT = "an import is not finished: wait for `otp durable --import`, or repeat it"
 
 
 class OverdueCall(msgspec.Struct, frozen=True):

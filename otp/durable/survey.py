@@ -6,6 +6,7 @@ means that its node is away or frozen, while a silent shard may only be busy.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
@@ -15,8 +16,9 @@ from msgspec.structs import replace
 from otp.core.errors import CallTimeout, Overloaded
 from otp.core.messages import Message
 from otp.core.tree import FRONT, DurableConfig
-from otp.durable.health import CopyFigures, GetFigures, GetNodeFigures, Health, shard_health
+from otp.durable.health import CopyFigures, GetFigures, GetNodeFigures, shard_health
 from otp.durable.rows import KnownRecords
+from otp.telemetry.durable_health import Health
 from otp.worker.gen_server import GenServer
 
 SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
@@ -38,13 +40,14 @@ class Survey:
         self.known = KnownRecords(own, [own] * config.shards if config.copies == 1 else [], "")
         self._group = server.path.rpartition("/")[0]
         self._last = [CopyFigures()] * config.shards
+        self._health = Health(config.copies, [], "")
         server.send_after(UNWELL_METRICS_SECONDS, SurveyDue())
 
     def refresh(self) -> None:
         """Sets the metrics, and then the timer."""
 
         def again(health: Health) -> None:
-            is_unwell = health.problems() or health.note
+            is_unwell = health.problems() or health.note or health.overdue_since
             seconds = UNWELL_METRICS_SECONDS if is_unwell else METRICS_SECONDS
             self._server.send_after(seconds, SurveyDue())
 
@@ -88,7 +91,16 @@ class Survey:
             members = {node: copy_on(node, number) for node in self._members(number)}
             writer = self.known.members[number][0] if self.known.members else ""
             shards.append(shard_health(number, needed, writer, members))
-        health = Health(needed, shards, self.known.problem)
+        now = time.time()
+        is_overdue = any(shard.overdue for shard in shards)
+        health = Health(
+            needed,
+            shards,
+            self.known.problem,
+            note_since=(self._health.note_since or now) if self.known.problem else 0.0,
+            overdue_since=(self._health.overdue_since or now) if is_overdue else 0.0,
+        )
+        self._health = health
         self._server.set_metrics(health.metrics(self._group))
         then(health)
 

@@ -3,26 +3,37 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control.selection import find_all
+from otp.client.control.selection import Selection, find_all
 from otp.client.control.updates import including, list_updates
-from otp.core.requests import NodeInfo, ProcessInfo, UpdateInfo
+from otp.core.errors import OtpError
+from otp.core.requests import Metric, NodeInfo, ProcessInfo, UpdateInfo
 from otp.core.states import has_failed_run, is_down
+from otp.core.tree import FRONT
+from otp.telemetry.health import Facts, judge
+from otp.telemetry.health import NodeWarning as NodeWarning
 
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection
-
-CheckDurable = Callable[[list[ProcessInfo], list[ProcessInfo]], tuple[list[dict[str, str]], bool]]
-"""(all rows, selected rows) -> (problems of durable children, whether all shards are complete)."""
+    from otp.telemetry.durable_health import Health
 
 
 class Status(msgspec.Struct, frozen=True):
-    """The verdict on a node. `named` has the processes that the PATHs themselves select."""
+    """The health of a node, or of some of its children, at the time `at`.
+
+    `ok` is what `otp status` bases its exit code on: no child is `down`, and every shard has its
+    writer and copies (`has_all_shards`). There can still be `warnings`; all is well only if there
+    are none.
+
+    `named` has the children that were asked for, and `failed_jobs` the jobs whose last run failed.
+    `updates` are running, waiting or failed. `durable` lists the problems of durable children,
+    each with the keys "path" and "problem".
+    """
 
     ok: bool
     at: float
@@ -32,26 +43,57 @@ class Status(msgspec.Struct, frozen=True):
     updates: list[UpdateInfo]
     durable: list[dict[str, str]]
     has_all_shards: bool
+    warnings: list[NodeWarning]
 
 
-def status(
-    control: ControlConnection,
-    paths: Sequence[str],
-    check_durable: CheckDurable,
-    *,
-    jobs: bool = False,
-) -> Status:
+def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool = False) -> Status:
     """Judges these children, or all. With `jobs`, a failed job is not ok. Raises OtpError."""
     everything = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     rows, named = selected_rows(paths, everything)
     now = time.time()
-    durable, has_all_shards = check_durable(everything, rows)
+    durable = []
+    has_all_shards = True
+    metrics: list[Metric] = []
+    store_errors = {}
+    for target, health in _durable_health(control, everything, rows):
+        path = target.row.path
+        if isinstance(health, OtpError):
+            problems = [str(health)]
+        else:
+            problems = health.problems()
+            metrics += health.metrics(target.address)
+            store_errors[path] = health.note
+        has_all_shards &= not problems
+        problems.append(store_errors.get(path, ""))
+        durable += [{"path": path, "problem": problem} for problem in problems if problem]
     down = [*filter(is_down, rows)]
     failed_jobs = [*filter(has_failed_run, rows)]
     infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
+    warnings = judge(Facts(now, everything, updates, metrics, store_errors))
+    warnings = concerning(warnings, [row.path for row in named])
     is_ok = has_all_shards and not (down or (jobs and failed_jobs))
-    return Status(is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards)
+    return Status(is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards, warnings)
+
+
+def concerning(warnings: list[NodeWarning], paths: Sequence[str]) -> list[NodeWarning]:
+    """Returns the warnings at, above or below these full paths; without any, all."""
+
+    def is_related(own: str) -> bool:
+        return any(own.startswith(f"{path}/") or f"{path}/".startswith(own) for path in paths)
+
+    return [one for one in warnings if not paths or is_related(f"{one.path}/")]
+
+
+def _durable_health(
+    control: ControlConnection, rows: list[ProcessInfo], among: list[ProcessInfo]
+) -> list[tuple[Selection, Health | OtpError]]:
+    if not any(row.path.endswith(f"/{FRONT}") for row in among):
+        return []
+    from otp.client.control import durable  # only now, since health checks must start fast
+
+    targets = durable.running(control, rows, among)
+    return list(zip(targets, durable.ask_health(control, targets), strict=True))
 
 
 def selected_rows(

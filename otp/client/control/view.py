@@ -8,18 +8,14 @@ from typing import Any
 import msgspec
 
 from otp.core.requests import ProcessInfo
-from otp.core.states import STATES, exit_kind, has_failed_run, is_down, state_name, state_of
+from otp.core.states import STATES, has_failed_run, is_down, is_in_crash_loop, state_name, state_of
+from otp.core.text import one_line as one_line
 
 Paint = Callable[[str, str], str]
 """(text, style) -> text with colours; a style is a key of STYLES."""
 
 STYLES = {"good": "32", "busy": "33", "bad": "31", "faint": "2", "bold": "1"}
 """ANSI codes."""
-TEXT_CHARS_MAX = 200
-"""Longer reasons of an exit are cut; `otp events` shows them in full."""
-
-LOOP_RESTARTS, LOOP_SECONDS = 2, 60.0
-"""A child that runs is in a crash loop if it has restarted so often, the last time so recently."""
 HEADINGS: tuple[str, ...] = ("PATH", "TYPE", "STATE", "PID", "UP", "RESTARTS", "LAST EXIT")
 _STATE = HEADINGS.index("STATE")
 _RIGHT = tuple(map(HEADINGS.index, ("PID", "UP", "RESTARTS")))
@@ -164,11 +160,10 @@ def failing(rows: Sequence[ProcessInfo], now: float) -> list[ProcessInfo]:
     """
     loops, down = [], []
     for row in rows:
-        kind, state = exit_kind(row), state_name(row)
-        is_recent = row.restarts >= LOOP_RESTARTS and now - row.started < LOOP_SECONDS
+        state = state_name(row)
         if state == "waiting":
             continue
-        if state == "restarting" or (is_recent and kind not in ("", "shutdown")):
+        if state == "restarting" or is_in_crash_loop(row, now):
             loops.append(row)
         elif (state in ("failed", "unkillable") and is_down(row)) or has_failed_run(row):
             down.append(row)
@@ -189,12 +184,3 @@ def span(duration: float) -> str:
     if hours:
         return f"{hours}h{minutes % 60:02}m"
     return f"{minutes}m{seconds % 60:02}s" if minutes else f"{seconds}s"
-
-
-def one_line(text: str, chars_max: int | None = TEXT_CHARS_MAX) -> str:
-    """Makes text from outside safe for a terminal: one line, no control characters."""
-    words = " ".join(text.split())
-    shown = "".join(c if c.isprintable() else "?" for c in words)
-    if chars_max is None or len(shown) <= chars_max:
-        return shown
-    return shown[: chars_max - 3] + "..."

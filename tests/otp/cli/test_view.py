@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 
 from otp.cli.run import not_started
 from otp.client.control.view import (
-    TEXT_CHARS_MAX,
     UNICODE_LINES,
     as_tree,
     coloured,
@@ -23,6 +22,7 @@ from otp.client.control.view import (
     uptime,
 )
 from otp.core.requests import ProcessInfo
+from otp.core.text import TEXT_CHARS_MAX
 
 NOW = 1_000_000.0
 ROWS = [

@@ -19,11 +19,12 @@ from otp.client.keys import CountShards, ListKeys, keys
 from otp.core.requests import GetMetrics
 from otp.durable import indexes, operations
 from otp.durable.backup.lines import lines_of
-from otp.durable.health import CopyFigures, Health, shard_health
+from otp.durable.health import CopyFigures, shard_health
 from otp.durable.indexes import OVERDUE_SECONDS, SortedKeys
 from otp.durable.operations import BeginImport, DropCall, EndImport, ImportRows, ListOverdue
 from otp.durable.rows import Call, Later, State, encode
 from otp.replication import events as r
+from otp.telemetry.durable_health import Health
 from otp.testing import eventually
 from tests import etcd
 from tests.otp.durable.accounts import Account, bank
@@ -147,9 +148,11 @@ def test_what_counts_as_missing(copies, writer, problem):
 def test_a_problem_of_the_record_store_is_shown_but_is_no_failure(grow, folder, on, monkeypatch):
     node, shards = grow(bank(folder)), [shard_health(0, 1, "a", {"a": WRITER})]
     health = Health(1, shards, "etcd is away")
-    monkeypatch.setattr("otp.cli.durable._health", lambda *_: [health])
+    monkeypatch.setattr("otp.client.control.durable.ask_health", lambda *_: [health])
     done = on(node, "status")
-    assert (done.returncode, done.stdout) == (0, "root/accounts: etcd is away\n")
+    line = "root/accounts: etcd is away; check the store, then `otp durable root/accounts`\n"
+    assert (done.returncode, done.stdout) == (0, line)
+    assert on(node, "status", "--strict").returncode == 3
     for one, value in ((health, 1), (Health(1, shards, ""), 0)):
         assert {m.name: m.value for m in one.metrics("a")}["durable_records_problem"] == value
 

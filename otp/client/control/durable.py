@@ -1,0 +1,60 @@
+"""Finds the durable children of a node, and asks them for their health."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from otp.client.client import Client
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.selection import Selection, find
+from otp.client.control_connection import ControlConnection
+from otp.client.run_dir import socket_in
+from otp.core.errors import NoProcess, OtpError, SupervisorError
+from otp.core.requests import GetChildSpec, ProcessInfo
+from otp.core.tree import FRONT, RECORDS
+from otp.telemetry.durable_health import GetHealth, Health
+
+THREADS_MAX = 16
+"""So many children are asked for their health at the same time."""
+
+
+def is_durable(control: ControlConnection, target: Selection) -> bool:
+    """Returns whether a child is durable."""
+    if target.row.type != "supervisor" or target.supervisor is None:
+        return False
+    try:
+        spec = control.ask(
+            GetChildSpec(target.id), to=target.supervisor, timeout=ANSWER_SECONDS_MAX
+        )
+    except (NoProcess, SupervisorError):  # it has stopped meanwhile
+        return False
+    return getattr(spec, "durable", None) is not None
+
+
+def running(
+    control: ControlConnection, rows: Sequence[ProcessInfo], among: Sequence[ProcessInfo]
+) -> list[Selection]:
+    """Returns the durable children whose front runs. `rows` are all processes of the node."""
+    paths = {row.path for row in rows}
+    fronts = {row.path for row in rows if row.state == "running"}
+    likely = (r for r in among if f"{r.path}/{RECORDS}" in paths and f"{r.path}/{FRONT}" in fronts)
+    return [one for one in (find(rows, row.path) for row in likely) if is_durable(control, one)]
+
+
+def ask_health(control: ControlConnection, targets: list[Selection]) -> list[Health | OtpError]:
+    """Asks the fronts of these children at the same time."""
+    if not targets:
+        return []
+
+    def health_of(target: Selection) -> Health | OtpError:
+        try:
+            return client.call(f"{target.address}/{FRONT}", GetHealth(), timeout=ANSWER_SECONDS_MAX)
+        except OtpError as error:
+            return error
+
+    with (
+        Client(socket_in(control._run_dir, "mailroom.sock")) as client,
+        ThreadPoolExecutor(THREADS_MAX) as threads,
+    ):
+        return list(threads.map(health_of, targets))

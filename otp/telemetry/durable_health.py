@@ -1,0 +1,96 @@
+"""What a durable child reports about its shards, and the metrics made from that. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from otp.core.messages import Request
+from otp.core.requests import Metric
+
+UNFINISHED_IMPORT = "an import is not finished: wait for `otp durable --import`, or repeat it"
+
+
+class ShardHealth(msgspec.Struct, frozen=True):
+    """One shard. `writer` is a node, or None. If it is `busy`, the figures may be older.
+
+    `complete` has the nodes with a complete copy, and `missing` says why the others have none.
+    """
+
+    shard: int
+    writer: str | None
+    busy: bool
+    complete: list[str]
+    missing: dict[str, str]
+    keys: int
+    bytes: int
+    overdue: int
+    importing: bool
+
+
+class Health(msgspec.Struct, frozen=True):
+    """A durable child. `note` is a problem of its records, such as an etcd that does not reply.
+
+    `note_since` and `overdue_since` say when the front first saw that problem, or are 0.
+    """
+
+    copies: int
+    shards: list[ShardHealth]
+    note: str
+    note_since: float = 0.0
+    overdue_since: float = 0.0
+
+    def problems(self) -> list[str]:
+        """Returns why a writer or a copy is missing, with one line for all equal shards."""
+        found: dict[str, list[str]] = {}
+        for shard in self.shards:
+            if problem := "; ".join(self._problems_of(shard)):
+                found.setdefault(problem, []).append(str(shard.shard))
+        return [
+            f"shard{'s' * (len(numbers) > 1)} {', '.join(numbers)}: {problem}"
+            for problem, numbers in found.items()
+        ]
+
+    def _problems_of(self, shard: ShardHealth) -> Iterator[str]:
+        if shard.writer is None:
+            yield "no writer"
+        if len(shard.complete) < self.copies:
+            why = ", ".join(f"{node} {why}" for node, why in sorted(shard.missing.items()))
+            yield f"{len(shard.complete)} of {self.copies} copies{f' ({why})' if why else ''}"
+        if shard.importing:
+            yield UNFINISHED_IMPORT
+
+    def metrics(self, path: str) -> Iterator[Metric]:
+        """Yields the metrics of the child at a path."""
+        yield Metric(
+            "durable_copies",
+            self.copies,
+            {"group": path},
+            "Number of copies that each shard needs.",
+        )
+        about = "1 if this node cannot use the record store, otherwise 0."
+        yield Metric("durable_records_problem", int(bool(self.note)), {"group": path}, about)
+        about = "When the problem began, in seconds since 1970, or 0 if there is none."
+        for name, since in (("records_problem", self.note_since), ("overdue", self.overdue_since)):
+            yield Metric(f"durable_{name}_since_seconds", since, {"group": path}, about)
+        for shard in self.shards:
+            labels = {"group": path, "shard": str(shard.shard)}
+            writer = labels | {"writer": shard.writer or ""}
+            about = "1 if the shard has a writer, otherwise 0."
+            yield Metric("durable_shard_writer", int(shard.writer is not None), writer, about)
+            for name, value, about in (
+                (
+                    "complete_copies",
+                    len(shard.complete),
+                    "Copies that are running and have the log.",
+                ),
+                ("keys", shard.keys, "Keys with a saved state."),
+                ("bytes", shard.bytes, "Size of states, request ids and deferred calls."),
+                ("overdue_calls", shard.overdue, "Deferred calls that are overdue."),
+            ):
+                yield Metric(f"durable_shard_{name}", value, labels, about)
+
+
+class GetHealth(Request[Health], frozen=True, tag="otp.GetHealth"):
+    """Asks a front, which asks all copies. It needs no record store, and waits only briefly."""

@@ -1,0 +1,117 @@
+"""Judges whether a node gets its work done. Pure.
+
+`otp status`, `otp top`, the dashboard and the metrics all show the verdict of `judge`. A new kind
+of warning needs a rule in `KINDS` and a row in the table of docs/otp/logs-and-metrics.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from posixpath import commonpath
+
+import msgspec
+
+from otp.core.requests import Metric, ProcessInfo, UpdateInfo
+from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop
+from otp.core.text import one_line
+
+
+class NodeWarning(msgspec.Struct, frozen=True):
+    """A problem that needs attention, even if every process is running.
+
+    `path` is the full path of the child. `kind` is a word such as "crash_loop"; later versions may
+    add kinds. `since` is when the problem began, in seconds since the epoch, or 0 if the node is
+    too old to know. `text` says what is wrong and what to do next.
+    """
+
+    path: str
+    kind: str
+    since: float
+    text: str
+
+
+class Facts(msgspec.Struct, frozen=True):
+    """What is known about a node at the time `now`.
+
+    Durable children are judged by their `metrics`, which can be read without waiting for a shard.
+    `store_errors` adds the details of record store problems, by path, if the caller has them.
+    """
+
+    now: float
+    rows: Sequence[ProcessInfo]
+    updates: Sequence[UpdateInfo] = ()
+    metrics: Sequence[Metric] = ()
+    store_errors: Mapping[str, str] = {}
+
+
+Findings = Iterator[tuple[str, float, str]]
+"""The path, start time and text of each warning of one kind."""
+
+
+def judge(facts: Facts) -> list[NodeWarning]:
+    """Returns all warnings, in the order of `KINDS`. Their texts are safe for a terminal."""
+    return [
+        NodeWarning(path, kind, since, one_line(text, None))
+        for kind, rule in KINDS.items()
+        for path, since, text in rule(facts)
+    ]
+
+
+def _crash_loops(facts: Facts) -> Findings:
+    for row in facts.rows:
+        if is_in_crash_loop(row, facts.now):
+            count = f"{row.crashes} crashes in a row" if row.crashes else f"{row.restarts} restarts"
+            why = "" if exit_kind(row) in ("", "shutdown") else f" ({one_line(row.last_exit)})"
+            text = f"crash loop, {count}{why}; see `otp logs {row.path}`"
+            yield row.path, row.failing_since, text
+
+
+def _failed_jobs(facts: Facts) -> Findings:
+    for row in filter(has_failed_run, facts.rows):
+        text = f"its last run failed ({one_line(row.last_exit)}); see `otp logs {row.path}`"
+        yield row.path, row.failing_since, text
+
+
+def _failed_updates(facts: Facts) -> Findings:
+    paths = {row.path for row in facts.rows}
+    for info in facts.updates:
+        # A reload may have failed to add its child. Older nodes do not say what an update was.
+        is_obsolete = info.is_reload is False and paths.isdisjoint(info.paths)
+        if info.state == "failed" and not is_obsolete:
+            path = commonpath(info.paths) if info.paths else facts.rows[0].path
+            text = f"update failed: {info.problem}; fix the cause and repeat the update"
+            yield path, info.ended or info.since, text
+
+
+def _overdue_calls(facts: Facts) -> Findings:
+    since = _sums(facts, "durable_overdue_since_seconds")
+    for path, count in _sums(facts, "durable_shard_overdue_calls").items():
+        calls = "1 deferred call is" if count == 1 else f"{count:.0f} deferred calls are"
+        yield path, since.get(path, 0.0), f"{calls} overdue; see `otp durable {path} --overdue`"
+
+
+def _record_stores(facts: Facts) -> Findings:
+    since = _sums(facts, "durable_records_problem_since_seconds")
+    for path in _sums(facts, "durable_records_problem"):
+        error = facts.store_errors.get(path) or "its record store cannot be used"
+        yield path, since.get(path, 0.0), f"{error}; check the store, then `otp durable {path}`"
+
+
+def _sums(facts: Facts, name: str) -> dict[str, float]:
+    """Adds up a metric for each durable child, by full path. Leaves out zeros."""
+    paths = {row.path.partition("/")[2]: row.path for row in facts.rows if row.type == "supervisor"}
+    sums: dict[str, float] = {}
+    for metric in facts.metrics:
+        if metric.name == name and metric.value and metric.labels.get("group") in paths:
+            path = paths[metric.labels["group"]]
+            sums[path] = sums.get(path, 0.0) + metric.value
+    return sums
+
+
+KINDS: dict[str, Callable[[Facts], Findings]] = {
+    "crash_loop": _crash_loops,
+    "record_store": _record_stores,
+    "overdue_call": _overdue_calls,
+    "failed_job": _failed_jobs,
+    "failed_update": _failed_updates,
+}
