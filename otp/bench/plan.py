@@ -5,14 +5,13 @@ Paths begin with the id of the root, as in reports.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from fnmatch import fnmatchcase
+from collections.abc import Sequence
 
 import msgspec
 from msgspec.structs import replace
 
-from otp.core.text import did_you_mean
-from otp.core.tree import WireChild, WireSupervisor
+from otp.core.paths import BENCH, Entry, entries_of, no_child, select, with_parents
+from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_awaited
 from otp.spec.replicas import expanded
 
@@ -41,13 +40,14 @@ class Plan(msgspec.Struct, frozen=True):
 
 def make_plan(tree: WireSupervisor, wanted: Sequence[str] = ()) -> Plan:
     """Plans to kill the `wanted` children, or all. Raises ValueError if there is none to kill."""
-    places = dict(_places(expanded(tree), tree.id, ""))
-    chosen = {path for word in wanted for path in _matching(word, places)}
+    with_replicas = expanded(tree)
+    places = _places(with_replicas)
+    chosen = {path for word in wanted for path in _selected(word, entries_of(with_replicas))}
     targets, left_out = [], {}
     for path, place in places.items():
         if isinstance(place.spec, WireSupervisor):
             continue
-        if wanted and not chosen.intersection(_with_parents(path)):
+        if wanted and not chosen.intersection(with_parents(path)):
             continue
         if reason := _why_not(place):
             left_out[path] = reason
@@ -63,7 +63,7 @@ def make_plan(tree: WireSupervisor, wanted: Sequence[str] = ()) -> Plan:
 
 def stable_for(plan: Plan, path: str) -> float:
     """Returns the `stable_for` that a child sets or inherits, or 0 if the tree sets none."""
-    for one in _with_parents(path):
+    for one in with_parents(path):
         update = (plan.places[one].spec if one in plan.places else plan.tree).update
         if update is not None and update.stable_for is not None:
             return update.stable_for
@@ -80,18 +80,12 @@ def parent_of(path: str) -> str:
     return path.rpartition("/")[0]
 
 
-def _with_parents(path: str) -> Iterator[str]:
-    while path:
-        yield path
-        path = parent_of(path)
-
-
-def _places(parent: WireSupervisor, path: str, idle: str) -> Iterator[tuple[str, Place]]:
-    for spec in parent.children:
-        place = Place(spec, parent, _why_idle(spec, parent, idle))
-        yield f"{path}/{spec.id}", place
-        if isinstance(spec, WireSupervisor):
-            yield from _places(spec, f"{path}/{spec.id}", place.idle)
+def _places(tree: WireSupervisor) -> dict[str, Place]:
+    places: dict[str, Place] = {}
+    for path, spec, parent in walk(tree, f"{tree.id}/"):
+        above = places.get(path.removesuffix(f"/{spec.id}"))
+        places[path] = Place(spec, parent, _why_idle(spec, parent, above.idle if above else ""))
+    return places
 
 
 def _why_idle(spec: Spec, parent: WireSupervisor, above: str) -> str:
@@ -118,20 +112,10 @@ def _why_not(place: Place) -> str:
     return ""
 
 
-def _matching(word: str, places: dict[str, Place]) -> list[str]:
-    """Returns the paths that a path, a pattern or a registered name stands for."""
-    parts = word.strip("/").split("/")
-
-    def fits(path: str) -> bool:
-        given = path.split("/")
-        return given == parts or (len(given) == len(parts) and all(map(fnmatchcase, given, parts)))
-
-    found = [path for path, place in places.items() if fits(short(path)) or place.spec.name == word]
-    found = found or [one for path in places for one in (path, parent_of(path)) if fits(one)]
-    if not found:
-        guess = did_you_mean(word, map(short, places))
-        raise ValueError(f"the tree has no child {word!r}{guess}")
-    return found
+def _selected(word: str, entries: Sequence[Entry]) -> list[str]:
+    if not (found := select(word, entries, BENCH)):
+        raise ValueError(no_child(word, entries))
+    return [entry.path for entry in found]
 
 
 def _is_shared(spec: Spec) -> bool:

@@ -6,6 +6,7 @@ import argparse
 import errno
 import os
 import signal
+from collections.abc import Sequence
 from contextlib import closing
 
 import msgspec
@@ -14,13 +15,14 @@ from msgspec.structs import replace
 
 from otp.cli.command import OK, Command, UsageError, complain, node_arguments, run_dir
 from otp.cli.run import enter_project, name_of, tree_of
-from otp.cli.run_options import child_name
 from otp.client import project
 from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.selection import declared_entries
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text
 from otp.core.errors import OtpError
 from otp.core.importer import restore_python_path
+from otp.core.paths import DECLARED, no_child, select_one
 from otp.core.requests import Declared, GetDeclared, NodeInfo, ProcessInfo
 from otp.core.system import executables, notify
 from otp.core.system.linux import set_parent_death_signal
@@ -44,13 +46,14 @@ class _Node(msgspec.Struct, frozen=True):
     name: str
     tree: WireSupervisor
     cwd: str = ""
+    rows: Sequence[ProcessInfo] = ()
 
 
 def _exec(arguments: argparse.Namespace) -> int:
     words: list[str] = arguments.words[1:] if arguments.words[0] == "--" else arguments.words
     folder = _running_node(arguments)
     node = _like_running(folder) if folder else _like_file(arguments)
-    child, problem = for_start(_child(node.tree, arguments.path), node.name)
+    child, problem = for_start(_child(node.tree, arguments.path, node.rows), node.name)
     if problem:
         complain(OK, f"otp exec: {problem}")
     if child.limits is not None:
@@ -92,7 +95,8 @@ def _like_running(folder: str) -> _Node:
     """Takes the environment of a running node. Root also takes the user of the node."""
     with closing(ControlConnection.of(folder)) as control:
         declared: Declared = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX)
-        row: ProcessInfo = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)[0]
+        rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+        row = rows[0]
         # Here, its pid would name an unrelated process, and its folders and users may differ too.
         if control.node_pid() != row.pid:
             text = f"node {row.path} runs in another container or PID namespace"
@@ -111,15 +115,20 @@ def _like_running(folder: str) -> _Node:
     os.environ.clear()
     os.environ.update(variables)
     restore_python_path()
-    return _Node(row.path, declared.tree, cwd)
+    return _Node(row.path, declared.tree, cwd, rows)
 
 
-def _child(tree: WireSupervisor, path: str) -> WireChild:
+def _child(tree: WireSupervisor, path: str, rows: Sequence[ProcessInfo]) -> WireChild:
     """Returns the child at a path, or the first of its replicas or shards."""
-    specs = {path: spec for path, spec, _ in walk(expanded(tree))}
-    known = {spec.name: spec for spec in specs.values() if spec.name}
-    known |= {f"{tree.id}/{path}": spec for path, spec in specs.items()} | specs
-    spec = known[child_name(path, known)]
+    tree = expanded(tree)
+    entries = declared_entries(tree, rows)
+    try:
+        found = select_one(path, entries, DECLARED)
+    except LookupError as error:
+        raise UsageError(str(error)) from None
+    if found is None:
+        raise UsageError(no_child(path, entries))
+    spec = next((spec for short, spec, _ in walk(tree) if short == found.short), tree)
     if isinstance(spec, WireChild):
         return spec
     first = spec_at(spec, ("0",)) if spec.durable else next(iter(spec.children), None)

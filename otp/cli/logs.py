@@ -23,6 +23,7 @@ from otp.cli.command import (
     run_dir,
 )
 from otp.client.client import Channel
+from otp.client.control.history import PathFilter
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line, plain
 from otp.client.control_connection import ControlConnection
@@ -31,7 +32,6 @@ from otp.core import marker
 from otp.core.errors import OtpError
 from otp.core.reports import AnyReport, ChildExited, ChildStartFailed, GaveUp, NodeFault, Report
 from otp.core.requests import NodeInfo, ProcessInfo, RecentReports
-from otp.core.text import did_you_mean
 from otp.telemetry import log_files
 from otp.telemetry.log_format import (
     LogLine,
@@ -62,7 +62,8 @@ def _events(arguments: argparse.Namespace) -> None:
     folder = run_dir(arguments, exited=True)
     found = marker.read(folder)
     if found is not None and found.exit_text:
-        _print_reports(arguments, found.name, [_decode_report(body) for body in found.reports])
+        last = [_decode_report(body) for body in found.reports]
+        _print_reports(arguments, found.name, last, _report_filter(path, last, []))
         complain(OK, f"otp events: {found.exit_text}")
         return
     with closing(ControlConnection.of(folder)) as control:
@@ -70,35 +71,32 @@ def _events(arguments: argparse.Namespace) -> None:
         node = rows[0].path
         request = RecentReports(ALL_REPORTS if path else wanted, arguments.follow)
         reports: list[Report] = control.ask(request, timeout=ANSWER_SECONDS_MAX)
-        _print_reports(arguments, node, reports, [row.path for row in rows])
+        is_wanted = _report_filter(path, reports, rows)
+        _print_reports(arguments, node, reports, is_wanted)
         try:
             while arguments.follow and (report := control.report()) is not None:
-                if _is_below(report.path, path):
+                if is_wanted(report.path):
                     _print_report(report, node, arguments.json)
         except EOFError:
             text = exit_text(folder) or f"node {node} has exited"
             complain(OK, f"otp events: {text}")
 
 
+def _report_filter(path: str | None, reports: list[Report], rows: list[ProcessInfo]) -> PathFilter:
+    """A process without reports is a valid PATH, too, and `mailroom` selects `otp/mailroom`."""
+    known = [*(row.path for row in rows), *(report.path for report in reports)]
+    words = [] if path is None else [path]
+    return PathFilter(
+        words, known, lambda: rows, "no reports about", lambda one: one.partition("/")[2]
+    )
+
+
 def _print_reports(
-    arguments: argparse.Namespace, node: str, reports: list[Report], paths: Sequence[str] = ()
+    arguments: argparse.Namespace, node: str, reports: list[Report], is_wanted: PathFilter
 ) -> None:
-    """Print the last reports about PATH. `paths` are valid, too, if there are no reports."""
-    path, wanted = arguments.path, arguments.count
-    known = [*paths, *(report.path for report in reports)]
-    if path is not None and not any(_is_below(one, path) for one in known):
-        names = {name for one in known for name in (one, one.partition("/")[2])}
-        guess = did_you_mean(path, sorted(names))
-        raise OtpError(f"no reports about {path!r}{guess} (`otp ps` lists all processes)")
-    reports = [report for report in reports if _is_below(report.path, path)]
-    for report in reports[len(reports) - min(wanted, len(reports)) :]:
+    reports = [report for report in reports if is_wanted(report.path)]
+    for report in reports[len(reports) - min(arguments.count, len(reports)) :]:
         _print_report(report, node, arguments.json)
-
-
-def _is_below(path: str, wanted: str | None) -> bool:
-    """True if `wanted` (root/pool, or pool) is this path or contains it."""
-    names = (path, path.partition("/")[2])
-    return wanted is None or any(f"{name}/".startswith(f"{wanted}/") for name in names)
 
 
 def _print_report(report: Report, node: str, as_json: bool) -> None:
@@ -156,15 +154,8 @@ def _logs(arguments: argparse.Namespace) -> None:
         known = log_files.find_logs(folder)
     except OSError as error:
         raise OtpError(f"cannot read {folder}: {error.strerror}") from None
-    wanted: list[str] = arguments.path
-    for path in wanted:
-        if not any(log_files.is_at_or_below(one, path) for one in known):
-            guess = did_you_mean(path, [name for one in known for name in (one, short_path(one))])
-            raise OtpError(f"no output from {path!r}{guess} (`otp ps` lists all processes)")
-
-    def is_wanted(path: str) -> bool:
-        return not wanted or any(log_files.is_at_or_below(path, one) for one in wanted)
-
+    running = "" if text else node
+    is_wanted = PathFilter(arguments.path, known, lambda: _processes(running), "no output from")
     files = {path: file for path, file in known.items() if is_wanted(path)}
     printer = _LinePrinter(arguments, list(files))
     # Opened before the past lines are read, so that no line is missed.
@@ -176,6 +167,14 @@ def _logs(arguments: argparse.Namespace) -> None:
         complain(OK, f"otp logs: {text}")
     elif follower is not None:
         _follow(follower, printer, node)
+
+
+def _processes(run_dir: str) -> list[ProcessInfo]:
+    """Returns the processes of a running node, or none without a run directory."""
+    if not run_dir:
+        return []
+    with closing(ControlConnection.of(run_dir)) as control:
+        return control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
 
 
 def _warn_about_faults(run_dir: str) -> None:

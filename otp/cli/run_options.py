@@ -1,28 +1,57 @@
-"""Resolves the names of children in `otp run --only` and `otp exec`."""
+"""Resolves the PATHs of `otp run --only`."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from otp.cli.command import UsageError
-from otp.core.text import did_you_mean
+from otp.core.paths import (
+    DECLARED,
+    LITERAL,
+    Entry,
+    entries_of,
+    forms,
+    no_child,
+    select,
+    with_parents,
+)
+from otp.spec import encode
+from otp.spec.replicas import expanded
 from otp.spec.tree import Supervisor, paths
 
 
 def only_paths(tree: Supervisor, words: Iterable[str]) -> tuple[str, ...]:
     """Returns the paths for the values of --only, which may be lists. Raises UsageError."""
-    specs = dict(paths(tree))
-    known = {spec.name: path for path, spec in specs.items() if spec.name}
-    known |= {f"{tree.id}/{path}": path for path in specs} | {path: path for path in specs}
-    names = (name for word in words for name in ([word] if word in known else word.split(",")))
-    return tuple(known[child_name(name, known)] for name in names)
+    entries = [Entry(tree.id, "", (tree.name or "",), "root")]
+    entries += (Entry(f"{tree.id}/{path}", path, (spec.name or "",)) for path, spec in paths(tree))
+    only: list[str] = []
+    for word in words:
+        for path in [word] if select(word, entries, DECLARED) else word.split(","):
+            found = select(path, entries, DECLARED)
+            if not found:
+                only += _whole_groups(tree, path)
+            elif found[0].kind == "root":
+                only += (child.id for child in tree.children if child.autostart)
+            else:
+                only += (entry.short for entry in found)
+                if not forms(path, found[0]) & LITERAL:
+                    only += _whole_groups(tree, path)
+    return tuple(only)
 
 
-def child_name(path: str, known: Collection[str]) -> str:
-    """Returns the one of the `known` names that a person has typed. Raises UsageError."""
-    wanted = path.strip("/")
-    if wanted in known:
-        return wanted
-    nested = min((name for name in known if name.endswith(f"/{wanted}")), key=len, default="")
-    guess = f"; did you mean {nested!r}?" if nested else did_you_mean(wanted, known)
-    raise UsageError(f"the tree has no child {path!r}{guess}")
+def _whole_groups(tree: Supervisor, word: str) -> list[str]:
+    """Returns the children whose replicas or shards a PATH selects. These only start together."""
+    declared = dict(paths(tree))
+    entries = entries_of(expanded(encode.tree(tree)))
+    selected = {entry.short for entry in select(word, entries, DECLARED)}
+    if not selected:
+        raise UsageError(no_child(word, entries))
+    groups = {
+        next(parent for parent in with_parents(path) if parent in declared)
+        for path in selected - declared.keys()
+    }
+    for entry in entries:
+        group = entry.short.rpartition("/")[0]
+        if group in groups and entry.short not in selected:
+            raise UsageError(f"{word!r} is only a part of {group}; use --only {group}")
+    return sorted(groups)

@@ -11,8 +11,13 @@ import msgspec
 from otp.core.text import did_you_mean
 from otp.core.tree import WireSupervisor, walk
 
-Form: TypeAlias = Literal["root", "full", "short", "name", "root_glob", "full_glob", "short_glob"]
-"""A way to refer to an entry. A short path omits the root, and a pid counts as a name."""
+Form: TypeAlias = Literal[
+    "root", "full", "short", "name", "bare_name", "root_glob", "full_glob", "short_glob"
+]
+"""A way to refer to an entry. A short path omits the root, and a pid counts as a name.
+
+A bare name is one that was typed without slashes around it.
+"""
 Precedence: TypeAlias = tuple[set[Form], ...]
 """Groups of forms. The first group that matches anything decides."""
 
@@ -25,9 +30,13 @@ ONE_PROCESS: Precedence = (LITERAL, GLOB)
 PROCESSES: Precedence = (GLOB, LITERAL)
 DECLARED: Precedence = ({"short"}, {"full"}, {"name"}, {"root"}, GLOB)
 SCALE: Precedence = ({"full"}, *DECLARED)
-HISTORY: Precedence = ({"root", "full", "short"}, GLOB, {"name"})
+HISTORY: Precedence = ({"root", "full", "short"}, GLOB)  # then the node is asked for names
 # Elsewhere no pattern matches the root, or `otp stop 's*'` could stop the whole tree `shop`.
-BENCH: Precedence = ({"short", "short_glob", "name"}, {"root", "root_glob", "full", "full_glob"})
+BENCH: Precedence = (
+    {"short", "short_glob", "bare_name"},
+    {"root", "root_glob", "full", "full_glob"},
+    {"name"},
+)
 
 MATCHES_SHOWN = 3
 """An error lists at most this many of the paths that a pattern matches."""
@@ -58,7 +67,9 @@ def forms(word: str, entry: Entry) -> set[Form]:
         found.add("root" if is_root else "full")
     if wanted == entry.short:
         found.add("short")
-    if wanted in entry.names or word in entry.names:
+    if word in entry.names and not is_root:
+        found.add("bare_name")
+    if wanted in entry.names:
         found.add("name")
     if is_pattern(wanted) and entry.kind != "internal":
         if _fits(entry.path, wanted):

@@ -44,7 +44,7 @@ from otp.core.log_names import (
 from otp.core.system import safe_paths
 from otp.core.system.safe_paths import ROOT, UnsafePath, open_regular
 from otp.core.tree import LOG_FILES, LogFile, LogFormat
-from otp.telemetry.log_format import LogLine, decode, raw_line, short_path, time_in
+from otp.telemetry.log_format import LogLine, decode, raw_line, time_in
 
 OPEN_MAX = 256
 """Files that are open at a time. Beyond it, the one with the oldest write is closed."""
@@ -555,11 +555,6 @@ def _path_of(source: _Source, file: str) -> str:
         path = path_in(stream.readline(LINE_BYTES_MAX))
     name = os.path.basename(file)
     return path or name.partition(SUFFIX)[0].replace("@", "/")
-
-
-def is_at_or_below(path: str, parent: str) -> bool:
-    """Returns whether `path` is `parent` or below it. `parent` may omit the id of the root."""
-    return any(f"{name}/".startswith(f"{parent}/") for name in (path, short_path(path)))
 
 
 def last_lines(folder: str, names: list[str], count: int, since: float = 0.0) -> list[LogLine]:

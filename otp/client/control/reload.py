@@ -18,11 +18,13 @@ from otp.client.control.diff import (
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.older_nodes import declared_by, has_updates, reload_at_once, unknown_fields
 from otp.client.control.run_options import RunOptions
+from otp.client.control.selection import declared_entries
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
 from otp.core import pickling
 from otp.core.errors import OtpError, Problem, SpecError, Undecodable
+from otp.core.paths import SCALE, select_one
 from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reload, Reloaded
 from otp.core.tree import (
     WireChild,
@@ -119,8 +121,11 @@ def scale(
     """Sets the number of processes of a child with `replicas` or `pool`. Raises OtpError."""
     declared, sent = declared_by(control, as_started=False)
     old = expanded(declared.tree)
-    ids = tuple(path.strip("/").removeprefix(f"{old.id}/").split("/"))
+    rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     try:
+        if (found := select_one(path, declared_entries(old, rows), SCALE)) is None:
+            raise LookupError("the declared tree has no such child")
+        ids = tuple(found.short.split("/")) if found.short else ()
         new = scaled(old, ids, count)
         before = len(spec_at(old, ids).children)
     except LookupError as error:

@@ -1,20 +1,24 @@
-"""What PATH means in all commands.
-
-It is the path that `otp tree` shows (`root/pool/w1`), the path below the root (`pool/w1`), a
-registered name, or a pid of otp (`<...>`). With `*`, `?` or `[`, it means all children whose paths
-fit, as for files in a shell: `pool/*`.
-"""
+"""Resolves a PATH (see `otp.core.paths`) among the processes of a running node."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from fnmatch import fnmatchcase
 
 import msgspec
 
 from otp.core.errors import OtpError
+from otp.core.paths import (
+    ONE_PROCESS,
+    PROCESSES,
+    Entry,
+    entries_of,
+    is_pattern,
+    select,
+    select_one,
+    suggestion,
+)
 from otp.core.requests import ProcessInfo
-from otp.core.text import did_you_mean
+from otp.core.tree import WireSupervisor
 
 
 class Selection(msgspec.Struct, frozen=True):
@@ -36,23 +40,48 @@ class Selection(msgspec.Struct, frozen=True):
 
 
 def find(rows: Sequence[ProcessInfo], path: str) -> Selection:
-    """The target of PATH. Raises OtpError, which suggests a similar path."""
-    wanted = path.strip("/") or "/"
+    """Returns the single target of PATH. Raises OtpError, which suggests a similar path."""
+    entries = _entries(rows)
+    try:
+        found = select_one(path or "/", entries, ONE_PROCESS)
+    except LookupError as error:
+        raise OtpError(str(error)) from None
+    if found is None:
+        guess = suggestion(path, entries)
+        raise OtpError(f"no process {path!r}{guess} (`otp ps` lists all processes)")
+    return _selection(rows, entries[found])
+
+
+def _entries(rows: Sequence[ProcessInfo]) -> dict[Entry, ProcessInfo]:
+    """The root comes first, because the node may have the same name."""
     root = root_of(rows)
-    for row in (root, *rows):  # first the root, because the node may have the same name
-        below = row.path.partition("/")[2] if row.path.startswith(f"{root.path}/") else ""
-        names = {row.path, row.process, row.name, below} - {""}
-        if wanted not in names and not (wanted == "/" and row is root):
-            continue
-        if not below:
-            return Selection(row, None, row.path)
-        supervisors = [other.path for other in rows if other.type == "supervisor"]
-        parent = [path for path in supervisors if row.path.startswith(f"{path}/")][-1]
-        return Selection(row, parent.partition("/")[2] or "/", row.path[len(parent) + 1 :])
-    known = [name for row in rows for name in (row.path, row.path.partition("/")[2]) if name]
-    ends = [name for name in known[::-1] if name.endswith(f"/{wanted}")]  # the shortest comes first
-    guess = f"; did you mean {ends[0]!r}?" if ends else did_you_mean(path, known)
-    raise OtpError(f"no process {path!r}{guess} (`otp ps` lists all processes)")
+    prefix = f"{root.path}/"
+    entries = {Entry(root.path, "", (root.name, root.process), "root"): root}
+    for row in rows:
+        if row is not root:
+            short = row.path[len(prefix) :] if row.path.startswith(prefix) else ""
+            entry = Entry(
+                row.path, short, (row.name, row.process), "child" if short else "internal"
+            )
+            entries[entry] = row
+    return entries
+
+
+def _selection(rows: Sequence[ProcessInfo], row: ProcessInfo) -> Selection:
+    supervisors = (other.path for other in reversed(rows) if other.type == "supervisor")
+    parent = next((path for path in supervisors if row.path.startswith(f"{path}/")), None)
+    if parent is None or not row.path.startswith(f"{root_of(rows).path}/"):
+        return Selection(row, None, row.path)
+    return Selection(row, parent.partition("/")[2] or "/", row.path[len(parent) + 1 :])
+
+
+def declared_entries(tree: WireSupervisor, rows: Sequence[ProcessInfo]) -> list[Entry]:
+    """Returns the entries of a declared tree, with the names and pids that they have in `rows`."""
+    running = {row.path: (row.name, row.process) for row in rows}
+    return [
+        msgspec.structs.replace(entry, names=entry.names + running.get(entry.path, ()))
+        for entry in entries_of(tree)
+    ]
 
 
 def root_of(rows: Sequence[ProcessInfo]) -> ProcessInfo:
@@ -62,7 +91,9 @@ def root_of(rows: Sequence[ProcessInfo]) -> ProcessInfo:
 
 def children_of(rows: Sequence[ProcessInfo], supervisor: Selection) -> list[Selection]:
     """The children of a supervisor, in start order."""
-    below = [find(rows, row.path) for row in rows if row.path.startswith(f"{supervisor.row.path}/")]
+    below = [
+        _selection(rows, row) for row in rows if row.path.startswith(f"{supervisor.row.path}/")
+    ]
     return [child for child in below if child.supervisor == supervisor.address]
 
 
@@ -70,22 +101,14 @@ def find_all(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> list[Selectio
     """The targets of several PATHs, each once, in this order. Raises OtpError."""
     found: dict[str, Selection] = {}
     for path in paths:
-        if not (is_pattern := bool({*path} & {*"*?["})):
-            targets = [find(rows, path)]
-        elif not (targets := [find(rows, row.path) for row in rows if _fits(rows, row, path)]):
+        if not is_pattern(path):
+            target = find(rows, path)
+            found[target.row.path] = target
+            continue
+        entries = _entries(rows)
+        if not (matches := select(path, entries, PROCESSES)):
             raise OtpError(f"no process matches {path!r} (`otp ps` lists all processes)")
-        for target in targets:
-            if not is_pattern or target.row.path not in found:
-                found[target.row.path] = msgspec.structs.replace(target, by_pattern=is_pattern)
+        for entry in matches:
+            target = _selection(rows, entries[entry])
+            found.setdefault(entry.path, msgspec.structs.replace(target, by_pattern=True))
     return [*found.values()]
-
-
-def _fits(rows: Sequence[ProcessInfo], row: ProcessInfo, pattern: str) -> bool:
-    """Whether a child fits, part by part. The processes of the node itself never do."""
-    parts, wanted = row.path.split("/"), pattern.strip("/").split("/")
-    if len(parts) < 2 or parts[0] != root_of(rows).path:
-        return False
-    return any(
-        len(given) == len(wanted) and all(map(fnmatchcase, given, wanted))
-        for given in (parts, parts[1:])
-    )

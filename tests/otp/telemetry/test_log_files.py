@@ -17,7 +17,6 @@ from otp.telemetry.log_files import (
     LogFiles,
     LogFollower,
     find_logs,
-    is_at_or_below,
     last_lines,
 )
 from otp.telemetry.log_format import LogLine, as_json, as_text, json_prefix
@@ -266,14 +265,6 @@ def test_the_last_lines_of_several_files_are_sorted_by_time(tmp_path: Path) -> N
     assert last_lines(str(tmp_path), names, 0) == []
     everything = texts(last_lines(str(tmp_path), ["root@pool@b.log"], 100))
     assert everything == [f"b{number}" for number in range(6 - len(everything), 6)]
-
-
-@pytest.mark.parametrize(
-    ("asked", "expected"),
-    [("pool", True), ("pool/b", True), ("root/pool/b", True), ("root", True), ("poo", False)],
-)
-def test_a_parent_with_or_without_the_id_of_the_root(asked: str, expected: bool) -> None:
-    assert is_at_or_below("root/pool/b", asked) == expected
 
 
 def test_a_follower_reads_new_lines_after_a_rotation(tmp_path: Path) -> None:
