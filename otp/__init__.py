@@ -49,9 +49,17 @@ Run a tree
     become                  replaces this process with a node
     Executor                a pool of processes for `concurrent.futures`
     freeze_support          lets a frozen program start nodes, as in multiprocessing
-    Node                    controls a node that is already running
+    connect, Node           control a node that is already running
     Client, AsyncClient     only send messages to a running node
     aio                     the same API for asyncio
+
+Read the results of a node
+    Restarted, ChildNews    a restart and its steps
+    Reloaded, DiffLine      a reload and its changes
+    Scaled                  the number of processes before and after
+    Status, NodeWarning     the health of a node; UpdateInfo
+    ProcessInfo             one process
+    ChildCounts             how many children a supervisor has
 
 Write actors
     Actor, method           a class whose methods other processes call
@@ -75,7 +83,7 @@ Write servers with handlers
 Send messages
     Request, Message        base classes, with and without a reply
     Pid, Via                addresses, besides paths such as "pool/w1"
-    Lane, AsyncLane         a direct connection to one process
+    Lane, AsyncLane         a direct connection to one process; ClientLane
 
 Receive messages from otp, in `handle_info`
     Down, Exit, Reason      a monitored or linked process has exited
@@ -175,10 +183,16 @@ if TYPE_CHECKING:
     from otp.actor.host import ActorServer
     from otp.actor.signatures import AsyncRef, Ref, method
     from otp.client.async_client import AsyncClient, AsyncLane
-    from otp.client.client import Client
+    from otp.client.client import Client, ClientLane
+    from otp.client.connect import connect
+    from otp.client.control.diff import DiffLine
+    from otp.client.control.operations import Reloaded, Restarted
+    from otp.client.control.reload import Scaled
+    from otp.client.control.status import Status
     from otp.client.node import Node
     from otp.client.start import StartedNode, become, certificate_expires_at, check_files, start
     from otp.core.messages import Topology
+    from otp.core.requests import ChildCounts, ChildNews, ProcessInfo, UpdateInfo
     from otp.core.system.frozen import freeze_support
     from otp.core.tree import Backoff
     from otp.durable.durable import Durable, DurableContext
@@ -206,6 +220,7 @@ if TYPE_CHECKING:
         task_supervisor,
     )
     from otp.tasks.executor import Executor
+    from otp.telemetry.health import NodeWarning
     from otp.worker.event_manager import (
         CallHandler,
         EventHandler,
@@ -231,14 +246,18 @@ __all__ = [
     "Backoff",
     "CallHandler",
     "CallTimeout",
+    "ChildCounts",
     "ChildExited",
     "ChildInfo",
     "ChildLogs",
+    "ChildNews",
     "ChildSpec",
     "ChildStartFailed",
     "ChildStarted",
     "Client",
+    "ClientLane",
     "DeleteChild",
+    "DiffLine",
     "Disconnected",
     "Down",
     "Durable",
@@ -273,6 +292,7 @@ __all__ = [
     "NodeLost",
     "NodeOptions",
     "NodeUp",
+    "NodeWarning",
     "NotRunning",
     "OrphansKilled",
     "OtpError",
@@ -283,16 +303,20 @@ __all__ = [
     "Pool",
     "PoolOptions",
     "Postpone",
+    "ProcessInfo",
     "Ready",
     "Reason",
     "Ref",
+    "Reloaded",
     "RemoteError",
     "RemoveHandler",
     "Replicas",
     "Request",
     "RestartChild",
     "RestartDelayed",
+    "Restarted",
     "RunSkipped",
+    "Scaled",
     "ServerDown",
     "SpecError",
     "StartChild",
@@ -300,6 +324,7 @@ __all__ = [
     "StartedNode",
     "StateMachine",
     "StateTimeout",
+    "Status",
     "Stop",
     "StrangerRejected",
     "StreamClosed",
@@ -314,6 +339,7 @@ __all__ = [
     "TopologySpec",
     "Undecodable",
     "Unexpected",
+    "UpdateInfo",
     "UpdateOptions",
     "Via",
     "WhichChildren",
@@ -324,6 +350,7 @@ __all__ = [
     "certificate_expires_at",
     "check",
     "check_files",
+    "connect",
     "freeze_support",
     "load",
     "load_config",
@@ -395,6 +422,18 @@ _LATER = {
     "task_supervisor": "spec.tree",
     "task_pool": "spec.tree",
     "Executor": "tasks.executor",
+    "connect": "client.connect",
+    "ClientLane": "client.client",
+    "ProcessInfo": "core.requests",
+    "ChildCounts": "core.requests",
+    "ChildNews": "core.requests",
+    "UpdateInfo": "core.requests",
+    "DiffLine": "client.control.diff",
+    "Restarted": "client.control.operations",
+    "Reloaded": "client.control.operations",
+    "Scaled": "client.control.reload",
+    "Status": "client.control.status",
+    "NodeWarning": "telemetry.health",
 }
 
 

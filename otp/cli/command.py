@@ -22,7 +22,6 @@ from otp.client.control.limits import (
     STABLE_SECONDS,
     WAIT_SECONDS,
 )
-from otp.core.errors import OtpError
 from otp.core.text import did_you_mean, parse_duration
 
 OK, FAILURE, USAGE, CHANGES, INTERRUPTED = 0, 1, 2, 3, 130
@@ -112,17 +111,12 @@ def node_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run_dir(arguments: argparse.Namespace, *, exited: bool = False) -> str:
     """The run directory of the chosen node. Raises OtpError."""
-    from otp.client.project import choose_unnamed
-    from otp.client.run_dir import choose, exit_text
+    from otp.client.finding import find_run_dir, require_not_exited
 
-    folder: str = arguments.run_dir
-    if not folder:
-        name = arguments.name or os.environ.get("OTP_NODE")
-        file = getattr(arguments, "file", None) or ""
-        folder = (choose_unnamed(file) if name is None else choose(name)).run_dir
-    if not exited and (text := exit_text(folder)):
-        named = f" --name {arguments.name}" if arguments.name else ""
-        raise OtpError(f"not running: {text}; see `otp logs{named}`")
+    file = getattr(arguments, "file", None) or ""
+    folder: str = arguments.run_dir or find_run_dir(arguments.name, file)
+    if not exited:
+        require_not_exited(folder, getattr(arguments, "name", None))
     return folder
 
 

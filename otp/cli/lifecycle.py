@@ -28,6 +28,7 @@ from otp.cli.command import (
 from otp.cli.updates import report_cancel
 from otp.client.control.lifecycle import (
     Lifecycle,
+    problem_with,
     wait_until_stable,
 )
 from otp.client.control.selection import Selection
@@ -64,8 +65,8 @@ def _start(arguments: argparse.Namespace) -> None:
 
 
 def _restart(arguments: argparse.Namespace) -> None:
-    if arguments.pause and not arguments.rolling:
-        raise UsageError("--pause only works with --rolling")
+    if problem := problem_with(arguments.paths, rolling=arguments.rolling, pause=arguments.pause):
+        raise UsageError(problem)
     with _lifecycle(arguments) as lifecycle:
         targets = lifecycle.restart_paths(
             arguments.paths,
@@ -83,8 +84,8 @@ def _wait(arguments: argparse.Namespace, targets: Sequence[Selection]) -> None:
 
 @contextmanager
 def _lifecycle(arguments: argparse.Namespace) -> Iterator[Lifecycle]:
-    if "" in arguments.paths:
-        raise UsageError("PATH is empty; `otp ps` lists all paths")
+    if problem := problem_with(arguments.paths):
+        raise UsageError(problem)
     arguments.run_dir = run_dir(arguments)
     with closing(ControlConnection.of(arguments.run_dir)) as control:
 

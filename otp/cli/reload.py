@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 from collections import Counter
 from collections.abc import Sequence
@@ -30,7 +29,6 @@ from otp.cli.command import (
 from otp.cli.run import project_arguments, tree_of
 from otp.cli.tree_file import check_folder, connect
 from otp.cli.updates import report_cancel
-from otp.client import start
 from otp.client.control.diff import (
     DiffLine,
     Kind,
@@ -38,11 +36,9 @@ from otp.client.control.diff import (
 from otp.client.control.reload import Diff, compare, reload, scale
 from otp.client.control.view import Paint, one_line, plain
 from otp.client.control_connection import ControlConnection
-from otp.client.start import with_paths
+from otp.client.fixed_options import option_notes
 from otp.core.importer import restore_python_path
-from otp.core.requests import Declared
 from otp.spec.rules import REPLICAS_MAX
-from otp.spec.tree import NodeOptions
 
 _SHOWN: dict[Kind, tuple[str, str, str]] = {
     "add": ("+", "good", "added"),
@@ -118,26 +114,12 @@ def _scale(arguments: argparse.Namespace) -> int:
 def _compare(arguments: argparse.Namespace, control: ControlConnection) -> Diff:
     """Compares the file with the tree of the node. Prints the differences, unless with --json."""
     diff = compare(control, partial(tree_of, arguments), partial(check_folder, arguments))
-    diff.notes += _notes(diff.declared, diff.options)
+    diff.notes += option_notes(diff.declared, diff.options)
     for note in diff.notes:
         print(f"otp {arguments.command}: {note}", file=sys.stderr)
     if not arguments.json:
         print_lines(*render(diff.lines, paint()))
     return diff
-
-
-def _notes(declared: Declared, written: NodeOptions | None) -> list[str]:
-    """Changes in `node:` of the file; a reload cannot apply them."""
-    options = start.merge(written or NodeOptions(), {})
-    runs = {"listen": declared.listen, "peers": declared.peers, "preload": declared.preload}
-    wanted = {"listen": options.listen, "peers": options.peers, "preload": tuple(options.preload)}
-    changed = [field for field, value in wanted.items() if value and value != runs[field]]
-    # Nodes store absolute paths, but older ones store them as given.
-    forms = [options, with_paths(options, os.path.abspath), with_paths(options, os.path.realpath)]
-    fixed = [start.fixed_options(form) for form in forms]
-    known = [field for field in fixed[0] if field in declared.fixed]  # an older node lacks some
-    changed += [name for name in known if all(one[name] != declared.fixed[name] for one in fixed)]
-    return [f"node.{field} has changed; restart the node to apply it" for field in changed]
 
 
 def _as_json(diff: Diff) -> dict[str, object]:

@@ -8,26 +8,36 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import os
 import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterable,
+    Sequence,
+)
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
-from otp.client.aio_tasks import AsyncTasks
-from otp.client.async_client import AsyncClient
+from otp.client.aio_tasks import AsyncTask, AsyncTasks
+from otp.client.async_client import AsyncClient, AsyncLane
 from otp.client.client import forked
 from otp.client.control_connection import CONTROL_SECONDS_MAX, cancelled
 from otp.client.expect import EXPECT_SECONDS, Expected, ExpectedNone, Wanted
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
 from otp.client.start import StartedNode, launch
-from otp.core.messages import NODE, Address, Pid
+from otp.core.messages import NODE, Address, ClassInsteadOfMessage, Pid, Request
 from otp.core.reports import Report
 from otp.core.requests import ChildInfo, KeysOf, Lookup, Members, Nodes, WhichGroups, whereis
 from otp.spec.tree import Supervisor
 from otp.worker.registry import decode_entries
 from otp.worker.sys import GetState
+from otp.worker.task import SUPERVISOR
 
 Ask = Callable[[str, Any], Awaitable[Any]]
 
@@ -86,6 +96,7 @@ class AsyncNames:
 
 
 P = ParamSpec("P")
+R = TypeVar("R")
 T = TypeVar("T")
 Reported = TypeVar("Reported", bound=Report)
 
@@ -105,28 +116,34 @@ def _controls(
     return controls
 
 
+def _operates(
+    method: Callable[Concatenate[Node, P], T],
+) -> Callable[Concatenate[AsyncNode, P], Coroutine[Any, Any, T]]:
+    """Like `_controls`, for a method that has its own connection and need not wait its turn."""
+
+    @functools.wraps(method)
+    async def operates(self: AsyncNode, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        self.client.check_loop()
+        return await _in_thread(lambda: method(self._node, *arguments, **keywords))
+
+    return operates
+
+
 class AsyncNode(AsyncNames):
-    """A running node, for programs with asyncio. `otp.aio.start` returns it.
+    """A running node, for programs with asyncio. `otp.aio.start` and `connect` return it.
 
     It has the methods of `otp.Node`, as coroutines. Use it in one event loop; another one gets a
     RuntimeError.
     """
 
-    def __init__(self, node: StartedNode) -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._control_lock = asyncio.Lock()
         forked.add(self)
         self.client = AsyncClient(socket_in(node.run_dir, "mailroom.sock"))
-        self.client.exit_reason = node.lifeline.exit_reason
-        self.call = self.client.call
-        self.ref = self.client.ref
-        self.keys = self.client.keys
-        self.cast = self.client.cast
-        self.send = self.client.send
-        self.lane = self.client.lane
+        self.client.exit_reason = node.client.exit_reason
+        self.client.locate = node.client.locate
         self._tasks = AsyncTasks(self.client, lambda: self.control(node._otp_task_client.owner))
-        self.start_task = self._tasks.start
-        self.async_stream = self._tasks.stream
         super().__init__(self.call, self.send)
         self.pg = AsyncGroups(self.call)
 
@@ -140,13 +157,93 @@ class AsyncNode(AsyncNames):
     @property
     def pid(self) -> int:
         """The OS pid of the node."""
-        return self._node.pid
+        if isinstance(self._node, StartedNode):
+            return self._node.pid
+        return self._node.processes()[0].pid
 
     @property
     def run_dir(self) -> str:
         """The directory of the node's sockets."""
         return self._node.run_dir
 
+    @overload
+    async def call(self, to: Address, request: Request[R], *, timeout: float = 5.0) -> R: ...
+    @overload
+    async def call(
+        self, to: Address, request: type[Request[R]], *, timeout: float = 5.0
+    ) -> ClassInsteadOfMessage: ...
+    @overload
+    async def call(self, to: Address, request: Any, *, timeout: float = 5.0) -> Any: ...
+    async def call(self, to: Address, request: Any, *, timeout: float = 5.0) -> Any:
+        """Sends a request and waits for the reply, at most `timeout` seconds. See `Client.call`."""
+        return await self.client.call(to, request, timeout=timeout)
+
+    def ref(
+        self,
+        cls: type[R],
+        to: Address,
+        *,
+        timeout: float | None = None,
+        key: str | None = None,
+        request_id: str | None = None,
+    ) -> type[R]:
+        """Returns a handle to an actor, whose methods and casts you await. See `Client.ref`."""
+        return self.client.ref(cls, to, timeout=timeout, key=key, request_id=request_id)
+
+    def keys(self, path: str, *, timeout: float = 5.0) -> AsyncIterator[str]:
+        """Iterates over all keys of a durable child, with `async for`. See `Client.keys`."""
+        return self.client.keys(path, timeout=timeout)
+
+    async def cast(self, to: Address, message: Any) -> None:
+        """Sends a message to `handle_cast`. See `Client.cast`."""
+        await self.client.cast(to, message)
+
+    async def send(self, to: Address, message: Any) -> None:
+        """Sends a message to `handle_info`. See `Client.send`."""
+        await self.client.send(to, message)
+
+    async def lane(self, to: str, *, timeout: float = 5.0) -> AsyncLane:
+        """Opens a direct connection to a process, for many or large messages. See `Client.lane`."""
+        return await self.client.lane(to, timeout=timeout)
+
+    async def start_task(
+        self,
+        function: Callable[..., T],
+        *arguments: Any,
+        supervisor: str = SUPERVISOR,
+        link: bool = True,
+    ) -> AsyncTask[T]:
+        """Runs a function in a new process. See `Node.start_task`."""
+        return await self._tasks.start(function, *arguments, supervisor=supervisor, link=link)
+
+    def async_stream(
+        self,
+        function: Callable[[Any], T],
+        items: Iterable[Any] | AsyncIterable[Any],
+        *,
+        max_concurrency: int | None = None,
+        ordered: bool = True,
+        timeout: float | None = None,
+        return_exceptions: bool = False,
+        supervisor: str = SUPERVISOR,
+        reuse: bool = True,
+    ) -> AsyncIterator[Any]:
+        """Runs a function for each item. See `Node.async_stream`."""
+        return self._tasks.stream(
+            function,
+            items,
+            max_concurrency=max_concurrency,
+            ordered=ordered,
+            timeout=timeout,
+            return_exceptions=return_exceptions,
+            supervisor=supervisor,
+            reuse=reuse,
+        )
+
+    restart = _operates(Node.restart)
+    reload = _operates(Node.reload)
+    scale = _operates(Node.scale)
+    status = _operates(Node.status)
     processes = _controls(Node.processes)
     kill = _controls(Node.kill)
     start_child = _controls(Node.start_child)
@@ -205,14 +302,17 @@ class AsyncNode(AsyncNames):
 
     async def stop(self) -> None:
         """Shuts down the tree in reverse order, then the node. Returns when all have exited."""
-        self._tasks.close()
-        self.client.close()
-        await _in_thread(self._node.close)
-        await self.client.wait_closed()
+        await self._disconnect(self._node.stop)
 
     async def close(self) -> None:
-        """The same as `stop`, to match the node that `otp.start` returns."""
-        await self.stop()
+        """Stops a node from `otp.aio.start`. A node from `otp.aio.connect` keeps running."""
+        await self._disconnect(self._node.close)
+
+    async def _disconnect(self, finish: Callable[[], None]) -> None:
+        self._tasks.close()
+        self.client.close()
+        await _in_thread(finish)
+        await self.client.wait_closed()
 
     async def control(self, request: Callable[[], T]) -> T:
         """Runs a blocking request to the node in a thread, one request at a time.
@@ -229,18 +329,24 @@ class AsyncNode(AsyncNames):
             return await _in_thread(request)
 
 
-# Each node has these methods from its own parts; `help()` shows only those of the class.
-for _name, _method in {
-    "call": AsyncClient.call,
-    "ref": AsyncClient.ref,
-    "keys": AsyncClient.keys,
-    "cast": AsyncClient.cast,
-    "send": AsyncClient.send,
-    "lane": AsyncClient.lane,
-    "start_task": AsyncTasks.start,
-    "async_stream": AsyncTasks.stream,
-}.items():
-    setattr(AsyncNode, _name, _method)
+@asynccontextmanager
+async def connect(
+    name: str | None = None, *, run_dir: str | os.PathLike[str] | None = None
+) -> AsyncIterator[AsyncNode]:
+    """Connects to a running node, which keeps running after the block::
+
+        async with otp.aio.connect("shop") as node:
+            await node.scale("worker", 8)
+
+    It finds the node, reconnects and raises as `otp.connect` does.
+    """
+    from otp.client.connect import connect
+
+    node = AsyncNode(await _in_thread(lambda: connect(name, run_dir=run_dir)))
+    try:
+        yield node
+    finally:
+        await node.close()
 
 
 @asynccontextmanager

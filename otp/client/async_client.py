@@ -141,7 +141,8 @@ class AsyncClient:
     """
 
     def __init__(self, path: str) -> None:
-        self._path = path
+        self.locate: Callable[[], str] = lambda: path
+        """Returns the socket for a new connection. A restart of the node may move it."""
         self.exit_reason: Callable[[], str] = str
         """Returns why the node has exited, if that is known."""
         self._refs = itertools.count(1)
@@ -199,7 +200,8 @@ class AsyncClient:
         future: asyncio.Future[Envelope] = loop.create_future()
         ttl = codec.ttl_ms(timeout)
         until = loop.time() + min(timeout, codec.TTL_SECONDS_MAX)
-        if not self._can_write:
+        was_connected = self._can_write
+        if not was_connected:
             try:
                 async with asyncio.timeout_at(until):
                     await self._ensure_connected()
@@ -209,6 +211,10 @@ class AsyncClient:
         timer = loop.call_at(until, self._expire, ref, timeout)
         try:
             self._write(envelope(CALL, to, self._pid, ref, request, ttl))
+            if self._connection is None and was_connected:
+                # The write found the connection closed, so the request cannot have run.
+                future.exception()  # avoids a warning about an unread error
+                return await self.call(to, request, timeout=timeout)
             return codec.load_answer(request, to, await future)
         except asyncio.CancelledError:
             self._cancel(to, ref)  # also after the reply, which may have opened a stream
@@ -271,6 +277,7 @@ class AsyncClient:
         await self._post(INFO, to, message)
 
     async def _post(self, kind: int, to: Address, message: Any) -> None:
+        was_connected = self._can_write
         try:
             self.check_loop()
             async with asyncio.timeout(SEND_SECONDS_MAX):
@@ -280,10 +287,12 @@ class AsyncClient:
             limit = f"the mailroom has read nothing for {SEND_SECONDS_MAX:g} s"
             raise Overloaded(what=what, to=wire_address(to), limit=limit) from error
         self._write(envelope(kind, to, self._pid, 0, message))
+        if self._connection is None and was_connected:  # not sent, as in `call`
+            await self._post(kind, to, message)
 
     async def lane(self, to: str, *, timeout: float = 5.0) -> AsyncLane:
         """Opens a direct connection to a process, for many or large messages. Close after use."""
-        connection = _LaneConnection(self._path, to)
+        connection = _LaneConnection(self.locate(), to)
         try:
             return AsyncLane(connection, to, await connection.open(timeout))
         except BaseException:
@@ -334,13 +343,14 @@ class AsyncClient:
                     self._connection = await self._connect(seconds)
 
     async def _connect(self, seconds: float | None) -> _Connection:
-        check_can_connect(self._path)
+        path = self.locate()
+        check_can_connect(path)
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         connection: _Connection | None = None
         try:
             async with asyncio.timeout(seconds):
                 for pause in connect_pauses(math.inf):
-                    if try_to_connect(sock, self._path):
+                    if try_to_connect(sock, path):
                         break
                     await asyncio.sleep(pause)
                 check_server(sock)
@@ -357,7 +367,7 @@ class AsyncClient:
             if not isinstance(error, (OSError, EOFError, TimeoutError)):
                 raise  # cancelled
             problem = getattr(error, "strerror", None) or str(error) or "no handshake in time"
-            raise NotRunning(where=self._path, problem=problem, ended=self.exit_reason()) from error
+            raise NotRunning(where=path, problem=problem, ended=self.exit_reason()) from error
         return connection
 
     def _write(self, frame: bytes) -> None:

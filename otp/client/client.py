@@ -155,6 +155,13 @@ class Channel:
         """Whether a frame has arrived, or the other side has closed the connection."""
         return bool(self._arrived or self._poll.poll(0))
 
+    @property
+    def has_hung_up(self) -> bool:
+        """Whether the other side has closed the connection. Any thread may ask."""
+        poll = select.poll()
+        poll.register(self.frames.sock, select.POLLHUP)
+        return bool(poll.poll(0))
+
     def receive(self, deadline: float | None) -> bytes | None:
         """Returns the next frame, or None at the deadline (monotonic). Raises EOFError."""
         while not self._arrived:
@@ -309,7 +316,8 @@ class Client:
     """
 
     def __init__(self, path: str) -> None:
-        self._path = path
+        self.locate: Callable[[], str] = lambda: path
+        """Returns the socket for a new connection. A restart of the node may move it."""
         self.exit_reason: Callable[[], str] = str
         """Returns why the node has exited, if that is known."""
         self._local = threading.local()
@@ -396,7 +404,7 @@ class Client:
         """Opens a direct connection to a process, for many or large messages. Close after use."""
         deadline = time.monotonic() + timeout
         try:
-            return ClientLane(self._path, to, timeout)
+            return ClientLane(self.locate(), to, timeout)
         except NotRunning as error:
             if time.monotonic() < deadline:
                 raise
@@ -477,10 +485,11 @@ class Client:
         return self._exchange(kind, to, message, deadline, ttl)
 
     def _connect(self, deadline: float) -> Channel:
-        channel = Channel.to_mailroom(self._path, deadline)
+        path = self.locate()
+        channel = Channel.to_mailroom(path, deadline)
         try:
             if reason := self.exit_reason():  # the mailroom of a killed node exits a little later
-                raise NotRunning(where=self._path, problem="the node has exited", ended=reason)
+                raise NotRunning(where=path, problem="the node has exited", ended=reason)
             self._remember(channel)
         except BaseException:
             channel.close()

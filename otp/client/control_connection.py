@@ -56,6 +56,8 @@ class ControlConnection:
         self._reports: deque[bytes] = deque(maxlen=REPORTS_MAX)
         self._lock = threading.Lock()
         self._is_closed = False
+        self.cancellation: threading.Event | None = None
+        """Ends any wait for a reply once it is set. Only for a connection that is not shared."""
         self._replies: dict[int, Envelope | None] = {}  # by ref, for each request that waits
 
     @classmethod
@@ -129,7 +131,7 @@ class ControlConnection:
 
     def _receive(self, ref: int, deadline: float) -> bool:
         """Keeps replies and reports until this reply has arrived. False at the deadline."""
-        while (received := self._channel.receive(deadline)) is not None:
+        while (received := self._next_frame(deadline)) is not None:
             answer = decode_envelope(received)
             if answer.kind == INFO:
                 self._reports.append(answer.body)
@@ -139,6 +141,20 @@ class ControlConnection:
                 if answer.ref == ref:
                     return True
         return False
+
+    def _next_frame(self, deadline: float) -> bytes | None:
+        if self.cancellation is None:
+            return self._channel.receive(deadline)
+        while not self.cancellation.is_set():
+            frame = self._channel.receive(min(deadline, time.monotonic() + PING_SECONDS))
+            if frame is not None or time.monotonic() >= deadline:
+                return frame
+        raise OtpError("the caller has stopped waiting")
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the connection is closed at either end, and no request is using it."""
+        return not self._replies and (self._is_closed or self._channel.has_hung_up)
 
     @property
     def was_interrupted(self) -> bool:

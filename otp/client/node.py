@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 from functools import cached_property
-from typing import Any, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast, overload
 
-from otp.client.client import Client, forked
-from otp.client.control_connection import ControlConnection
+from otp.client.client import Client, ClientLane, forked
+from otp.client.control.limits import WAIT_SECONDS
+from otp.client.control_connection import ControlConnection, cancelled
 from otp.client.expect import EXPECT_SECONDS, Expected, ExpectedNone, Wanted
 from otp.client.run_dir import socket_in
 from otp.client.tasks import TaskClient
 from otp.core import pickling
 from otp.core.errors import NoProcess
-from otp.core.messages import NODE, Address
+from otp.core.messages import NODE, Address, ClassInsteadOfMessage, Pid, Request
 from otp.core.reports import Report
 from otp.core.requests import (
     ChildCounts,
@@ -38,14 +41,20 @@ from otp.worker.registry import GroupView, RegistryMixin
 from otp.worker.sys import GetState
 from otp.worker.task import TaskMixin
 
+if TYPE_CHECKING:  # the methods import these modules, since most programs never need them
+    from otp.client.control.operations import Reloaded, Restarted
+    from otp.client.control.reload import Scaled
+    from otp.client.control.status import Status
+
+R = TypeVar("R")
 T = TypeVar("T", bound=Report)
 
 
 class Node(TaskMixin, RegistryMixin):
     """A running node: calls its processes, controls its supervisors, waits for its reports.
 
-    `otp.start` returns a `StartedNode`, which also stops the node. `otp.Node(run_dir)` connects to
-    a node that is already running; set its directory with the option `run_dir`. Threads can share
+    `otp.start` returns a `StartedNode`, which also stops the node. `otp.connect` finds a node
+    that is already running, and `otp.Node(run_dir)` uses one fixed directory. Threads can share
     a `Node`. It can be pickled and used after a fork: the other process opens its own connections.
     """
 
@@ -53,27 +62,23 @@ class Node(TaskMixin, RegistryMixin):
         self.run_dir = run_dir
         self._lock = threading.Lock()
         self._control: ControlConnection | None = None
+        self._task_client: TaskClient | None = None
         forked.add(self)  # from now on, another thread may fork
         self.client = Client(socket_in(run_dir, "mailroom.sock"))
-        self.call = self.client.call
-        self.ref = self.client.ref
-        self.keys = self.client.keys
-        self.cast = self.client.cast
-        self.send = self.client.send
-        self.lane = self.client.lane
-        self.whereis = self.client.whereis
-        self.nodes = self.client.nodes
 
     @property
     def control(self) -> ControlConnection:
         """The control connection, opened on first use."""
         with self._lock:
-            if self._control is not None and self._control.was_interrupted:
+            if self._control is not None and self._must_replace(self._control):
                 self._control.close()
                 self._control = None
             if self._control is None:
                 self._control = ControlConnection.of(self.run_dir)
             return self._control
+
+    def _must_replace(self, control: ControlConnection) -> bool:
+        return control.was_interrupted
 
     def __repr__(self) -> str:
         return f"<otp node at {self.run_dir}>"
@@ -88,13 +93,16 @@ class Node(TaskMixin, RegistryMixin):
         if self._control is not None:
             self._control.close()
             self._control = None
-        if "_otp_task_client" in vars(self):
-            self._otp_task_client.after_fork()
-            del self._otp_task_client
+        if self._task_client is not None:
+            self._task_client.after_fork()
+            self._task_client = None
 
-    @cached_property
+    @property
     def _otp_task_client(self) -> TaskClient:
-        return TaskClient(self.client, self.run_dir)
+        with self._lock:
+            if self._task_client is None:
+                self._task_client = TaskClient(self.client, self.run_dir)
+            return self._task_client
 
     def __enter__(self) -> Self:
         return self
@@ -104,13 +112,143 @@ class Node(TaskMixin, RegistryMixin):
 
     def close(self) -> None:
         """Closes the connections. The node keeps running; tasks started here are killed."""
-        if "_otp_task_client" in vars(self):  # before its tasks are killed and say so
-            self._otp_task_client.close()
-            del self._otp_task_client
+        if self._task_client is not None:  # before its tasks are killed and say so
+            self._task_client.close()
+            self._task_client = None
         self.client.close()
         if self._control is not None:
             self._control.close()
             self._control = None
+
+    # ------------------------------------------------------------ messages
+
+    @overload
+    def call(self, to: Address, request: Request[R], *, timeout: float = 5.0) -> R: ...
+    @overload
+    def call(
+        self, to: Address, request: type[Request[R]], *, timeout: float = 5.0
+    ) -> ClassInsteadOfMessage: ...
+    @overload
+    def call(self, to: Address, request: Any, *, timeout: float = 5.0) -> Any: ...
+    def call(self, to: Address, request: Any, *, timeout: float = 5.0) -> Any:
+        """Sends a request to a process and waits for the reply, at most `timeout` seconds.
+
+        See `Client.call`.
+        """
+        return self.client.call(to, request, timeout=timeout)
+
+    def ref(
+        self,
+        cls: type[R],
+        to: Address,
+        *,
+        timeout: float | None = None,
+        key: str | None = None,
+        request_id: str | None = None,
+    ) -> R:
+        """Returns a handle to the actor at an address. See `Client.ref`."""
+        return self.client.ref(cls, to, timeout=timeout, key=key, request_id=request_id)
+
+    def keys(self, path: str, *, timeout: float = 5.0) -> Iterator[str]:
+        """Iterates over all keys of the durable child at a path, in the same order as `sorted`.
+
+        See `Client.keys`.
+        """
+        return self.client.keys(path, timeout=timeout)
+
+    def cast(self, to: Address, message: Any) -> None:
+        """Sends a message to `handle_cast` without waiting. See `Client.cast`."""
+        self.client.cast(to, message)
+
+    def send(self, to: Address, message: Any) -> None:
+        """Sends a message to `handle_info` without waiting. See `Client.send`."""
+        self.client.send(to, message)
+
+    def lane(self, to: str, *, timeout: float = 5.0) -> ClientLane:
+        """Opens a direct connection to a process, for many or large messages. See `Client.lane`."""
+        return self.client.lane(to, timeout=timeout)
+
+    def whereis(self, address: str, *, timeout: float = 5.0) -> Pid | None:
+        """Returns the pid of a path or name, or None. See `Client.whereis`."""
+        return self.client.whereis(address, timeout=timeout)
+
+    def nodes(self, *, timeout: float = 5.0) -> list[str]:
+        """Returns the names of the other connected nodes. See `Client.nodes`."""
+        return self.client.nodes(timeout=timeout)
+
+    # ------------------------------------------------------------ operations
+
+    def restart(
+        self,
+        path: str,
+        *paths: str,
+        rolling: bool = False,
+        pause: float | None = None,
+        wait: bool = False,
+        timeout: float = WAIT_SECONDS,
+    ) -> Restarted:
+        """Restarts children, as `otp restart` does. Raises OtpError after a failure or a rollback.
+
+        `rolling` restarts a supervisor's children one at a time, `pause` seconds apart. `wait` also
+        waits until they have run for a second. If `timeout` expires, the node still continues.
+        """
+        from otp.client.control.lifecycle import wait_for_stability
+        from otp.client.control.operations import restart
+
+        with self._operation(timeout) as control:
+            result = restart(control, (path, *paths), timeout, rolling=rolling, pause=pause)
+        if wait:
+            for restarted in result.paths:
+                with self._operation(timeout) as control:
+                    wait_for_stability(control, self.run_dir, restarted, timeout)
+        return result
+
+    def reload(
+        self,
+        source: Supervisor | str | os.PathLike[str] | None = None,
+        *,
+        tree: str | None = None,
+        timeout: float = WAIT_SECONDS,
+    ) -> Reloaded:
+        """Changes the running tree, as `otp reload` does.
+
+        `source` is a tree or a YAML file, by default the file that the node was started from.
+        `tree` chooses one of several trees in a file. After a SpecError, nothing has changed. If a
+        child fails, it is rolled back and OtpError is raised; earlier changes stay applied.
+        """
+        from otp.client.control.operations import file_of, reload_from
+
+        with self._operation(timeout) as control:
+            chosen = file_of(self.run_dir) if source is None else source
+            return reload_from(control, chosen, tree, timeout)
+
+    def scale(self, path: str, count: int | str, *, timeout: float = WAIT_SECONDS) -> Scaled:
+        """Sets the number of processes of a pool or of replicas, as `otp scale` does.
+
+        `count` is the new number, or a change such as "+2". Raises OtpError.
+        """
+        from otp.client.control.reload import scale
+
+        with self._operation(timeout) as control:
+            return scale(control, path, count, timeout)
+
+    def status(self, *paths: str, jobs: bool = False) -> Status:
+        """Returns the health of these children, or of the whole node, as `otp status` does.
+
+        With `jobs`, a failed job makes `ok` false. Raises OtpError for an unknown path.
+        """
+        from otp.client.control.status import status
+
+        with self._operation() as control:
+            return status(control, paths, jobs=jobs)
+
+    def _operation(self, timeout: float = WAIT_SECONDS) -> closing[ControlConnection]:
+        """Opens a separate connection, so that a long update does not block other threads."""
+        if not (isinstance(timeout, int | float) and timeout >= 0):  # before anything changes
+            raise ValueError(f"timeout is {timeout!r}; use a number of seconds, 0 or more")
+        control = self.control.another()
+        control.cancellation = cancelled.get()
+        return closing(control)
 
     # ------------------------------------------------------------ the node
 
@@ -234,8 +372,3 @@ class Node(TaskMixin, RegistryMixin):
         """
         spec = self.control.ask(GetChildSpec(id), to=supervisor)
         return cast(WireChild | WireSupervisor, spec)
-
-
-# Each node has these methods from its own client; `help(otp.Node)` shows only those of the class.
-for _name in ("call", "ref", "keys", "cast", "send", "lane", "whereis", "nodes"):
-    setattr(Node, _name, getattr(Client, _name))

@@ -38,6 +38,8 @@ UNIX_PATH_BYTES_MAX = 107
 
 RUNS_DIR = "OTP_RUNS_DIR"
 """The environment variable that replaces all places of run directories by one folder."""
+NODE_DIR = "OTP_NODE_DIR"
+"""The environment variable with a node's run directory, which all its processes inherit."""
 
 
 def runs_homes() -> list[str]:

@@ -16,7 +16,7 @@ import sys
 import threading
 import time
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
@@ -24,8 +24,16 @@ import msgspec
 
 from otp.client.client import Channel
 from otp.client.control_connection import ControlConnection
+from otp.client.fixed_options import fixed_options, with_paths
 from otp.client.node import Node
-from otp.client.run_dir import STOP_SIGNALS, exit_text, log_folder, make_run_dir, socket_in
+from otp.client.run_dir import (
+    NODE_DIR,
+    STOP_SIGNALS,
+    exit_text,
+    log_folder,
+    make_run_dir,
+    socket_in,
+)
 from otp.core import importer, marker
 from otp.core.codec import decode_envelope
 from otp.core.errors import NotRunning, OtpError, StartError
@@ -38,7 +46,7 @@ from otp.core.transport import ProtocolError
 from otp.core.tree import DashboardConfig, MetricsConfig
 from otp.spec import encode
 from otp.spec.checks import check
-from otp.spec.tree import LogOptions, MetricsSpec, NodeOptions, Supervisor, TlsFiles
+from otp.spec.tree import MetricsSpec, NodeOptions, Supervisor, TlsFiles
 
 if TYPE_CHECKING:
     from otp.client.report_logging import LogThread
@@ -348,7 +356,7 @@ def start_process(
                 _node_command(config, fds),
                 pass_fds=fds,
                 start_new_session=True,
-                env=environment(environ),
+                env=environment(environ) | {NODE_DIR: config.run_dir},
                 **streams,
             )
     except BaseException:
@@ -391,7 +399,7 @@ def become_node(config: NodeConfig) -> NoReturn:
     command = _node_command(config, [config_file(config)])
     # Signals wait until the node has installed its handlers.
     signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
-    forked_programs.execute(command, environment())
+    forked_programs.execute(command, environment() | {NODE_DIR: config.run_dir})
 
 
 def _node_command(config: NodeConfig, fds: Sequence[int]) -> list[str]:
@@ -496,37 +504,6 @@ def _dashboard_url(address: str) -> str:
     import secrets  # only here, since it loads OpenSSL
 
     return f"http://{address}/?token={secrets.token_urlsafe()}"
-
-
-_FIXED = (
-    "heartbeat",
-    "insecure",
-    "isolation",
-    "merge_memory",
-    "message_max",
-    "metrics",
-    "network_timeout",
-    "on_give_up",
-    "tls",
-    "web",
-)
-_FIXED_PATHS = {"tls": ("cert", "key", "ca"), "logs": ("dir",), "metrics": ("textfile",)}
-
-
-def with_paths(options: NodeOptions, convert: Callable[[str], str]) -> NodeOptions:
-    """Returns the options with converted paths. As loaded, they depend on the current folder."""
-    changed = {}
-    for name, fields in _FIXED_PATHS.items():
-        if (option := getattr(options, name)) is not None:
-            new = {field: convert(path) for field in fields if (path := getattr(option, field))}
-            changed[name] = msgspec.structs.replace(option, **new)
-    return msgspec.structs.replace(options, **changed)
-
-
-def fixed_options(options: NodeOptions) -> dict[str, str]:
-    """Returns the options that a reload cannot change, as text, to compare them."""
-    fixed = {name: repr(getattr(options, name)) for name in _FIXED}
-    return {**fixed, "logs": repr(options.logs or LogOptions())}
 
 
 def _metrics(options: NodeOptions, run_dir: str, uses: bool) -> MetricsConfig | None:

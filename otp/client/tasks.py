@@ -341,6 +341,11 @@ class TaskClient:
                 self._control = control
             return self._owner
 
+    def is_stale(self, run_dir: str) -> bool:
+        """Whether this client belongs to an earlier node than the one now in `run_dir`."""
+        control = self._control
+        return run_dir != self._run_dir or (control is not None and control.is_lost)
+
     def start_call(self, to: str, request: Any, timeout: float) -> PendingCall:
         call = ThreadCall(0, to, request, timeout)
         with self._lock:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import select
 import time
@@ -41,6 +42,15 @@ from otp.core.states import should_run, state_name
 from otp.core.system.linux import open_pidfd
 from otp.core.tree import is_forgotten
 from otp.spec.diff import spec_at
+
+
+def problem_with(paths: Sequence[str], *, rolling: bool = False, pause: float | None = None) -> str:
+    """Returns what is wrong with these arguments on any node, or an empty text."""
+    if pause is not None and not (isinstance(pause, int | float) and 0 <= pause < math.inf):
+        return f"{pause!r} is not a pause: use a number of seconds, 0 or more"
+    if pause and not rolling:
+        return "--pause only works with --rolling"
+    return "PATH is empty; `otp ps` lists all paths" if "" in paths else ""
 
 
 class Lifecycle:
@@ -151,6 +161,8 @@ class Lifecycle:
 
         `on_note` is told beforehand about matching children that stay stopped.
         """
+        if problem := problem_with(paths, rolling=rolling, pause=pause):
+            raise OtpError(problem)
         rows = self.rows()
         targets = _with_stopped(rows, find_all(rows, paths), rolling=rolling)
         left_out = [target.row for target in targets if not _is_taken(rows, target)]
@@ -341,11 +353,16 @@ def wait_until_stable(run_dir: str, path: str, seconds: float) -> None:
     Raises OtpError after `seconds`, or if the node exits.
     """
     with closing(ControlConnection.of(run_dir)) as control:
-        try:
-            _wait_until_stable(control, path, seconds)
-        except (EOFError, Disconnected) as error:
-            text = exit_text(run_dir) or "the node exited while starting"
-            raise OtpError(text) from error
+        wait_for_stability(control, run_dir, path, seconds)
+
+
+def wait_for_stability(control: ControlConnection, run_dir: str, path: str, seconds: float) -> None:
+    """`wait_until_stable` over an open connection, which it subscribes to reports."""
+    try:
+        _wait_until_stable(control, path, seconds)
+    except (EOFError, Disconnected) as error:
+        text = exit_text(run_dir) or "the node exited while starting"
+        raise OtpError(text) from error
 
 
 def _wait_until_stable(control: ControlConnection, path: str, seconds: float) -> None:

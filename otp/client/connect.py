@@ -1,0 +1,68 @@
+"""Connects to a node that is already running: otp.connect."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from otp.client.control_connection import ControlConnection
+from otp.client.finding import Successor, find_run_dir, own_run_dir, require_not_exited
+from otp.client.node import Node
+from otp.client.run_dir import socket_in
+from otp.client.tasks import TaskClient
+
+
+def connect(name: str | None = None, *, run_dir: str | os.PathLike[str] | None = None) -> Node:
+    """Connects to a running node. Closing the connection leaves the node running::
+
+        with otp.connect("shop") as node:
+            node.scale("worker", 8)
+
+    Without arguments, a process that otp has started gets its own node. Any other program gets the
+    node that an `otp` command would choose. Raises OtpError if that node is not running.
+
+    After a restart of the node, the next request reconnects, also through a handle. A request that
+    may have run is not repeated.
+    """
+    if name is not None and run_dir is not None:
+        raise ValueError("pass either a name or run_dir, not both")
+    if run_dir is not None:
+        folder = os.path.abspath(run_dir)
+    else:
+        folder = own_run_dir(name or os.environ.get("OTP_NODE")) or find_run_dir(name)
+    require_not_exited(folder, name)
+    ControlConnection.of(folder).close()  # fails here rather than at the first request
+    return ConnectedNode(folder, Successor.of(folder, by_name=bool(name)))
+
+
+class ConnectedNode(Node):
+    """Follows a node across restarts. It replaces dead connections before it sends a request."""
+
+    def __init__(self, run_dir: str, successor: Successor) -> None:
+        self._successor = successor
+        super().__init__(run_dir)
+        self.client.locate = lambda: socket_in(self.run_dir, "mailroom.sock")
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return ConnectedNode, (self._last_run_dir, self._successor)
+
+    @property
+    def run_dir(self) -> str:
+        """The current directory of the node's sockets. Every new connection reads it."""
+        self._last_run_dir: str = self._successor.find(self._last_run_dir)
+        return self._last_run_dir
+
+    @run_dir.setter
+    def run_dir(self, folder: str) -> None:
+        self._last_run_dir = folder
+
+    def _must_replace(self, control: ControlConnection) -> bool:
+        return control.was_interrupted or control.is_lost
+
+    @property
+    def _otp_task_client(self) -> TaskClient:
+        with self._lock:
+            if self._task_client is not None and self._task_client.is_stale(self.run_dir):
+                self._task_client.close()
+                self._task_client = None
+        return super()._otp_task_client

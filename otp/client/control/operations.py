@@ -1,0 +1,103 @@
+"""Restart and reload for programs, which get a result or an exception where a command prints."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
+
+import msgspec
+
+from otp.client.control.diff import DiffLine
+from otp.client.control.lifecycle import Lifecycle
+from otp.client.control.reload import compare, reload
+from otp.client.control_connection import ControlConnection
+from otp.client.fixed_options import option_notes
+from otp.core import marker
+from otp.core.errors import OtpError
+from otp.core.requests import ChildNews
+from otp.spec.checks import check
+from otp.spec.loader import load
+from otp.spec.tree import Supervisor
+
+
+class Restarted(msgspec.Struct, frozen=True):
+    """The result of `Node.restart`.
+
+    `paths` are the full paths that were selected, and `steps` lists each stop and start in order.
+    `notes` mention matching children that stay stopped.
+    """
+
+    paths: list[str]
+    steps: list[ChildNews]
+    notes: list[str]
+
+
+class Reloaded(msgspec.Struct, frozen=True):
+    """The result of `Node.reload`: the applied `changes`, and the `notes` of `otp reload`."""
+
+    changes: list[DiffLine]
+    notes: list[str]
+
+
+def restart(
+    control: ControlConnection,
+    paths: Sequence[str],
+    seconds: float,
+    *,
+    rolling: bool,
+    pause: float | None,
+) -> Restarted:
+    """Restarts children and collects the steps. Raises OtpError."""
+    steps: list[ChildNews] = []
+    notes: list[str] = []
+    lifecycle = Lifecycle(control, seconds, steps.append)
+    targets = lifecycle.restart_paths(paths, rolling=rolling, pause=pause, on_note=notes.append)
+    return Restarted([target.row.path for target in targets], steps, notes)
+
+
+def file_of(run_dir: str) -> str:
+    """Returns the file that a node was started from. Raises OtpError if there is none."""
+    mark = marker.read(run_dir)
+    if mark is None or not mark.file:
+        raise OtpError("this node was not started from a file; pass a tree or a file to `reload`")
+    return mark.file
+
+
+def reload_from(
+    control: ControlConnection,
+    source: Supervisor | str | os.PathLike[str],
+    tree: str | None,
+    seconds: float,
+) -> Reloaded:
+    """Changes the node's tree to `source`. Raises SpecError, OtpError."""
+
+    def build(environ: Mapping[str, str]) -> Supervisor:
+        if not isinstance(source, Supervisor):
+            return load(source, tree=tree, environ=environ)
+        if tree is not None:
+            raise ValueError("`tree` only applies to YAML files; leave it out")
+        check(source)
+        return source
+
+    with nullcontext() if isinstance(source, Supervisor) else _importing_beside(source):
+        diff = compare(control, build)
+    if diff.options or not isinstance(source, Supervisor):  # `otp.start` may have had the options
+        diff.notes += option_notes(diff.declared, diff.options)
+    result = reload(control, diff, seconds)
+    if result.problem:
+        rest = f"; {result.done} of {result.changes} changes applied; `otp diff` shows the rest"
+        raise OtpError(f"{result.problem}{rest if result.changes else ''}")
+    return Reloaded(diff.changes, diff.notes)
+
+
+@contextmanager
+def _importing_beside(file: str | os.PathLike[str]) -> Iterator[None]:
+    """Finds the modules next to a file, as commands do, without a lasting change of `sys.path`."""
+    folder = os.path.dirname(os.path.abspath(file))
+    sys.path.insert(0, folder)
+    try:
+        yield
+    finally:
+        sys.path.remove(folder)
