@@ -51,7 +51,7 @@ class ControlConnection:
     """
 
     def __init__(self, channel: Channel, run_dir: str = "") -> None:
-        self._channel, self._run_dir = channel, run_dir
+        self._channel, self.run_dir = channel, run_dir
         self._is_usable = True
         self._reports: deque[bytes] = deque(maxlen=REPORTS_MAX)
         self._lock = threading.Lock()
@@ -71,7 +71,7 @@ class ControlConnection:
 
     def another(self) -> ControlConnection:
         """Connects again to the node of a connection from `of`. Raises NotRunning."""
-        return self.of(self._run_dir)
+        return self.of(self.run_dir)
 
     def ask(self, request: Any, *, to: str = "node", timeout: float | None = None) -> Any:
         """Sends a request and waits for the reply. Raises the node's error, or Disconnected.

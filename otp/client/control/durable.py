@@ -54,7 +54,7 @@ def ask_health(control: ControlConnection, targets: list[Selection]) -> list[Hea
             return error
 
     with (
-        Client(socket_in(control._run_dir, "mailroom.sock")) as client,
+        Client(socket_in(control.run_dir, "mailroom.sock")) as client,
         ThreadPoolExecutor(THREADS_MAX) as threads,
     ):
         return list(threads.map(health_of, targets))

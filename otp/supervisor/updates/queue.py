@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
@@ -182,6 +183,8 @@ class UpdateQueue:
         self._reactor.at_end_of_round(self._answer_watchers)
         if not update.info.has_ended:
             return
+        is_reload = type(update) is ReloadUpdate
+        update.info = replace(update.info, ended=time.time(), is_reload=is_reload)
         self._current.remove(update)
         self._ended.append(update)
         if isinstance(update, ReloadUpdate):

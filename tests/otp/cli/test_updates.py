@@ -351,7 +351,8 @@ def test_a_bad_env_file_is_rolled_back_at_the_first_replica(site):
         assert site.log("worker", "runs")[-1][:2] == (site.row("worker/0").pid, "good")
         assert [site.row(f"worker/{n}").pid for n in (1, 2)] == others
     status = site.otp("status")
-    assert (status.returncode, status.stdout) == (0, f"shop/worker: update failed: {text}\n")
+    line = f"shop/worker: update failed: {text}; fix the cause and repeat the update\n"
+    assert (status.returncode, status.stdout) == (0, line)
     assert site.otp("wait").returncode == 1
 
 
@@ -685,7 +686,7 @@ def test_a_reload_changes_kept_children_and_jobs_for_their_next_start(site):
 def test_a_failed_job_has_a_line_until_its_next_good_run(site):
     command = ["test", "-e", "space"]
     site.start({"id": "backup", "command": command, "cwd": ".", "schedule": "0 0 29 2 *"})
-    line = "shop/backup: its last run failed (crash: exit code 1)\n"
+    line = "shop/backup: its last run failed (crash: exit code 1); see `otp logs shop/backup`\n"
     for text, code in ((line, 3), ("all is well\n", 0)):
         with site.node.expect(otp.ChildExited, "shop/backup"):
             site.otp("start", "backup")
