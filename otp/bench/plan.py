@@ -10,9 +10,9 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from otp.core.paths import BENCH, Entry, entries_of, no_child, select, with_parents
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_awaited
+from otp.spec.paths import BENCH, Entry, entries_of, no_child, select, with_parents
 from otp.spec.replicas import expanded
 
 Spec = WireChild | WireSupervisor

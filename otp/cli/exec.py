@@ -22,7 +22,6 @@ from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text
 from otp.core.errors import OtpError
 from otp.core.importer import restore_python_path
-from otp.core.paths import DECLARED, no_child, select_one
 from otp.core.requests import Declared, GetDeclared, NodeInfo, ProcessInfo
 from otp.core.system import executables, notify
 from otp.core.system.linux import set_parent_death_signal
@@ -30,6 +29,7 @@ from otp.core.system.safe_paths import ROOT
 from otp.core.tree import ProcessLimits, WireChild, WireSupervisor, walk
 from otp.spec import encode, environment
 from otp.spec.diff import spec_at
+from otp.spec.paths import DECLARED, no_child, select_one
 from otp.spec.replicas import expanded, is_replica_group
 from otp.supervisor.started_with import for_start
 from otp.zygote.child import EXIT_NOT_EXECUTED, LimitError, apply_limits

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from otp.cli.command import UsageError
-from otp.core.paths import (
+from otp.spec import encode
+from otp.spec.paths import (
     DECLARED,
     LITERAL,
     Entry,
@@ -15,7 +16,6 @@ from otp.core.paths import (
     select,
     with_parents,
 )
-from otp.spec import encode
 from otp.spec.replicas import expanded
 from otp.spec.tree import Supervisor, paths
 

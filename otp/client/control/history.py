@@ -7,8 +7,8 @@ from contextlib import suppress
 
 from otp.client.control.selection import find
 from otp.core.errors import OtpError
-from otp.core.paths import HISTORY, Entry, Form, forms, suggestion, with_parents
 from otp.core.requests import ProcessInfo
+from otp.spec.paths import HISTORY, Entry, Form, forms, suggestion, with_parents
 from otp.telemetry.log_format import short_path
 
 

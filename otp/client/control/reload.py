@@ -24,7 +24,6 @@ from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
 from otp.core import pickling
 from otp.core.errors import OtpError, Problem, SpecError, Undecodable
-from otp.core.paths import SCALE, select_one
 from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reload, Reloaded
 from otp.core.tree import (
     WireChild,
@@ -39,6 +38,7 @@ from otp.spec.diff import (
     scaled,
     spec_at,
 )
+from otp.spec.paths import SCALE, select_one
 from otp.spec.replicas import expanded
 from otp.spec.tree import NodeOptions, Supervisor
 

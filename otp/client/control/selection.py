@@ -1,4 +1,4 @@
-"""Resolves a PATH (see `otp.core.paths`) among the processes of a running node."""
+"""Resolves a PATH (see `otp.spec.paths`) among the processes of a running node."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from collections.abc import Sequence
 import msgspec
 
 from otp.core.errors import OtpError
-from otp.core.paths import (
+from otp.core.requests import ProcessInfo
+from otp.core.tree import WireSupervisor
+from otp.spec.paths import (
     ONE_PROCESS,
     PROCESSES,
     Entry,
@@ -17,8 +19,6 @@ from otp.core.paths import (
     select_one,
     suggestion,
 )
-from otp.core.requests import ProcessInfo
-from otp.core.tree import WireSupervisor
 
 
 class Selection(msgspec.Struct, frozen=True):
