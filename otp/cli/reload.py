@@ -38,7 +38,7 @@ from otp.client.control.view import Paint, one_line, plain
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import option_notes
 from otp.core.importer import restore_python_path
-from otp.spec.rules import REPLICAS_MAX
+from otp.spec.diff import parse_count
 
 _SHOWN: dict[Kind, tuple[str, str, str]] = {
     "add": ("+", "good", "added"),
@@ -100,8 +100,10 @@ def _reload(arguments: argparse.Namespace) -> int:
 
 
 def _scale(arguments: argparse.Namespace) -> int:
-    if not 1 <= arguments.count <= REPLICAS_MAX:
-        raise UsageError(f"{arguments.count}: use 1 to {REPLICAS_MAX} processes")
+    try:
+        parse_count(arguments.count)
+    except ValueError as error:
+        raise UsageError(str(error)) from None
     with closing(ControlConnection.of(run_dir(arguments))) as control:
         result = scale(control, arguments.path, arguments.count, arguments.timeout, report_cancel)
     noun = "process" if result.processes == 1 else "processes"
@@ -133,7 +135,7 @@ def _scale_arguments(parser: argparse.ArgumentParser) -> None:
         "shown by `otp tree`"
     )
     parser.add_argument("path", metavar="PATH", help=text)
-    parser.add_argument("count", metavar="N", type=int, help="the new number of processes")
+    parser.add_argument("count", metavar="N", help="the new number of processes, or +N or -N")
 
 
 DIFF = Command(
@@ -183,6 +185,8 @@ SCALE = Command(
     examples="""\
 examples:
   otp scale thumbs 8              start or stop workers until the pool has 8
+  otp scale thumbs +2             add two workers; -2 removes two
+  otp scale thumbs 0              stop all workers; calls wait until their timeout
 
 The remaining workers keep running. Before a worker is stopped, it has its `shutdown` time to finish
 its current call. The next `otp reload` restores the number in the file.""",

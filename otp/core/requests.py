@@ -114,7 +114,7 @@ class ProcessInfo(msgspec.Struct, frozen=True):
     new one during its trial, then the old one until it has exited.
 
     `crashes` is the length of its latest series of crashes, which began at `failing_since`. It is
-    None for the node and its zygote, and on older nodes.
+    None for running supervisors, the node and its zygote, and on older nodes.
     """
 
     path: str
@@ -295,6 +295,8 @@ class UpdateInfo(msgspec.Struct, frozen=True):
     news: tuple[ChildNews, ...] = ()
     ended: float = 0.0
     is_reload: bool | None = None
+    scaled: tuple[int, int] | None = None
+    """The number of replicas before and after, once it is the turn of a scaling."""
 
     @property
     def has_ended(self) -> bool:
@@ -307,7 +309,8 @@ class Update(Request[UpdateInfo], frozen=True, tag="otp.Update"):
     The sender chooses a new `id`. With a `tree`, the running tree changes to this one; `seen` is
     the digest of the declared tree that the changes were shown for, which must not have changed.
 
-    `scale` has the address of a child with replicas, and their new number.
+    `scale` has the address of a child with replicas, and their new number. A change ("+2") and
+    "0" are text, so that a node that is too old for them cannot decode the request.
 
     Otherwise, the children with the addresses in `restart` are restarted. Those of one inner tuple
     are siblings, which all stop before the first starts. With `rolling`, each program is on trial,
@@ -320,7 +323,7 @@ class Update(Request[UpdateInfo], frozen=True, tag="otp.Update"):
     pause: float | None = None
     tree: WireSupervisor | None = None
     seen: bytes = b""
-    scale: tuple[str, int] | None = None
+    scale: tuple[str, int | str] | None = None
 
 
 class WatchUpdate(Request[UpdateInfo], frozen=True, tag="otp.WatchUpdate"):

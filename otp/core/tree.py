@@ -260,6 +260,8 @@ class WireSupervisor(msgspec.Struct, frozen=True, tag="supervisor"):
     depends_on: tuple[str, ...] = ()
     update: UpdateConfig | None = None
     durable: DurableConfig | None = None
+    member: WireChild | msgspec.UnsetType = msgspec.UNSET
+    """The spec of a replica, kept while the group is scaled to 0."""
 
 
 def walk(

@@ -114,7 +114,7 @@ class WorkerPool:
                 text = f"the pool chooses a worker by the field {self.options.hash_by!r}"
                 advice = "or whose value is not a valid key; use a string or an integer"
                 return Failure("undecodable", f"{text}, which the request does not have, {advice}")
-            number = replica_number(value, self.options.size)
+            number = self._number_for(value)
         queue = self._queues.setdefault(number, OrderedDict())
         self._remove(queue, call.key)  # its caller has used the number twice
         queue[call.key] = call
@@ -122,6 +122,10 @@ class WorkerPool:
         self._bytes += len(call.frame)
         self._expires = min(self._expires, call.deadline)
         return None
+
+    def _number_for(self, key: str) -> int:
+        """The worker for a key. In a pool of size 0, calls wait until `change` sorts them again."""
+        return replica_number(key, self.options.size) if self.options.size else ANY
 
     def _key(self, envelope: Envelope) -> str | None:
         """Returns the value of the field `hash_by`. A pickled request has it as msgpack, too."""
@@ -205,7 +209,7 @@ class WorkerPool:
         """
         by_key = self.options.hash_by and any(one.capacity for one in self._workers.values())
         if by_key and (key := self._key(envelope)) is not None:
-            return self._workers.get(replica_number(key, self.options.size))
+            return self._workers.get(self._number_for(key))
         number = next((number for number, one in self._workers.items() if one.open), None)
         if number is None:
             return None

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from otp.core.tree import WireChild, WireSupervisor
-from otp.spec.replicas import COUNT, is_replica_group, numbered
+from otp.spec.replicas import COUNT, is_replica_group, member_of, numbered
+from otp.spec.rules import REPLICAS_MAX
 
 WireSpec = WireChild | WireSupervisor
 Path = tuple[str, ...]
@@ -102,6 +104,11 @@ def _is_simple(spec: WireSupervisor) -> bool:
 
 
 def _within(path: Path, old: WireSupervisor, new: WireSupervisor) -> Iterator[AnyChange]:
+    if old.member is not msgspec.UNSET and new.member is msgspec.UNSET:
+        # The group needs its member until a replica has started, which may fail.
+        yield from _within(path, old, msgspec.structs.replace(new, member=old.member))
+        yield SupervisorFields(path, _bare(new))
+        return
     if _bare(old) != _bare(new):
         yield SupervisorFields(path, _bare(new))
     if _is_simple(new):
@@ -262,18 +269,40 @@ def spec_at(tree: WireSupervisor, path: Path) -> Any:
     return spec
 
 
-def scaled(tree: WireSupervisor, path: Path, count: int) -> WireSupervisor:
+def parse_count(count: int | str) -> tuple[int, bool]:
+    """Returns the number in 8, "8", "+2" or "-2", and whether it is a change. Raises ValueError."""
+    is_change = isinstance(count, str) and count.strip().startswith(("+", "-"))
+    with suppress(ValueError):
+        number = int(str(count))  # as text, True and 1.5 are rejected
+        if abs(number) <= REPLICAS_MAX and (is_change or number >= 0):
+            return number, is_change
+    raise ValueError(
+        f'{count}: use 0 to {REPLICAS_MAX} processes, or a change such as "+2" or "-2"'
+    )
+
+
+def scaled(tree: WireSupervisor, path: Path, count: int | str) -> WireSupervisor:
     """Returns an expanded tree (see `replicas`) with another number of replicas of one child.
 
-    Raises LookupError if there is no such child, or if it has no replicas.
+    Raises LookupError if there is no such child, or if it has no replicas, and ValueError if the
+    new number is out of range.
     """
     try:
         group = spec_at(tree, path)
     except KeyError:
         raise LookupError("the declared tree has no such child") from None
-    if not path or not is_replica_group(group):
+    member = member_of(group) if path and isinstance(group, WireSupervisor) else None
+    if member is None:
         raise LookupError("only a child with `replicas` or `pool` can be scaled")
-    children = tuple(numbered(group.children[0], index, count) for index in range(count))
+    number, is_change = parse_count(count)
+    before = len(group.children)
+    after = before + number if is_change else number
+    if not 0 <= after <= REPLICAS_MAX:
+        raise ValueError(
+            f"cannot scale from {before} to {after}: use 0 to {REPLICAS_MAX} processes"
+        )
+    children = tuple(numbered(member, index, after) for index in range(after))
+    group = msgspec.structs.replace(group, member=msgspec.UNSET if children else member)
     return apply(tree, Replace(path[:-1], msgspec.structs.replace(group, children=children)))
 
 

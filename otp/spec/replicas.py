@@ -95,8 +95,13 @@ def group(child: WireChild | WireSupervisor, parent: WireSupervisor) -> WireChil
 
 def is_replica_group(spec: WireChild | WireSupervisor) -> bool:
     """Returns whether this is the supervisor that `group` has made for a child."""
-    first = spec.children[0] if isinstance(spec, WireSupervisor) and spec.children else None
-    return isinstance(first, WireChild) and INDEX in first.env
+    return isinstance(spec, WireSupervisor) and member_of(spec) is not None
+
+
+def member_of(spec: WireSupervisor) -> WireChild | None:
+    """Returns the spec of one replica, even if the group is empty. None for other supervisors."""
+    first = spec.children[0] if spec.children else spec.member
+    return first if isinstance(first, WireChild) and INDEX in first.env else None
 
 
 def expanded(tree: WireSupervisor) -> WireSupervisor:

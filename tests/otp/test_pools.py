@@ -107,7 +107,8 @@ def paths(node: otp.Node) -> list[str]:
 WRONG = [
     (("none", "2"), "none: the declared tree has no such child"),
     (("by_key/0", "2"), "only a child with `replicas` or `pool` can be scaled"),
-    (("pool", "0"), "0: use 1 to 10000 processes"),
+    (("pool", "many"), "many: use 0 to 10000 processes"),
+    (("pool", "-3"), "cannot scale from 2 to -1"),
 ]
 
 

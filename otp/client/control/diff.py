@@ -123,6 +123,8 @@ def _field(name: str, before: Any, after: Any) -> dict[str, str]:
         kind = _INNER[name]
         old, new = before or kind(), after or kind()
         return {one: _values(getattr(old, one), getattr(new, one)) for one in differing(old, new)}
+    if name == "member":
+        return {"replicas": "no longer 0"}
     if name == "env_file":
         old_file, new_file = before or EnvFile("", {}), after or EnvFile("", {})
         if old_file.files != new_file.files:

@@ -34,6 +34,7 @@ from otp.spec.diff import (
     Replace,
     digest,
     is_restarted,
+    parse_count,
     plan,
     scaled,
     spec_at,
@@ -114,11 +115,18 @@ class Scaled(msgspec.Struct, frozen=True):
 def scale(
     control: ControlConnection,
     path: str,
-    count: int,
+    count: int | str,
     seconds: float,
     on_cancel: Callable[[], None] = lambda: None,
 ) -> Scaled:
-    """Sets the number of processes of a child with `replicas` or `pool`. Raises OtpError."""
+    """Sets the number of processes of a child with `replicas` or `pool`. Raises OtpError.
+
+    Text with a sign, such as "+2", changes the number that the child has when it is its turn.
+    """
+    try:
+        number, is_change = parse_count(count)
+    except ValueError as error:
+        raise OtpError(str(error)) from None
     declared, sent = declared_by(control, as_started=False)
     old = expanded(declared.tree)
     rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
@@ -126,14 +134,28 @@ def scale(
         if (found := select_one(path, declared_entries(old, rows), SCALE)) is None:
             raise LookupError("the declared tree has no such child")
         ids = tuple(found.short.split("/")) if found.short else ()
-        new = scaled(old, ids, count)
+        scaled(old, ids, 1)  # only to check the path
         before = len(spec_at(old, ids).children)
     except LookupError as error:
         raise OtpError(f"{path}: {error} (`otp tree` shows all)") from None
-    result = _apply(control, sent, new, seconds, on_cancel, ("/".join(ids), count))
-    if result.problem:
-        raise OtpError(result.problem)
-    return Scaled(joined(old, *ids), before, count)
+    address = "/".join(ids)
+    request = new_update(scale=(address, count if is_change else number or "0"))
+    after = before + number if is_change else number
+    try:
+        end = carry_out(control, request, seconds, on_cancel=on_cancel)
+        problem = end.problem
+        before, after = end.scaled or (before, after)
+    except Undecodable:  # an older node takes only the final number, and not 0
+        if after == 0:
+            raise OtpError(f"cannot scale to 0: {OLDER_NODE}") from None
+        try:
+            new = scaled(old, ids, count)
+        except ValueError as error:
+            raise OtpError(f"{joined(old, *ids)}: {error}") from None
+        problem = _apply(control, sent, new, seconds, on_cancel, (address, after)).problem
+    if problem:
+        raise OtpError(problem)
+    return Scaled(joined(old, *ids), before, after)
 
 
 def reload(

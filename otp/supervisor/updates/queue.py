@@ -13,9 +13,9 @@ from otp.core import requests
 from otp.core.frames import Failure
 from otp.core.requests import Reloaded, UpdateInfo, WatchUpdate
 from otp.core.tree import WireSupervisor
-from otp.spec.diff import AnyChange, Path, changed_children, digest, overlap, plan
+from otp.spec.diff import AnyChange, Path, changed_children, digest, overlap, parse_count, plan
 from otp.spec.replicas import expanded
-from otp.spec.rules import REPLICAS_MAX, tree_problem
+from otp.spec.rules import tree_problem
 from otp.supervisor.spawner import Spawner
 from otp.supervisor.started_with import as_started
 from otp.supervisor.supervisor import Respond, SupervisorRunner
@@ -133,8 +133,7 @@ class UpdateQueue:
     def _scale(self, request: requests.Update) -> Update:
         assert request.scale is not None
         address, count = request.scale
-        if not 1 <= count <= REPLICAS_MAX:
-            raise ValueError(f"{count}: use 1 to {REPLICAS_MAX} processes")
+        parse_count(count)
         update = self._update(ScaleUpdate, request, [tuple(address.split("/"))])
         update.course = update.steps(lambda: update.plan(count))
         return update

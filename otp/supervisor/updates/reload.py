@@ -120,10 +120,13 @@ class ReloadUpdate(Update):
 class ScaleUpdate(ReloadUpdate):
     """Changes the number of replicas of one child."""
 
-    def plan(self, count: int) -> list[AnyChange]:
-        """Returns the changes for `steps`."""
+    def plan(self, count: int | str) -> list[AnyChange]:
+        """Returns the changes for `steps`. "+2" counts from what earlier updates have left."""
         tree = self._supervisors.tree = expanded(self._supervisors.tree)
+        path = self.paths[0]
         try:
-            return plan(tree, scaled(tree, self.paths[0], count))
-        except LookupError as error:
-            raise Ended(f"{self._shown(self.paths[0])}: {error}") from None
+            new = scaled(tree, path, count)
+        except (LookupError, ValueError) as error:
+            raise Ended(f"{self._shown(path)}: {error}") from None
+        self._set(scaled=(len(spec_at(tree, path).children), len(spec_at(new, path).children)))
+        return plan(tree, new)

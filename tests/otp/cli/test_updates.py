@@ -228,6 +228,31 @@ def test_an_update_waits_only_for_one_with_the_same_child(site):
 
 
 @pytest.mark.long
+def test_queued_changes_of_scale_add_up(site):
+    site.start(site.child("a", replicas=3))
+    site.hold_jobs()
+    for count in ("-2", "+2", "+1"):
+        fails(site.otp("scale", "a", count, "--timeout", "10ms"), "the node continues")
+    site.end_jobs()
+    assert site.otp("scale", "a", "+1").stdout == "shop/a: 5 processes (was 4)\n"
+    site.await_programs()
+
+
+@pytest.mark.long
+def test_scale_to_zero_and_back(site):
+    site.start(site.child("a", replicas=2, socket=f"127.0.0.1:{free_ports(1)[0]}"))
+    assert site.otp("scale", "a", "0").stdout == "shop/a: 0 processes (was 2)\n"
+    assert site.otp("stop", "a").returncode == site.otp("start", "a").returncode == 0
+    assert site.otp("status").returncode == 0
+    assert site.otp("scale", "a", "+1").stdout == "shop/a: 1 process (was 0)\n"
+    site.await_programs()
+    assert site.otp("scale", "a", "-1").returncode == 0
+    assert "2 to add" in site.otp("reload", "tree.yaml").stdout
+    assert site.otp("diff", "tree.yaml").returncode == 0
+    site.await_programs()
+
+
+@pytest.mark.long
 def test_scaling_waits_only_for_updates_of_the_same_child(site):
     site.start(site.child("a", replicas=3), site.child("b", replicas=1))
     site.hold_jobs()
