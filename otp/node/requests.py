@@ -196,8 +196,10 @@ def _child_row(
     kind: Literal["worker", "program", "supervisor", "mailroom", "logger"] = entry.type
     if isinstance(spec, WireChild) and spec.kind in ("program", "mailroom", "logger"):
         kind = spec.kind
+    path = supervisor.child(id)[0]
+    crashes = supervisor.crashes.of(path)
     row = ProcessInfo(
-        supervisor.child(id)[0],
+        path,
         kind,
         _state(entry, process),
         process.os_pid if process else 0,
@@ -216,6 +218,8 @@ def _child_row(
         paused=id in supervisor.paused,
         kept=id in supervisor.kept,
         second_pid=second.os_pid if second else 0,
+        crashes=crashes.count,
+        failing_since=crashes.since,
     )
     is_stopping = process is not None and process.stopping
     status = state_name(row, is_stopping=is_stopping, by_request=id in supervisor.paused)

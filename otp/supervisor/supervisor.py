@@ -51,6 +51,7 @@ from otp.spec.diff import is_awaited
 from otp.spec.rules import ID, tree_problem
 from otp.supervisor import events as e
 from otp.supervisor.children import is_pid
+from otp.supervisor.crashes import CrashHistory
 from otp.supervisor.kept import KeptStopped
 from otp.supervisor.memory import MemoryGuard
 from otp.supervisor.probes import HealthMonitor
@@ -87,6 +88,8 @@ class RunningSupervisor:
         self.supervisors: dict[int, RunningSupervisor] = {}
         self.restarts: dict[str, int] = {}
         self.last_exit: dict[str, str] = {}
+        self.crashes = CrashHistory()  # shared by the whole tree
+        self.told_to_stop: set[int] = set()  # keys of processes whose exit will not be a crash
         self.recurring: set[str] = set()  # their version has exited normally, and was restarted
         self.exit_codes: dict[int, int] = {}
         self.paused: set[str] = set()  # stopped by request: their schedules start nothing
@@ -128,6 +131,14 @@ class RunningSupervisor:
             return [one for one in self.processes.values() if one.address == self.child(id)[1]]
         return [self.processes[key] for key in (entry.key, entry.second) if key in self.processes]
 
+    def record_exit(self, key: int, process: ChildProcess, reason: Reason) -> None:
+        """Adds the exit of a process to the history of crashes."""
+        now = time.time()
+        uptime = now - process.started_at if process.has_started else 0.0
+        was_stopped = self.killed or key in self.told_to_stop
+        self.told_to_stop.discard(key)
+        self.crashes.exited(process.path, reason, uptime, now, was_stopped=was_stopped)
+
     def has_finished(self, id: str) -> bool:
         """Whether the last process of a child has exited normally."""
         return self.last_exit.get(id) == "normal"
@@ -136,6 +147,7 @@ class RunningSupervisor:
         """Drop the data of a child that is removed, since a new one may have its id."""
         self.restarts.pop(id, None)
         self.last_exit.pop(id, None)
+        self.crashes.forget(self.child(id)[0])
         self.recurring.discard(id)
         self.paused -= {id} - self.kept
 
@@ -421,6 +433,7 @@ class SupervisorRunner:
         if isinstance(spec, WireSupervisor):
             inner = self._add_supervisor(spec, path, address, internal=supervisor.internal)
             inner.parent, inner.key, inner.restarting = supervisor, start.key, restart
+            inner.crashes = supervisor.crashes
             supervisor.supervisors[start.key] = inner
             self._inputs.append((inner, e.Begin()))
             return
@@ -450,6 +463,7 @@ class SupervisorRunner:
         if key in supervisor.supervisors:
             self._stop_supervisor(supervisor.supervisors[key], shutdown)
         elif key in supervisor.processes:
+            supervisor.told_to_stop.add(key)
             self._spawner.stop(supervisor.processes[key], shutdown)
         else:
             for late in self._late_starts:
@@ -577,6 +591,7 @@ class SupervisorRunner:
         self._observer.process_exited(process, reason)
         if supervisor.processes.get(key) is process:
             del supervisor.processes[key]
+        supervisor.record_exit(key, process, reason)
         if process.ignored:
             return
         if process.spec.essential:
@@ -604,6 +619,8 @@ class SupervisorRunner:
         is_end = report.kind in ("child_exited", "child_start_failed")
         if is_end and not supervisor.is_second(report.id, report.key):
             supervisor.last_exit[report.id] = str(report.reason or NORMAL)
+        if report.kind == "gave_up" or report.restart or supervisor.restarting:
+            supervisor.crashes.confirm(path)
         match report.kind:
             case "child_started":
                 restarts = supervisor.restarts.get(report.id, 0) + report.restart

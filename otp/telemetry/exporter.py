@@ -48,12 +48,21 @@ from otp.core.reports import (
     RestartDelayed,
     StrangerRejected,
 )
-from otp.core.requests import GetMetrics, Metric, NodeInfo, ProcessInfo, Subscribe
+from otp.core.requests import (
+    GetMetrics,
+    ListUpdates,
+    Metric,
+    NodeInfo,
+    ProcessInfo,
+    Subscribe,
+    UpdateInfo,
+)
 from otp.core.states import is_down, pids_of
 from otp.core.system import linux, safe_paths
 from otp.core.text import split_host_port
 from otp.core.transport import FrameSocket
 from otp.core.tree import MetricsConfig
+from otp.telemetry.health import Facts, NodeWarning, judge
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 Labels: TypeAlias = tuple[tuple[str, str], ...]
@@ -160,6 +169,7 @@ def render_page(
     usage: Mapping[Labels, ResourceUsage],
     counts: ReportCounts,
     metrics: Sequence[Metric] = (),
+    warnings: Sequence[NodeWarning] = (),
 ) -> str:
     """Returns the page in the text format of Prometheus, version 0.0.4.
 
@@ -192,6 +202,11 @@ def render_page(
         ("otp_node_info", "Versions of otp and Python.", {tuple(versions.items()): 1}),
         ("otp_child_up", "1 if the child is ready, otherwise 0.", up),
         ("otp_child_down", "1 if the child should be running but is not, otherwise 0.", down),
+        (
+            "otp_warning",
+            "1 for each warning of `otp status`.",
+            {(("child", one.path), ("kind", one.kind)): 1 for one in warnings},
+        ),
         ("otp_child_start_time_seconds", "Time of the last start, in seconds since 1970.", started),
         ("otp_child_memory_bytes", "Resident memory, including subprocesses.", memory),
         ("otp_child_processes", "OS processes, including subprocesses.", processes),
@@ -338,8 +353,9 @@ class _Scrape(BaseHTTPRequestHandler):
 _decode_report = msgspec.msgpack.Decoder(AnyReport).decode
 _decode_rows = msgspec.msgpack.Decoder(list[ProcessInfo]).decode
 _decode_metrics = msgspec.msgpack.Decoder(list[Metric]).decode
+_decode_updates = msgspec.msgpack.Decoder(list[UpdateInfo]).decode
 _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL  # it follows no links
-_SUBSCRIBE, _PROCESSES, _METRICS = range(3)
+_SUBSCRIBE, _PROCESSES, _UPDATES, _METRICS = range(4)
 """The numbers of the requests to the node."""
 
 
@@ -359,6 +375,7 @@ class Exporter:
         self._control = FrameSocket(control)
         self._reactor.read(self._control, self._receive)
         self._processes: list[ProcessInfo] = []
+        self._updates: list[UpdateInfo] = []
         self._usage = ChildUsage()
         self._send(_SUBSCRIBE, Subscribe())
         self._server = MetricsServer(config.listen, self._wait_for_page) if config.listen else None
@@ -403,6 +420,10 @@ class Exporter:
             elif envelope.kind == REPLY and envelope.ref == _PROCESSES:
                 self._processes = _decode_rows(envelope.body)
                 with self._lock:
+                    self._send(_UPDATES, ListUpdates())
+            elif envelope.kind == REPLY and envelope.ref == _UPDATES:
+                self._updates = _decode_updates(envelope.body)
+                with self._lock:
                     self._send(_METRICS, GetMetrics())
             elif envelope.kind == REPLY and envelope.ref == _METRICS:
                 self._make_page(_decode_metrics(envelope.body))
@@ -425,7 +446,10 @@ class Exporter:
             receivers, self._receivers = self._receivers, []
         rows = self._processes
         usage = self._usage.add(rows, measure(rows)) if self._config.uses else {}
-        text = render_page(self._config.node, self._versions, rows, usage, self._counts, metrics)
+        warnings = judge(Facts(time.time(), rows, self._updates, metrics))
+        text = render_page(
+            self._config.node, self._versions, rows, usage, self._counts, metrics, warnings
+        )
         for receive in receivers:
             receive(text)
 

@@ -13,10 +13,11 @@ from markupsafe import Markup
 
 from otp.client.control.selection import find, root_of
 from otp.client.control.snapshot import NodeSnapshot, Usage, summary
+from otp.client.control.status import concerning
 from otp.client.control.updates import including, title
 from otp.client.control.view import Branch, as_tree, failing, one_line, span, state_text, uptime
 from otp.core.requests import ProcessInfo
-from otp.core.states import has_failed_run, state_of
+from otp.core.states import state_of
 from otp.core.text import short_size
 from otp.core.tree import is_forgotten
 from otp.telemetry.log_format import strip_control_sequences
@@ -68,11 +69,11 @@ class Failure(msgspec.Struct, frozen=True):
 
     row: ProcessRow
     error: str
-    is_job: bool
+    warning: str
 
 
-class UpdateLine(msgspec.Struct, frozen=True):
-    """An update of `path`. `link` is the child that it has touched last, or "" if it is gone."""
+class Notice(msgspec.Struct, frozen=True):
+    """A warning or an update of `path`. `link` is the child to look at, or "" if it is gone."""
 
     path: str
     link: str
@@ -97,21 +98,31 @@ def render(
     rows = table(snapshot, now)
     row_of = {row.path: row for row in rows}
     failed = [] if selected else failing(snapshot.rows, now)
+    warnings = concerning(snapshot.warnings(), [selected.path] if selected else [])
+    # A process with a card shows its first warning there. All others get a line of their own.
+    cards = {info.path for info in failed[:FAILING_MAX]}
+    on_cards = {one.path: one.text for one in reversed(warnings) if one.path in cards}
     failures = [
         Failure(
             row_of[info.path],
             one_line(strip_control_sequences(last_error(info.path), colours=False)),
-            has_failed_run(info),
+            on_cards.get(info.path, ""),
         )
         for info in failed[:FAILING_MAX]
     ]
+    culprits = {title(one.info): one.info.child for one in snapshot.updates if one.info.has_ended}
     updates = []
-    for update in snapshot.updates:
+    for warning in warnings:
+        if on_cards.get(warning.path) != warning.text:
+            links = (culprits.get(warning.path, ""), warning.path)
+            link = next((one for one in links if one in row_of), "")
+            updates.append(Notice(warning.path, link, warning.text, "bad"))
+    for update in snapshot.unfinished_updates():
         if selected is None or including([update.info], [selected.path]):
             path = title(update.info)
             link = next((one for one in (update.info.child, path) if one in row_of), "")
             words = update.text.removeprefix(f"{path}: ")
-            updates.append(UpdateLine(path, link, words, update.style))
+            updates.append(Notice(path, link, words, "busy"))
     infos = {info.path: info for info in snapshot.rows}
     info = infos.get(selected.path) if selected else None
     template = _environment().get_template("page.html")

@@ -41,7 +41,8 @@ def _top(arguments: argparse.Namespace) -> None:
     screen = layout.render(state, 160, height, time.time())
     lines = ["".join(text for text, _ in line).rstrip() for line in screen[:-2]]
     updates = [as_json(update.info) for update in snapshot.updates]
-    print_answer(arguments, {"at": snapshot.at, "processes": rows, "updates": updates}, *lines)
+    answer = {"at": snapshot.at, "processes": rows, "updates": updates}
+    print_answer(arguments, answer | {"warnings": snapshot.warnings()}, *lines)
 
 
 def _arguments(parser: argparse.ArgumentParser) -> None:
@@ -53,7 +54,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 TOP = Command(
     arguments=(_arguments, node_arguments),
     run=_top,
-    json="print one JSON object: `processes` (as in `otp ps`, plus cpu and memory) and `updates`",
+    json="print one JSON object: processes (as in `otp ps`, plus cpu, memory), updates, warnings",
     examples="""\
 examples:
   otp top
@@ -70,5 +71,5 @@ CPU is shown as a percentage of one core. Shared memory is divided among the pro
 it. Both figures include a process's descendants and, during an update, the child's second process
 (`+pid`).
 
-Running and failed updates, and jobs whose last run failed, are listed below the table.""",
+Running updates and the warnings of `otp status` are listed below the table.""",
 )

@@ -22,7 +22,6 @@ import msgspec
 from otp.client.control.snapshot import NodeSnapshot, summary
 from otp.client.control.view import (
     as_tree,
-    failed_run_text,
     one_line,
     span,
     state_text,
@@ -30,7 +29,7 @@ from otp.client.control.view import (
     with_stems,
 )
 from otp.core.requests import ProcessInfo
-from otp.core.states import has_failed_run, state_of
+from otp.core.states import state_of
 from otp.core.text import short_size
 
 FILTER_CHARS_MAX = 60
@@ -179,7 +178,7 @@ NAME_CHARS_MIN, LAST_CHARS_MIN = 14, 8
 NAME_CHARS_MAX = 60
 LINES_MIN, COLUMNS_MIN = 6, 40
 NOTICES_MIN = 3
-"""Updates and failed jobs get so many lines, even if the table must scroll for it."""
+"""Updates and warnings get so many lines, even if the table must scroll for it."""
 
 
 def render(state: State, columns: int, lines: int, now: float) -> list[Line]:
@@ -212,11 +211,10 @@ def _fit(text: str, width: int, *, right: bool = False) -> str:
 
 
 def notices(snapshot: NodeSnapshot) -> list[Text]:
-    """One line for each update, and for each job whose last run has failed."""
-    jobs = filter(has_failed_run, snapshot.rows)
+    """One line for each unfinished update and each warning."""
     return [
-        *((update.text, update.style) for update in snapshot.updates),
-        *((failed_run_text(row), "bad") for row in jobs),
+        *((update.text, "busy") for update in snapshot.unfinished_updates()),
+        *((f"{one.path}: {one.text}", "bad") for one in snapshot.warnings()),
     ]
 
 

@@ -7,9 +7,10 @@ import msgspec
 from otp.client.control.view import (
     uptime,
 )
-from otp.core.requests import ProcessInfo, UpdateInfo
+from otp.core.requests import Metric, ProcessInfo, UpdateInfo
 from otp.core.states import is_down, pids_of
 from otp.core.text import short_size
+from otp.telemetry.health import Facts, NodeWarning, judge
 
 LOG_LINES = 200
 """Lines of a log that are read for the log pane."""
@@ -31,10 +32,6 @@ class ShownUpdate(msgspec.Struct, frozen=True):
     info: UpdateInfo
     text: str
 
-    @property
-    def style(self) -> str:
-        return "bad" if self.info.state == "failed" else "busy"
-
 
 class NodeSnapshot(msgspec.Struct, frozen=True):
     """The processes of a node and their usage by pid; `at` is seconds since the epoch.
@@ -47,6 +44,15 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     usage: dict[int, Usage] = {}
     problem: str = ""
     updates: tuple[ShownUpdate, ...] = ()
+    metrics: tuple[Metric, ...] = ()
+
+    def warnings(self) -> list[NodeWarning]:
+        """The warnings that `otp status` would show."""
+        return judge(Facts(self.at, self.rows, [one.info for one in self.updates], self.metrics))
+
+    def unfinished_updates(self) -> list[ShownUpdate]:
+        """The updates that run or wait. Failed ones are among the warnings."""
+        return [update for update in self.updates if not update.info.has_ended]
 
     def usage_of(self, row: ProcessInfo) -> Usage | None:
         """The usage of a child's processes together, or None if it has none."""
@@ -59,6 +65,7 @@ def summary(snapshot: NodeSnapshot, now: float) -> list[str]:
     node = snapshot.rows[0]
     processes = [row for row in snapshot.rows if row.type != "supervisor"]
     down = sum(is_down(row) for row in processes)
+    warnings = len(snapshot.warnings())
     cpu = sum(usage.cpu for usage in snapshot.usage.values())
     memory = sum(usage.memory for usage in snapshot.usage.values())
     return [
@@ -66,6 +73,7 @@ def summary(snapshot: NodeSnapshot, now: float) -> list[str]:
         f"up {uptime(node, now)}",
         f"{len(processes)} processes",
         *([f"{down} not running"] if down else []),
+        *([f"{warnings} warning{'s' * (warnings > 1)}"] if warnings else []),
         f"cpu {cpu:.1f}%",
         f"mem {short_size(memory)}",
     ]

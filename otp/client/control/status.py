@@ -16,7 +16,7 @@ from otp.core.requests import Metric, NodeInfo, ProcessInfo, UpdateInfo
 from otp.core.states import has_failed_run, is_down
 from otp.core.tree import FRONT
 from otp.telemetry.health import Facts, judge
-from otp.telemetry.health import NodeWarning as NodeWarning
+from otp.telemetry.health import NodeWarning as NodeWarning  # noqa: PLC0414 (public with Status)
 
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection

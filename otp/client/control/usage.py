@@ -10,7 +10,7 @@ from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, ShownUpdate, Us
 from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
 from otp.core import marker
-from otp.core.requests import NodeInfo, RecentReports
+from otp.core.requests import GetMetrics, NodeInfo, RecentReports
 from otp.core.states import pids_of
 from otp.core.system import linux
 from otp.telemetry import log_files
@@ -76,7 +76,8 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
     rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     zygote = next((row.pid for row in rows if row.type == "zygote"), 0)
     usage = sampler.sample([pid for row in rows for pid in pids_of(row)], zygote)
-    return NodeSnapshot(time.time(), tuple(rows), usage, updates=_updates(control))
+    metrics = tuple(control.ask(GetMetrics(), timeout=ANSWER_SECONDS_MAX))
+    return NodeSnapshot(time.time(), tuple(rows), usage, updates=_updates(control), metrics=metrics)
 
 
 def _updates(control: ControlConnection) -> tuple[ShownUpdate, ...]:

@@ -9,7 +9,7 @@ import msgspec
 
 from otp.core.requests import ProcessInfo
 from otp.core.states import STATES, has_failed_run, is_down, is_in_crash_loop, state_name, state_of
-from otp.core.text import one_line as one_line
+from otp.core.text import one_line as one_line  # noqa: PLC0414 (part of every view)
 
 Paint = Callable[[str, str], str]
 """(text, style) -> text with colours; a style is a key of STYLES."""
@@ -140,11 +140,6 @@ def state_text(row: ProcessInfo, now: float) -> str:
     if row.next_start and state is STATES["restarting"]:
         return f"{state.text} in {max(0.0, row.next_start - now):.1f} s"
     return state.text
-
-
-def failed_run_text(row: ProcessInfo) -> str:
-    """The line for a job whose last run has failed."""
-    return f"{row.path}: its last run failed ({one_line(row.last_exit)})"
 
 
 def second_text(row: ProcessInfo) -> str:

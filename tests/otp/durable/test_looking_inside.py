@@ -229,10 +229,15 @@ def test_a_call_to_a_wrong_address_can_be_listed_and_dropped(grow, folder, on, g
     (call,) = eventually(lambda: [one for one in overdue() if one["error"]], within=WAIT_SECONDS)
     assert (call["key"], call["to"], call["method"]) == ("ann", "mialer", "send")
     assert "no such process" in on(node, "durable", "accounts", "--overdue").stdout
+    (warning,) = json.loads(on(node, "status", "--json").stdout)["warnings"]
+    assert (warning["path"], warning["kind"]) == ("root/accounts", "overdue_call")
+    assert warning["since"] > 0
+    eventually(lambda: json.loads(on(node, "top", "--json").stdout)["warnings"] == [warning])
     drop = ("durable", "accounts", "--drop", call["id"])
     assert on(node, *drop).stdout == "dropped the call send of key 'ann' to mialer\n"
     assert (overdue(), node.get_state("accounts/0")["later"]) == ([], 0)
     is_one_line(on(node, *drop), 1, "no overdue call with the id")
+    assert on(node, "status", "--strict").returncode == 0
 
 
 # ---------------------------------------------------------------- export and import

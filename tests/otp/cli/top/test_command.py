@@ -133,7 +133,9 @@ def test_one_look(node: otp.StartedNode, otp_main: Command) -> None:
     assert rows["root/pool"]["memory"] is None
     once = otp_main("top", "--once").stdout.splitlines()
     assert once[0].startswith(" local  up ")
-    assert len(once) == len(rows) + 2
+    # Other tests may have left warnings on this node. They are listed as `PATH: text`.
+    table = [line for line in once if not line.split()[0].endswith(":")]
+    assert len(table) == len(rows) + 2
 
 
 def test_a_run_dir_without_a_node(otp_main: Command) -> None:

@@ -276,7 +276,10 @@ def test_updates_and_failed_jobs_leave_room_for_the_table(lines: int, shown: int
     expected = {
         1: ["root/a: updating"],
         3: [*["root/a: updating"] * 2, "and 3 more; see `otp status`"],
-        5: [*["root/a: updating"] * 4, "root/job: its last run failed (crash: exit code 1)"],
+        5: [
+            *["root/a: updating"] * 4,
+            "root/job: its last run failed (crash: exit code 1); see `otp logs root/job`",
+        ],
     }
     assert len(screen) == lines and screen[2].startswith("n ")
     assert screen[-2 - shown : -2] == expected[shown]
