@@ -62,7 +62,7 @@ def _events(arguments: argparse.Namespace) -> None:
     folder = run_dir(arguments, exited=True)
     found = marker.read(folder)
     if found is not None and found.exit_text:
-        last = [_decode_report(body) for body in found.reports]
+        last: list[Report] = [_decode_report(body) for body in found.reports]
         _print_reports(arguments, found.name, last, _report_filter(path, last, []))
         complain(OK, f"otp events: {found.exit_text}")
         return
@@ -174,7 +174,8 @@ def _processes(run_dir: str) -> list[ProcessInfo]:
     if not run_dir:
         return []
     with closing(ControlConnection.of(run_dir)) as control:
-        return control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+        rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+    return rows
 
 
 def _warn_about_faults(run_dir: str) -> None:
