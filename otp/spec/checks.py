@@ -18,7 +18,7 @@ import msgspec
 from otp.core import importer
 from otp.core.errors import Problem, SpecError
 from otp.core.messages import Request
-from otp.core.system import executables
+from otp.core.system import executables, extras
 from otp.core.system.safe_paths import ROOT, effective_user, foreign_folder, user_name
 from otp.core.text import did_you_mean, parse_tcp, shown
 from otp.core.tree import SOCKET_MARK, Backoff, EnvSource, UserIds, names_descriptor
@@ -832,7 +832,7 @@ def _node(options: Any, imports: bool) -> Iterator[Fault]:
         yield ("node", "web"), f"{text}: use 127.0.0.1, and an SSH tunnel for remote access"
     if missing := [name for name in DASHBOARD_PACKAGES if importer.missing_module(name)]:
         text = f"the dashboard needs packages that are missing ({', '.join(missing)})"
-        yield ("node", "web"), f"{text}: pip install '.[web]'"
+        yield ("node", "web"), f"{text}: {extras.install_command('web')}"
 
 
 # ---------------------------------------------------------------- this machine
