@@ -42,7 +42,7 @@ def pids(node):
 def test_a_program_controls_a_node_by_its_name(home, otp_start):
     started = otp_start(tree(), name="shop")
     with otp.connect("shop") as node:
-        assert node.scale("many", 3) == otp.Scaled("root/many", 2, 3)
+        assert node.scale("many", "+1") == otp.Scaled("root/many", 2, 3)
         restarted = node.restart("one")
         assert [step.state for step in restarted.steps] == ["stopped", "started"]
         assert restarted.steps[-1].pid == node.ref(Worker, "one").pid()
@@ -71,7 +71,7 @@ def test_mistakes_get_the_errors_of_the_commands(home, otp_start, otp_main):
         ("restart", "one", "--pause", "1"): lambda: node.restart("one", pause=1),
         ("scale", "nobody", "2"): lambda: node.scale("nobody", 2),
         ("scale", "many", "999999"): lambda: node.scale("many", 999999),
-        ("scale", "many", "-1"): lambda: node.scale("many", -1),
+        ("scale", "many", "lots"): lambda: node.scale("many", "lots"),
         ("status", "nobody"): lambda: node.status("nobody"),
     }
     for words, mistake in mistakes.items():
