@@ -174,7 +174,7 @@ def texts(on: State, columns: int = 80, lines: int = 12) -> list[str]:
 
 def test_the_picture() -> None:
     assert texts(state()) == [
-        " local  up 1m00s  3 processes  1 not running  cpu 100.5%  mem 23.0M",
+        " local  up 1m00s  3 processes  1 not running  1 warning  cpu 100.5%  mem 23.0M",
         " PROCESS       STATE          PID     UP  RST  CPU%    MEM LAST EXIT",
         " local         running         10  1m00s        1.0  20.0M",
         " `- root                           1m00s",
@@ -183,7 +183,7 @@ def test_the_picture() -> None:
         "       `- w1   failed                                      crash: exit code 7",
         "",
         "",
-        "",
+        " root/counter: crash loop, 2 restarts (killed); see `otp logs root/counter`",
         "",
         f" {KEYS_LINE}",
     ]
