@@ -30,7 +30,7 @@ from otp.core.tree import ProcessLimits, WireChild, WireSupervisor, walk
 from otp.spec import encode, environment
 from otp.spec.diff import spec_at
 from otp.spec.paths import DECLARED, no_child, select_one
-from otp.spec.replicas import expanded, is_replica_group
+from otp.spec.replicas import expanded, is_replica_group, member_of
 from otp.supervisor.started_with import for_start
 from otp.zygote.child import EXIT_NOT_EXECUTED, LimitError, apply_limits
 
@@ -131,7 +131,7 @@ def _child(tree: WireSupervisor, path: str, rows: Sequence[ProcessInfo]) -> Wire
     spec = next((spec for short, spec, _ in walk(tree) if short == found.short), tree)
     if isinstance(spec, WireChild):
         return spec
-    first = spec_at(spec, ("0",)) if spec.durable else next(iter(spec.children), None)
+    first = spec_at(spec, ("0",)) if spec.durable else next(iter(spec.children), member_of(spec))
     if isinstance(first, WireChild) and (spec.durable or is_replica_group(spec)):
         return first
     example = f", such as {path.rstrip('/')}/{first.id}" if first else ""

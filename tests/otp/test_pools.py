@@ -100,6 +100,20 @@ def test_scale_under_load(otp_main: Command, otp_start: Start, tree: otp.Supervi
     ]
 
 
+@pytest.mark.long
+def test_calls_wait_while_a_pool_has_no_workers(
+    otp_main: Command, otp_start: Start, tree: otp.Supervisor
+) -> None:
+    node = otp_start(tree)
+    assert otp_main("scale", "by_key", "0").returncode == 0
+    with ThreadPoolExecutor(1) as threads:
+        waiting = threads.submit(node.call, "by_key", Wait(customer="a"), timeout=60)
+        with pytest.raises(otp.CallTimeout):
+            node.call("by_key", Wait(customer="b"), timeout=0.05)
+        assert otp_main("scale", "by_key", "1").returncode == 0
+        assert waiting.result() == 0
+
+
 def paths(node: otp.Node) -> list[str]:
     return [process.path for process in node.processes()]
 

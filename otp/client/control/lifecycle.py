@@ -13,6 +13,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from otp.client.control import view
+from otp.client.control.last_output import with_last_output
 from otp.client.control.limits import (
     ANSWER_SECONDS_MAX,
     NAMES_MAX,
@@ -240,10 +241,12 @@ class Lifecycle:
 
         addresses = tuple(tuple(child.address for child in group) for group in groups)
         request = new_update(restart=addresses, rolling=rolling, pause=pause)
+        begun = time.time()
         try:
             end = carry_out(self._control, request, self._seconds, on_news, self._on_cancel)
             if end.problem:
-                raise OtpError(end.problem)
+                failed = end.child if end.state == "failed" else ""
+                raise OtpError(with_last_output(end.problem, self._control.run_dir, failed, begun))
         except Undecodable:
             stop_and_start(
                 self._control,

@@ -75,12 +75,15 @@ class RestartUpdate(Update):
                 yield from self._replace(path, run=run, stopped=True, old=old)
                 self._set(done=self.info.done + (first_end is None))
             except Ended as ended:
-                first_end = first_end or ended
+                if first_end is None:
+                    first_end = ended
+                    failed = self._shown(path)
                 if ended.state == "failed" and not isinstance(ended, RolledBack):
                     later = tuple(other[-1] for other in paths[number + 1 :])
                     yield from self._ask(path, e.StartAfter(path[-1], later))
                     break
         if first_end is not None:
+            self._set(child=failed)  # the command shows its output
             raise first_end
 
     def _roll(self, path: Path) -> Steps[None]:

@@ -1,0 +1,64 @@
+"""Adds a program's last lines of output to the error of a failed restart."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Sequence
+
+from otp.client.control.view import one_line
+from otp.core import marker
+from otp.telemetry import log_files
+from otp.telemetry.log_format import LogLine
+
+LINES_SHOWN = 5
+LINES_READ = 1_000
+LINE_CHARS_MAX = 200
+FILES_MAX = 20
+LOGGER_SECONDS_MAX = 1.0
+"""How long to wait for the logger, which may write the lines after the node has replied."""
+POLL_SECONDS = 0.02
+_is_end = re.compile("exited|did not start").match
+_is_failure = re.compile("did not start|exited.*(crash|killed)").match
+
+
+def with_last_output(problem: str, run_dir: str, path: str, since: float) -> str:
+    """Appends what the failed program at or below `path` wrote, if the node has log files."""
+    found = marker.read(run_dir) if run_dir and path else None
+    if found is None or not found.log_dir:
+        return problem
+    try:
+        lines = _read(found.log_dir, path, since)
+    except OSError:  # unreadable logs must not hide the problem
+        return problem
+    shown = " | ".join(one_line(line, LINE_CHARS_MAX) for line in _failed_run(lines)[-LINES_SHOWN:])
+    return f"{problem}; last output: {shown}" if shown else problem
+
+
+def _read(folder: str, path: str, since: float) -> list[LogLine]:
+    deadline = time.monotonic() + LOGGER_SECONDS_MAX
+    while True:
+        files = log_files.latest_logs(folder, path, FILES_MAX)
+        lines = log_files.last_lines(folder, files, LINES_READ, since)
+        lines = [line for line in lines if f"{line.path}/".startswith(f"{path}/")]
+        has_failed = any(line.stream == "report" and _is_failure(line.line) for line in lines)
+        if has_failed or time.monotonic() > deadline:
+            return lines
+        time.sleep(POLL_SECONDS)
+
+
+def _failed_run(lines: Sequence[LogLine]) -> list[str]:
+    """The output of the last run that ended, without that of the rollback which follows it."""
+    running: dict[str, list[str]] = {}
+    ended: dict[str, list[str]] = {}
+    failed = last = ""
+    for line in lines:
+        if line.stream == "report":
+            if _is_end(line.line):
+                last = line.path
+                ended[last] = running.pop(last, [])
+                # Siblings that were only shut down have ended, too.
+                failed = last if ended[last] and _is_failure(line.line) else failed
+        elif line.line.strip():
+            running.setdefault(line.path, []).append(line.line)
+    return ended.get(failed or last, [])
