@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from typing import Any
 
@@ -11,9 +11,9 @@ import msgspec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX, STABLE_SECONDS
 from otp.client.control.selection import Selection
-from otp.client.control.updates import OnNews
+from otp.client.control.updates import OnNews, carry_out, new_update
 from otp.client.control_connection import ControlConnection
-from otp.core.errors import Disconnected, OtpError, SupervisorError
+from otp.core.errors import Disconnected, OtpError, SupervisorError, Undecodable
 from otp.core.messages import Request
 from otp.core.requests import (
     ChildInfo,
@@ -29,6 +29,7 @@ from otp.core.requests import (
 )
 from otp.core.states import state_name
 from otp.core.tree import WireChild, WireSupervisor
+from otp.spec.diff import digest
 
 
 def stop_and_start(
@@ -109,7 +110,24 @@ def declared_by(control: ControlConnection, *, as_started: bool) -> tuple[Declar
     return decode(reply, type=Declared), decode(reply, type=_Sent).tree
 
 
-def reload_at_once(control: ControlConnection, request: Reload, seconds: float) -> Reloaded:
+def change_tree(
+    control: ControlConnection,
+    sent: msgspec.Raw,
+    new: WireSupervisor,
+    seconds: float,
+    on_cancel: Callable[[], None],
+    scale: tuple[str, int] | None = None,
+) -> Reloaded:
+    """Changes the tree that the node has `sent` to the new one, perhaps only by a `scale`."""
+    try:
+        request = new_update(scale=scale) if scale else new_update(tree=new, seen=digest(sent))
+        end = carry_out(control, request, seconds, on_cancel=on_cancel)
+        return Reloaded(end.changes, end.done, end.problem)
+    except Undecodable:
+        return _reload_at_once(control, Reload(new, digest(sent)), seconds)
+
+
+def _reload_at_once(control: ControlConnection, request: Reload, seconds: float) -> Reloaded:
     """Reloads with the one request that such a node has for it. Raises OtpError."""
     try:
         result: Reloaded = control.ask(request, timeout=seconds)

@@ -16,7 +16,7 @@ from otp.client.control.diff import (
     lines,
 )
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control.older_nodes import declared_by, has_updates, reload_at_once, unknown_fields
+from otp.client.control.older_nodes import change_tree, declared_by, has_updates, unknown_fields
 from otp.client.control.run_options import RunOptions
 from otp.client.control.selection import declared_entries
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
@@ -24,7 +24,7 @@ from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
 from otp.core import pickling
 from otp.core.errors import OtpError, Problem, SpecError, Undecodable
-from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reload, Reloaded
+from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reloaded
 from otp.core.tree import (
     WireChild,
     WireSupervisor,
@@ -32,7 +32,6 @@ from otp.core.tree import (
 from otp.spec import encode
 from otp.spec.diff import (
     Replace,
-    digest,
     is_restarted,
     parse_count,
     plan,
@@ -87,23 +86,6 @@ class Diff(msgspec.Struct):
         return [line for line in self.lines if line.change != "unchanged"]
 
 
-def _apply(
-    control: ControlConnection,
-    sent: msgspec.Raw,
-    new: WireSupervisor,
-    seconds: float,
-    on_cancel: Callable[[], None],
-    scale: tuple[str, int] | None = None,
-) -> Reloaded:
-    """Changes the tree that the node has `sent` to the new one, perhaps only by a `scale`."""
-    try:
-        request = new_update(scale=scale) if scale else new_update(tree=new, seen=digest(sent))
-        end = carry_out(control, request, seconds, on_cancel=on_cancel)
-        return Reloaded(end.changes, end.done, end.problem)
-    except Undecodable:
-        return reload_at_once(control, Reload(new, digest(sent)), seconds)
-
-
 class Scaled(msgspec.Struct, frozen=True):
     """The full path of a scaled child, and its number of processes before and now."""
 
@@ -152,7 +134,7 @@ def scale(
             new = scaled(old, ids, count)
         except ValueError as error:
             raise OtpError(f"{joined(old, *ids)}: {error}") from None
-        problem = _apply(control, sent, new, seconds, on_cancel, (address, after)).problem
+        problem = change_tree(control, sent, new, seconds, on_cancel, (address, after)).problem
     if problem:
         raise OtpError(problem)
     return Scaled(joined(old, *ids), before, after)
@@ -166,7 +148,7 @@ def reload(
 ) -> Reloaded:
     """Applies the result of `compare`. A failed change is returned as `problem`, not raised."""
     # Also without changes: a file that was put right again ends the failure in `otp status`.
-    result = _apply(control, diff.sent, diff.new, seconds, on_cancel)
+    result = change_tree(control, diff.sent, diff.new, seconds, on_cancel)
     return result if diff.changes else Reloaded(0, 0)
 
 
