@@ -10,7 +10,8 @@ from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, ShownUpdate, Us
 from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
 from otp.core import marker
-from otp.core.requests import GetMetrics, NodeInfo, RecentReports
+from otp.core.errors import Undecodable
+from otp.core.requests import GetMetrics, Metric, NodeInfo, RecentReports
 from otp.core.states import pids_of
 from otp.core.system import linux
 from otp.telemetry import log_files
@@ -76,8 +77,15 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
     rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     zygote = next((row.pid for row in rows if row.type == "zygote"), 0)
     usage = sampler.sample([pid for row in rows for pid in pids_of(row)], zygote)
-    metrics = tuple(control.ask(GetMetrics(), timeout=ANSWER_SECONDS_MAX))
+    metrics = _metrics(control)
     return NodeSnapshot(time.time(), tuple(rows), usage, updates=_updates(control), metrics=metrics)
+
+
+def _metrics(control: ControlConnection) -> tuple[Metric, ...]:
+    try:
+        return tuple(control.ask(GetMetrics(), timeout=ANSWER_SECONDS_MAX))
+    except Undecodable:  # the node is too old to have any
+        return ()
 
 
 def _updates(control: ControlConnection) -> tuple[ShownUpdate, ...]:
