@@ -69,13 +69,15 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
     zone = vote.whole.time_zone
     officers = {each.name for each in view.any_officers}
     waiting = _waiting(visit, view, members)
+    is_closed = view.complete and view.status in ("closed", "certified")
+    # A count audits the log, so it comes first: the page must know of a rule that it finds broken.
+    results = await vote_results(office.reader, counts, vote) if is_closed else []
     history, broken, key_problem, restored = await asyncio.gather(
         vote_history(office.reader, vote.sealed),
         broken_rules(office, counts, vote),
         changed_key(office, vote, view),
         restore_news(office.reader, vote.sealed),
     )
-    has_results = view.complete and view.status in ("closed", "certified") and not broken
     return visit.page(
         "office_vote.html",
         view=view,
@@ -103,7 +105,7 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         candidates=_candidates(vote, view),
         can_use_paper=not conflict({"shares": vote.whole.by_share, "paper ballots": True}),
         is_over=view.awaits_paper_ballots(now_ms()),
-        results=await vote_results(office.reader, counts, vote) if has_results else (),
+        results=() if broken else results,
         can_withdraw=vote.secrecy == "named" or view.status == "sealed",
         envelopes=await envelope_news(office, view) if vote.secrecy == "secret" else None,
         broken=broken,
