@@ -176,6 +176,9 @@ class UpdateQueue:
 
     def _follows(self, update: Update, earlier: Update) -> bool:
         """Whether an update takes the place of one that has ended."""
+        is_failed_deploy = earlier.info.state == "failed" and type(earlier) is not ScaleUpdate
+        if is_failed_deploy and type(update) is ScaleUpdate:
+            return False  # scaling repairs nothing, and an autoscaler must not silence the warning
         return type(update) is type(earlier) is ReloadUpdate or _share(update, earlier)
 
     def _changed(self, update: Update) -> None:
@@ -185,11 +188,16 @@ class UpdateQueue:
         is_reload = type(update) is ReloadUpdate
         update.info = replace(update.info, ended=time.time(), is_reload=is_reload)
         self._current.remove(update)
+        if len(self._ended) == UPDATES_MAX:  # failures are warnings, so they are forgotten last
+            self._ended.remove(min(self._ended, key=self._is_warning))
         self._ended.append(update)
         if isinstance(update, ReloadUpdate):
             self._reloaded()
         self._outdated.intersection_update(self._ended)
         self._begin_next()
+
+    def _is_warning(self, update: Update) -> bool:
+        return update.info.state == "failed" and update not in self._outdated
 
     def _answer_watchers(self) -> None:
         watchers = list(self._watchers)
