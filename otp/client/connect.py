@@ -32,19 +32,21 @@ def connect(name: str | None = None, *, run_dir: str | os.PathLike[str] | None =
         folder = own_run_dir(name or os.environ.get("OTP_NODE")) or find_run_dir(name)
     require_not_exited(folder, name)
     ControlConnection.of(folder).close()  # fails here rather than at the first request
-    return ConnectedNode(folder, Successor.of(folder, by_name=bool(name)))
+    is_guessed = not (name or run_dir or os.environ.get("OTP_NODE"))
+    return ConnectedNode(folder, Successor.of(folder, by_name=bool(name)), is_guessed)
 
 
 class ConnectedNode(Node):
     """Follows a node across restarts. It replaces dead connections before it sends a request."""
 
-    def __init__(self, run_dir: str, successor: Successor) -> None:
+    def __init__(self, run_dir: str, successor: Successor, is_guessed: bool) -> None:
+        self._is_guessed = is_guessed
         self._successor = successor
         super().__init__(run_dir)
         self.client.locate = lambda: socket_in(self.run_dir, "mailroom.sock")
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return ConnectedNode, (self._last_run_dir, self._successor)
+        return ConnectedNode, (self._last_run_dir, self._successor, self._is_guessed)
 
     @property
     def run_dir(self) -> str:

@@ -58,6 +58,8 @@ class Node(TaskMixin, RegistryMixin):
     a `Node`. It can be pickled and used after a fork: the other process opens its own connections.
     """
 
+    _is_guessed = False  # whether `otp.connect` has chosen the node without being told which
+
     def __init__(self, run_dir: str) -> None:
         self.run_dir = run_dir
         self._lock = threading.Lock()
@@ -220,7 +222,7 @@ class Node(TaskMixin, RegistryMixin):
 
         with self._operation(timeout) as control:
             chosen = file_of(self.run_dir) if source is None else source
-            return reload_from(control, chosen, tree, timeout)
+            return reload_from(control, chosen, tree, timeout, is_guessed=self._is_guessed)
 
     def scale(self, path: str, count: int | str, *, timeout: float = WAIT_SECONDS) -> Scaled:
         """Sets the number of processes of a pool or of replicas, as `otp scale` does.

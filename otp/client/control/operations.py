@@ -11,12 +11,14 @@ import msgspec
 
 from otp.client.control.diff import DiffLine
 from otp.client.control.lifecycle import Lifecycle
+from otp.client.control.other_project import check_project
 from otp.client.control.reload import compare, reload
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import option_notes
 from otp.core import marker
 from otp.core.errors import OtpError
-from otp.core.requests import ChildNews
+from otp.core.requests import ChildNews, Declared
+from otp.core.tree import WireSupervisor
 from otp.spec.checks import check
 from otp.spec.loader import load
 from otp.spec.tree import Supervisor
@@ -70,8 +72,18 @@ def reload_from(
     source: Supervisor | str | os.PathLike[str],
     tree: str | None,
     seconds: float,
+    *,
+    is_guessed: bool,
 ) -> Reloaded:
-    """Changes the node's tree to `source`. Raises SpecError, OtpError."""
+    """Changes the node's tree to `source`. Raises SpecError, OtpError.
+
+    `is_guessed`: the program has not said which node it means.
+    """
+
+    def check_folder(node: str, declared: Declared, new: WireSupervisor) -> list[str]:
+        if isinstance(source, Supervisor) or not is_guessed:
+            return []
+        return check_project(os.fspath(source), node, declared, new, f"use otp.connect({node!r})")
 
     def build(environ: Mapping[str, str]) -> Supervisor:
         if not isinstance(source, Supervisor):
@@ -82,7 +94,7 @@ def reload_from(
         return source
 
     with nullcontext() if isinstance(source, Supervisor) else _importing_beside(source):
-        diff = compare(control, build)
+        diff = compare(control, build, check_folder)
     if diff.options or not isinstance(source, Supervisor):  # `otp.start` may have had the options
         diff.notes += option_notes(diff.declared, diff.options)
     result = reload(control, diff, seconds)

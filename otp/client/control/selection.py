@@ -101,6 +101,8 @@ def find_all(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> list[Selectio
     """The targets of several PATHs, each once, in this order. Raises OtpError."""
     found: dict[str, Selection] = {}
     for path in paths:
+        if not isinstance(path, str):
+            raise TypeError(f"{path!r} is not a path; pass each path as a separate string")
         if not is_pattern(path):
             target = find(rows, path)
             found[target.row.path] = target

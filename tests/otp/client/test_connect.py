@@ -12,6 +12,7 @@ from unittest import mock
 import pytest
 
 import otp
+from otp.supervisor.updates.queue import UPDATES_MAX
 from otp.testing import eventually
 from tests.otp.programs import Fragile, Idle, run_otp
 
@@ -108,6 +109,10 @@ def test_reload_reads_the_file_of_the_node(home, tmp_path):
         result = node.reload()
         assert [line.path for line in result.changes] == ["root/b"]
         assert "node.heartbeat" in result.notes[0]
+        (other := tmp_path / "other" / "tree.yaml").parent.mkdir()
+        other.write_text("id: root\nchildren: []\n")
+        with pytest.raises(otp.OtpError, match="would remove root/a, root/b"):
+            node.reload(other)
         assert run_otp("stop").returncode == run_otp("run", "-d", str(file)).returncode == 0
         assert node.restart("b", wait=True).paths == ["root/b"]
 
@@ -210,3 +215,19 @@ def test_actors_and_uvicorn_workers_find_their_own_node(
         lambda: [file.read_text() for file in tmp_path.glob("*.found")].count(node.run_dir) >= 2,
         within=60,
     )
+
+
+@pytest.mark.long
+def test_an_autoscaler_does_not_end_the_warning_of_a_failed_deploy(otp_start, tmp_path):
+    def with_file(name):
+        return tree(otp.ChildSpec("web", Fragile, args={"file": str(tmp_path / name)}, replicas=2))
+
+    (tmp_path / "there").touch()
+    node = otp_start(with_file("there"))
+    with pytest.raises(otp.OtpError):
+        node.reload(with_file("missing"))
+    for _ in range(UPDATES_MAX + 1):
+        node.scale("web", 2)
+    assert [warning.kind for warning in node.status().warnings] == ["failed_update"]
+    node.reload(with_file("there"))
+    assert node.status().warnings == []
