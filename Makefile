@@ -73,9 +73,13 @@ $(VENV):
 	@touch $@
 
 # Compiling all of scipy, pandas and the like takes longer than installing them. Python compiles
-# the few modules that the tests import.
+# the few modules that the tests import. uv is several times faster than pip, but does not read its
+# settings: it gets pip's index, and pip takes over if that is not enough.
 $(READY): $(VENV) pyproject.toml requirements.lock
-	$(INSTALL) --no-compile -e '.[test,examples]'
+	index=$${PIP_INDEX_URL:-$$($(BIN)/python -m pip config list | sed -n "s/^global.index-url='\(.*\)'/\1/p")}; \
+	$(INSTALL) uv && env $${index:+UV_DEFAULT_INDEX=$$index} $(BIN)/uv pip install --quiet \
+		--python $(BIN)/python -c requirements.lock -e '.[test,examples]' \
+		|| $(INSTALL) --no-compile -e '.[test,examples]'
 	@touch $@ .venv/.installed-demo .venv/.installed-play
 
 .venv: $(READY)
