@@ -68,6 +68,7 @@ def fetch(url: str, data: str | None = None) -> str:
             raise OSError(error.code, error.read().decode()) from None
 
 
+@pytest.mark.long
 def test_the_job_queue_retries_jobs_of_crashed_workers(run: Run) -> None:
     log = output(run("-W", "error", "examples/job_queue.py", "-v"))
     assert "203 of 205 jobs done, ash -> ASH" in log, log

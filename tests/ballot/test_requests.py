@@ -53,6 +53,7 @@ def test_a_key_that_is_far_too_long_is_quoted_in_part() -> None:
     assert fault is not None and len(fault) < 200
 
 
+@pytest.mark.long
 @given(KEYS)
 def test_a_key_is_one_part_of_a_path_and_can_be_had_back(key: str) -> None:
     assert key_fault(key) is None

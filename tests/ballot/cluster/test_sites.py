@@ -22,6 +22,7 @@ def tree_of(*children):
     return otp.Supervisor("ballot", [replace(group, children=children, backoff=backoff)])
 
 
+@pytest.mark.long
 def test_a_site_that_misses_its_first_start_is_tried_again(otp_start, tmp_path, monkeypatch):
     def site(name, script):
         command = ["sh", "-c", f"{script} && echo up && exec sleep 600"]

@@ -64,6 +64,7 @@ def test_a_community_that_cannot_take_part_is_named(sites, name, answer, text):
         holders_of(urls)
 
 
+@pytest.mark.long
 def test_all_four_need_https(sites):
     urls, _ = sites
     with raises(OfficeError, "MI", "https"):
@@ -72,6 +73,7 @@ def test_all_four_need_https(sites):
         holders_of({name: urls[name] for name in NAMES[:3]})
 
 
+@pytest.mark.long
 def test_only_a_single_server_is_the_only_holder(sites):
     urls, answers = sites
     own, alone = {"MI": urls["MI"]}, Installation(alone=True)
@@ -83,6 +85,7 @@ def test_only_a_single_server_is_the_only_holder(sites):
         holders_of(own, alone)
 
 
+@pytest.mark.long
 def test_keys_come_from_the_local_addresses(sites):
     urls, _ = sites
     links = {name: url.replace(name, "public") for name, url in urls.items()}

@@ -319,6 +319,7 @@ while True:
 """
 
 
+@pytest.mark.long
 def test_kill_9_in_the_middle_loses_nothing_acknowledged(path: Path, spawn: Spawn) -> None:
     told: dict[str, int] = {}
     for life in range(6):

@@ -486,6 +486,7 @@ with otp.Node(sys.argv[1]) as node, otp.Executor(node) as executor:
 """
 
 
+@pytest.mark.long
 def test_two_programs_share_a_pool(on_shared_node, tmp_path: Path) -> None:
     """Both have a class `Item`, and each call sees that of its own program."""
     import otp

@@ -31,6 +31,7 @@ def node() -> Iterator[otp.Node]:
         yield node
 
 
+@pytest.mark.long
 def test_numpy_is_imported_once_for_all_workers(node: otp.Node) -> None:
     assert [node.call(name, ImportedHere()) for name in ("a", "b")] == [False, False]
 

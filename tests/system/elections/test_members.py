@@ -179,6 +179,7 @@ def test_create_continues_after_an_interruption(
     assert "voided, not sealed" in refused(cluster.ballot("open", key))
 
 
+@pytest.mark.long
 @IN_MEMORY
 @pytest.mark.parametrize(
     ("people", "problem"),

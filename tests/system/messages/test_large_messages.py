@@ -88,6 +88,7 @@ def test_other_messages_pass_while_a_large_one_is_handled(node: otp.Node) -> Non
     assert results[0].nbytes == 100 * MB
 
 
+@pytest.mark.long
 def test_between_servers_through_a_lane_and_with_declared_types(node: otp.Node) -> None:
     assert node.call("other", ("ask", "half", array(20)), timeout=60).nbytes == 10 * MB
     data = os.urandom(20 * MB)

@@ -24,6 +24,7 @@ def test_a_server_cannot_switch_off_its_call_timeout(on_shared_node: Grow) -> No
     assert node.call("pool", False) is False
 
 
+@pytest.mark.long
 def test_many_threads_wait_for_a_busy_mailroom(on_shared_node: Grow) -> None:
     """The backlog of its socket is full, so the kernel refuses some of them at first."""
     node = on_shared_node(otp.Supervisor("root", [otp.ChildSpec("counter", Counter)]))

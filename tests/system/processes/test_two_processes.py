@@ -84,6 +84,7 @@ def overlap(otp_start: Start, tmp_path: Path) -> Iterator[Overlap]:
         yield made
 
 
+@pytest.mark.long
 def test_both_processes_are_logged_and_measured_as_one_child(overlap: Overlap) -> None:
     overlap.begin()
     node, old, new = overlap.node, overlap.old, overlap.new

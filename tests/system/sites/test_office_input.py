@@ -50,6 +50,7 @@ def test_wrong_lists_of_members(cluster: AnyCluster) -> None:
     assert ann.send(path, {"action": "delete"}).location == "/office"
 
 
+@pytest.mark.long
 def test_wrong_officers(cluster: AnyCluster) -> None:
     old = officer(cluster, "Ann")
     link = officer(cluster, "Ann")  # a lost link is replaced, and there is still one Ann

@@ -118,6 +118,7 @@ def first_site(cluster: MemoryCluster, election: Election) -> Iterator[subproces
         yield site
 
 
+@pytest.mark.long
 @IN_MEMORY
 def test_a_short_program_follows_an_election_and_goes_on_at_another_site(
     election: Election, first_site: subprocess.Popen[bytes]

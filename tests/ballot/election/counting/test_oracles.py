@@ -45,6 +45,7 @@ def counted(method: str, ballots: Rankings, seats: int = 1) -> Result | None:
     return None if result.ties else result
 
 
+@pytest.mark.long
 def test_irv_as_pyrankvote_counts_it() -> None:
     pyrankvote = pytest.importorskip("pyrankvote")
     people = {c: pyrankvote.Candidate(c) for c in CANDIDATES}

@@ -30,6 +30,7 @@ def one(kind="invitation", who=None, vote=None, sites=SITES, template=None):
     return filled(mail, vote, [who], sites)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("template", [None, Template("Vote!", "Here: {link}")])
 @pytest.mark.parametrize("kind", ["invitation", "reminder", "new link", "link"])
 def test_each_mail_with_a_link_has_all_that_a_member_needs(kind, template):

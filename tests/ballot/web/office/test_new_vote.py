@@ -53,6 +53,7 @@ def test_a_copy_keeps_proxies_and_says_which_have_ended(board):
     assert "their proxy is no longer a member: Zoe Quill" in page
 
 
+@pytest.mark.long
 def test_a_copy_has_the_candidates_as_they_are_now_and_is_not_secret_by_itself(board):
     board.both(action="withdraw", candidate=f"{TREASURER} lea")
     paper = board.store.vote(new_vote(board, copy=KEY)).paper

@@ -89,6 +89,7 @@ def test_a_backup_is_reported_if_the_vote_is_sealed_while_the_form_arrives(site,
     assert reported == [("Ann", 2, True)]
 
 
+@pytest.mark.long
 def test_the_mail_page_says_how_long_all_mails_need_and_what_the_server_has_said(site, monkeypatch):
     client, office = site
 

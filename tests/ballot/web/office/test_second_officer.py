@@ -120,7 +120,14 @@ def twins(tmp_path_factory):
         yield board
 
 
-@pytest.mark.parametrize("kind", get_args(m.Action), ids=lambda kind: kind.__name__)
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param(kind, marks=() if kind is m.InvalidateBallot else pytest.mark.long)
+        for kind in get_args(m.Action)
+    ],
+    ids=lambda kind: kind.__name__,
+)
 def test_the_page_differs_if_any_field_differs_in_question_2(twins, kind):
     names = [each.name for each in msgspec.structs.fields(kind) if each.name not in UNSEEN]
     values = {name: VALUES.get((kind, name)) or VALUES[name] for name in names}

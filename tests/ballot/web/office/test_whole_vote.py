@@ -107,6 +107,7 @@ def test_without_the_history_of_a_question_the_page_says_so_and_there_are_no_min
     assert NO_HISTORY in page.text and NO_HISTORY in minutes.text
 
 
+@pytest.mark.long
 def test_the_list_of_votes_has_the_status_of_the_question_that_is_behind(board):
     before = words(board.send("Ann", "/office").text)
     only(board, CHAIR, CloseElection)

@@ -60,6 +60,7 @@ class FakeSite:
             route.fulfill(body=event, content_type="text/event-stream")
 
 
+@pytest.mark.long
 def test_a_page_reconnects_after_each_error_with_a_growing_delay(browser: Browser) -> None:
     site = FakeSite(browser, feed=[502, 503, 502, 503, 502, 503, 502])
     site.page.get_by_text("8 connections").wait_for()

@@ -164,6 +164,7 @@ def test_no_route_shows_a_stranger_the_figures_of_a_vote_by_share(monkeypatch):
     assert revealing_paths(monkeypatch) == set()
 
 
+@pytest.mark.long
 def test_the_walk_finds_figures_if_the_one_decision_allows_them(monkeypatch):
     everybody_may = (lambda definition: True).__code__
     monkeypatch.setattr("ballot.report.shares.has_public_figures.__code__", everybody_may)

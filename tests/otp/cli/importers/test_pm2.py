@@ -409,6 +409,7 @@ def test_errors_of_javascript(
         pm2.evaluate("file", str(tmp_path / name))
 
 
+@pytest.mark.long
 @needs_node
 @pytest.mark.parametrize(
     ("name", "text"),
