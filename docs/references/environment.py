@@ -70,6 +70,8 @@ OTP: Final[Tables] = {
     "children": {
         "OTP_NODE": "For programs: the name of their node, so that `otp` commands which they run "
         "reach that node.",
+        "OTP_NODE_DIR": "The run directory of the node, so that `otp.connect()` finds it even if "
+        "it has no name.",
         "OTP_REPLICA": "With `replicas`: the number of this process, starting at 0.",
         "OTP_REPLICAS": "With `replicas`: the total number of processes. If you scale the child, "
         "processes that are already running keep the old value until they restart.",
