@@ -31,7 +31,7 @@ class NodeWarning(msgspec.Struct, frozen=True):
 
 
 class Facts(msgspec.Struct, frozen=True):
-    """What is known about a node at the time `now`.
+    """The known state of a node at the time `now`.
 
     Durable children are judged by their `metrics`, which can be read without waiting for a shard.
     `store_errors` adds the details of record store problems, by path, if the caller has them.

@@ -1,4 +1,4 @@
-"""Who may send which message to a node, a supervisor or a built-in server. Pure.
+"""Access rules for messages to a node, a supervisor or a built-in server. Pure.
 
 The decision rests on `origin` and `member` of an envelope. Mailrooms and lanes set both from the
 connection, and forwarding keeps them, so a message never gains rights on its way.
@@ -20,7 +20,7 @@ from otp.core.tree import FRONT
 
 
 class Senders(enum.Enum):
-    """Who may send a message, besides the processes of the node's own user."""
+    """The permitted senders of a message, besides the processes of the node's own user."""
 
     NOBODY_ELSE = enum.auto()
     SAME_CHILD = enum.auto()
