@@ -14,7 +14,7 @@ from otp.core.requests import (
     TerminateChild,
     WhichChildren,
 )
-from otp.core.tree import Backoff, HealthConfig, WireChild, WireProbe, WireSupervisor
+from otp.core.tree import Backoff, HealthConfig, PoolConfig, WireChild, WireProbe, WireSupervisor
 from otp.supervisor.events import (
     Begin,
     Call,
@@ -357,3 +357,34 @@ def test_replicas_wait_for_their_dependencies_too() -> None:
     shell = Slow(web, slow("db"), parallel=True, **WAIT)
     assert shell.run(Begin()) == ["+db"]
     assert "+web" in shell.run(shell.ready("db"))
+
+
+def loading(**options: Any) -> Slow:
+    """Three workers without a probe, which are all in `__init__`."""
+    workers = (WireChild(id, health=HealthConfig()) for id in "012")
+    shell = Slow(*workers, parallel=True, max_restarts=9, **options)
+    assert shell.run(Begin()) == ["+0", "+1", "+2"]
+    return shell
+
+
+@pytest.mark.parametrize(("pool", "then"), [(PoolConfig(1, ""), ["+1", "+2"]), (None, [])])
+def test_only_a_pool_restarts_workers_while_one_loads(
+    pool: PoolConfig | None, then: list[str]
+) -> None:
+    shell = loading(pool=pool)
+    assert shell.run(*map(shell.ready, "012")) == ["started"]
+    assert shell.run(shell.exited("0")) == ["+0"]
+    assert shell.run(shell.exited("1"), shell.exited("2")) == then
+
+
+def test_a_pool_replaces_a_worker_during_its_own_start() -> None:
+    shell = loading(pool=PoolConfig(1, ""))
+    assert shell.run(*map(shell.ready, "12")) == []
+    assert shell.run(shell.exited("1")) == ["+1"]
+    assert shell.run(shell.failed("1")) == ["+1"]
+    assert shell.run(*map(shell.ready, "10")) == ["started"]
+
+
+def test_a_pool_whose_worker_fails_its_first_start_stops_those_that_load() -> None:
+    shell = loading(pool=PoolConfig(1, ""))
+    assert shell.run(shell.failed("1")) == ["-0", "-2", "exited child:1"]
