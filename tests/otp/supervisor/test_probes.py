@@ -6,12 +6,13 @@ import os
 import socket
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
-from otp.core.frames import Control
+from otp.core.frames import Control, WorkerProgressed
 from otp.core.messages import Reason
-from otp.core.reactor import Reactor
+from otp.core.reactor import Reactor, Timer
 from otp.core.system.notify import notify_ready
 from otp.core.text import Target, parse_http, parse_tcp
 from otp.core.tree import HealthConfig, WireChild, WireProbe
@@ -293,3 +294,27 @@ def test_a_server_of_the_node_or_on_another_address_delays_nothing(
     until(reactor, lambda: spawner.ready)
     assert spawner.reports == []
     assert listeners.on_port(["127.0.0.1"], port) and not listeners.on_port(["127.0.0.2"], port)
+
+
+@pytest.mark.parametrize(("probe_begun", "deadline"), [(0, 19.0), (1, 15.0)])
+def test_progress_extends_a_liveness_probe_only_while_it_is_queued(
+    probe_begun: int, deadline: float
+) -> None:
+    now = 0.0
+    timers: list[Timer] = []
+
+    def after(seconds: float, callback: Callable[[], None]) -> Timer:
+        timers.append(Timer(now + seconds, callback))
+        return timers[-1]
+
+    config = HealthConfig(liveness=WireProbe("call", timeout=5.0, interval=10.0))
+    running = ChildProcess(1, "", "root/x", WireChild("x", health=config), Nobody())
+    monitor = HealthMonitor(running, config, Mock(), Mock(after=after))
+    monitor.started()
+    now = 10.0
+    attempt = timers.pop().callback
+    assert attempt is not None
+    attempt()
+    now = 14.0
+    monitor.received(WorkerProgressed(probe_begun))
+    assert [timer.at for timer in timers if timer.callback] == [deadline]
