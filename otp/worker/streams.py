@@ -12,6 +12,8 @@ from otp.core.frames import MSGPACK
 from otp.core.messages import NOPROC, Address, Reason
 from otp.worker.methods import CLOSE, END, NEXT, Stream
 
+_ONE_WAY = "cannot send a value into an actor's stream; pass it to another method instead"
+
 
 class StreamStep(codec.Prepared):
     """Asks for the next item of a stream (NEXT), or closes it (CLOSE). `load` decodes an item."""
@@ -94,7 +96,9 @@ class BlockingItems(_Failed, Generator[Any, None, None]):
     def __init__(self, items: Generator[Any, None, None], to: str) -> None:
         self._items, self._to = items, to
 
-    def send(self, value: None, /) -> Any:
+    def send(self, value: object, /) -> Any:
+        if value is not None:
+            raise TypeError(_ONE_WAY)
         if self._error is not None:
             raise self._error
         try:
@@ -115,7 +119,9 @@ class AwaitedItems(_Failed, AsyncGenerator[Any, None]):
     def __init__(self, items: AsyncGenerator[Any, None], to: str) -> None:
         self._items, self._to = items, to
 
-    async def asend(self, value: None, /) -> Any:
+    async def asend(self, value: object, /) -> Any:
+        if value is not None:
+            raise TypeError(_ONE_WAY)
         if self._error is not None:
             raise self._error
         try:
