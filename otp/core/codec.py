@@ -46,6 +46,7 @@ from otp.core.frames import (
     Envelope,
     Failure,
 )
+from otp.core.hints.reading import annotations_of, signature_of, without_alias
 from otp.core.large import LargeBody, LargeFrame, MemoryFile
 from otp.core.messages import (
     LARGE_BYTES_MIN,
@@ -334,7 +335,7 @@ def handler_types(cls: type) -> dict[str, Any]:
     if _is_async(cls, "terminate"):  # such a server still answers every message
         _warn_once(_never_runs(cls, "terminate"))
     try:
-        inspect.signature(cls.handle_call).bind(None, None, None)  # type: ignore[attr-defined]
+        signature_of(cls.handle_call).bind(None, None, None)  # type: ignore[attr-defined]
     except TypeError:
         text = f"{cls.__qualname__}.handle_call needs the arguments (self, request, sender)"
         raise TypeError(text) from None
@@ -385,12 +386,12 @@ def accepted_types(cls: type, *names: str) -> Any:
 def _message_annotation(cls: type, name: str) -> Any:
     _refuse_coroutine(cls, name)
     function = inspect.unwrap(getattr(cls, name))
-    parameters = list(inspect.signature(function).parameters)
+    parameters = list(signature_of(function).parameters)
     if len(parameters) < 2 or _is_ours(function, "gen_server"):
         return Any
     if _is_ours(function, "event_manager") and function.__qualname__.startswith("EventHandler."):
         return Any
-    if parameters[1] not in function.__annotations__:
+    if parameters[1] not in annotations_of(function):
         raise TypeError(
             f"{cls.__qualname__}.{name}: annotate {parameters[1]!r} with the accepted types, "
             f"such as `{parameters[1]}: Get | Add`"
@@ -464,11 +465,19 @@ def _refuse(body: bytes | memoryview) -> Any:
 
 def classes_in(annotation: Any) -> tuple[Any, ...]:
     """Returns the classes in an annotation; none for Any."""
+    annotation = without_alias(annotation)
     if annotation is Any:
         return ()
-    if typing.get_origin(annotation) in (typing.Union, types.UnionType):
-        return typing.get_args(annotation)
+    if _is_union(annotation):
+        members = map(without_alias, typing.get_args(annotation))
+        return tuple(
+            part for one in members for part in (classes_in(one) if _is_union(one) else [one])
+        )
     return (typing.get_origin(annotation) or annotation,)
+
+
+def _is_union(annotation: Any) -> bool:
+    return typing.get_origin(annotation) in (typing.Union, types.UnionType)
 
 
 def decoders(annotations: dict[str, Any]) -> dict[int, Decoder]:

@@ -15,6 +15,7 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from otp.core.hints.reading import signature_of
 from otp.core.text import did_you_mean, shown
 
 TEXT_CHARS_MAX = 300  # of the text of another error in a message
@@ -103,7 +104,7 @@ def is_durable(start: object) -> bool:
 def accepts(target: Callable[..., Any], name: str) -> bool:
     """Whether `target` has a parameter of this name."""
     try:
-        parameter = inspect.signature(target).parameters.get(name)
+        parameter = signature_of(target).parameters.get(name)
     except (TypeError, ValueError):  # some functions in C have no signature
         return False
     return parameter is not None and parameter.kind in _BY_NAME
@@ -117,7 +118,7 @@ def argument_problems(
     With `partial`, missing arguments are no problem: a template gets them later.
     """
     try:
-        parameters = inspect.signature(target).parameters
+        parameters = signature_of(target).parameters
     except (TypeError, ValueError):  # some functions in C have no signature
         return
     by_name = {n: p for n, p in parameters.items() if p.kind in _BY_NAME}

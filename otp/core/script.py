@@ -63,6 +63,8 @@ class Program:
         self.cells: dict[int, CellType] = {}
         """Variables that several functions of the script have captured."""
         self._waiting: dict[str, bytes | memoryview] = {}
+        self._unfinished: list[Unpickler] = []
+        """Variables with lazy type hints, whose content is loaded after all variables."""
         self.received = 0
         """The size of all pickled variables that have arrived."""
 
@@ -87,6 +89,10 @@ class Program:
                 self._waiting[path] = data
         for path, *_ in changed:
             self._load(path)
+        while self._unfinished:
+            unpickler = self._unfinished.pop()
+            while unpickler.has_more():
+                unpickler.load()
 
     def _is_news(self, new: Variable) -> bool:
         if new.path in self.versions:
@@ -106,7 +112,10 @@ class Program:
             if name in self.find(owner).__dict__:
                 type.__delattr__(self.find(owner), name)
         elif data is not None:
-            self.set(path, Unpickler(data, self).load())
+            unpickler = Unpickler(data, self)
+            self.set(path, unpickler.load())
+            if unpickler.has_more():
+                self._unfinished.append(unpickler)
 
     def find(self, path: str) -> Any:
         """Returns a global variable, or an attribute of a class: "Counter.limit"."""
@@ -167,8 +176,13 @@ class Unpickler(pickle.Unpickler):
     """Loads values that refer to global variables of a program."""
 
     def __init__(self, data: Any, program: Program | None = None, buffers: Any = ()) -> None:
-        super().__init__(io.BytesIO(data), buffers=buffers)
+        self._file = io.BytesIO(data)
+        super().__init__(self._file, buffers=buffers)
         self._program = program
+
+    def has_more(self) -> bool:
+        """Whether the data has another pickle."""
+        return self._file.tell() < len(self._file.getvalue())
 
     def persistent_load(self, path: str) -> Any:
         """Returns the variable with this name."""
@@ -198,7 +212,9 @@ _IMPORTERS = frozenset(
     }
 )
 """Functions by which a pickle can import a module."""
-_SAFE_MODULES = frozenset({"cloudpickle.cloudpickle", "otp.core.script_pickler"})
+_SAFE_MODULES = frozenset(
+    {"cloudpickle.cloudpickle", "otp.core.script_pickler", "otp.core.hints.reducers"}
+)
 """Modules that start no threads when they are imported."""
 
 

@@ -13,7 +13,6 @@ import contextvars
 import copyreg
 import dis
 import functools
-import inspect
 import io
 import os
 import re
@@ -33,9 +32,13 @@ import cloudpickle
 import msgspec
 
 from otp.core import script
+from otp.core.hints.reading import annotations_of, is_alias
+from otp.core.hints.reducers import HintReducer
 from otp.core.importer import is_importable
 from otp.core.script import MAIN, Program
 
+_NEVER_SENT = ("__msgspec_cache__", "__annotate__", "__annotate_func__", "__annotations_cache__")
+"""Caches of a class, and the code of its annotations, which are sent as values instead."""
 _CREATED = frozenset(
     {
         "__module__",
@@ -45,9 +48,7 @@ _CREATED = frozenset(
         "__dict__",
         "__weakref__",
         "__firstlineno__",
-        "__annotate__",
-        "__annotate_func__",
-        "__annotations_cache__",
+        *_NEVER_SENT,
         "__slotnames__",
         "_abc_impl",
     }
@@ -123,12 +124,19 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         """The variable that is pickled itself, by value."""
         self._programs = script.all_programs()
         self._cells: dict[int, Cell] = {}
+        self._hints = HintReducer()
 
     def reducer_override(self, obj: Any) -> Any:
         """Returns how to pickle an object by value or reference. See `pickle.Pickler`."""
         module = getattr(obj, "__module__", None)
         if module == MAIN and (found := self._reference(obj)) is not None:
             return found
+        if isinstance(obj, typing.ForwardRef):
+            self._needs_text(obj.__forward_arg__)
+        if type(obj) is types.GenericAlias:
+            self._needs_text(" ".join(part for part in obj.__args__ if isinstance(part, str)))
+        if (found := self._hints.reduce(obj)) is not None:
+            return self._with_late_state(obj, found)
         if isinstance(obj, FunctionType):
             for program in self._programs:
                 if obj.__globals__ is program.module.__dict__:
@@ -136,14 +144,34 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
             if _is_library(module) and not is_importable(obj):
                 return self._reduce_function(obj, "")
         if isinstance(obj, type) and issubclass(obj, msgspec.Struct) and not is_importable(obj):
-            return _find_struct, (_struct_id(obj), *_describe_struct(obj))
+            find = functools.partial(_find_struct, _struct_id(obj))
+            return _reduce_struct(obj, find, _describe_struct(obj))
         if type(obj) is _LRU_CACHE and not is_importable(obj):
             return _reduce_lru_cache(obj)
-        if isinstance(obj, typing.ForwardRef):
-            self._needs_text(obj.__forward_arg__)
         if _is_library(module) and (name := _constant_name(obj)):
             return getattr, (sys.modules[str(module)], name)
-        return super().reducer_override(obj)
+        found = super().reducer_override(obj)
+        if isinstance(obj, type) and found is not NotImplemented and len(found) > 2:
+            attributes, _ = found[2]
+            for name in _NEVER_SENT:
+                attributes.pop(name, None)
+            if sys.version_info >= (3, 14):
+                attributes["__annotations__"] = annotations_of(obj)
+        return found
+
+    def _with_late_state(self, obj: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Lets a subclass postpone a state that is not needed while the pickle is loaded."""
+        return reduced
+
+    def _dynamic_function_reduce(self, function: FunctionType) -> Any:
+        """cloudpickle drops type parameters, and fails at an annotation with an unknown name."""
+        copy = FunctionType(function.__code__, function.__globals__, closure=function.__closure__)
+        _set_function_state(copy, (_function_state(function), function.__dict__, ()))
+        reduced = super()._dynamic_function_reduce(copy)
+        if parameters := getattr(function, "__type_params__", ()):
+            _, attributes = reduced[2]
+            attributes["__type_params__"] = parameters
+        return reduced
 
     def _reference(self, obj: Any) -> Any:
         """Returns a reference, if the object is a global variable of a script by its own name."""
@@ -161,10 +189,9 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         """Pickles code, but not its global variables: those are in the module of the program."""
         if program:
             self.needs.update(names_in(function.__code__), ["__package__"])
-            for text in _texts(_annotations(function)):
+            for text in _texts(annotations_of(function)):
                 self._needs_text(text)
-        state = {name: getattr(function, name, None) for name in _FUNCTION_STATE}
-        state["__annotations__"] = _annotations(function)
+        state = _function_state(function)
         cells = [self._cell(cell) for cell in function.__closure__ or ()]
         contents = [(cell, cell.cell.cell_contents) for cell in cells if not _is_empty(cell.cell)]
         arguments = program or function.__module__, bool(program), function.__code__, tuple(cells)
@@ -214,6 +241,11 @@ _FUNCTION_STATE = (
     "__kwdefaults__",
     "__type_params__",
 )
+
+
+def _function_state(function: FunctionType) -> dict[str, Any]:
+    state = {name: getattr(function, name, None) for name in _FUNCTION_STATE}
+    return state | {"__annotations__": annotations_of(function)}
 
 
 def _make_function(where: str, is_script: bool, code: CodeType, cells: Any) -> FunctionType:
@@ -296,19 +328,6 @@ def _names_in(code: CodeType) -> Iterator[str]:
             yield from _names_in(part)
 
 
-def _annotations(obj: Any) -> dict[str, Any]:
-    """Returns the annotations of a class or function. They are texts if a name is unknown yet."""
-    try:
-        return inspect.get_annotations(obj)
-    except NameError:  # Python 3.14 evaluates them late
-        import annotationlib  # type: ignore[import-not-found]
-
-        texts: dict[str, Any] = annotationlib.get_annotations(
-            obj, format=annotationlib.Format.STRING
-        )
-        return texts
-
-
 def _texts(annotations: dict[str, Any]) -> Iterator[str]:
     return (value for value in annotations.values() if isinstance(value, str))
 
@@ -331,6 +350,7 @@ class VariablePickler(Pickler):
         super().__init__(file, path=path, protocol=5)
         self._program, self._names, self._cells = program, names, cells
         self._value: Any = None
+        self._late: list[Reduced] = []
 
     def reducer_override(self, obj: Any) -> Any:
         """Makes anew what each process has for itself. A fork would give the same."""
@@ -360,7 +380,7 @@ class VariablePickler(Pickler):
         if name == self._path and obj is self._value:
             self._value = None  # the first time, it is the value that is pickled here
             return None
-        self.needs.add(name)
+        self.needs.add(name.partition(".")[0])
         self.references[name] = obj
         return name
 
@@ -369,15 +389,30 @@ class VariablePickler(Pickler):
         place = self._program.id, len(self._cells)
         return self._cells.setdefault(id(cell), Cell(cell, script.cell, *place))
 
+    def _with_late_state(self, obj: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
+        if len(reduced) > 2:
+            state, _, _, set_state = reduced[2:]
+            self._late.append(Reduced(set_state, (obj, state)))
+        return reduced[:2]
+
     def dump_variable(self, value: Any) -> None:
+        """Pickles a value, followed by one pickle for the content of each of its lazy hints.
+
+        The receiver loads those last: a hint may name a class that cannot be created without it.
+        """
+        self._dump_value(value)
+        while self._late:
+            self.dump(self._late.pop())
+
+    def _dump_value(self, value: Any) -> None:
         """Pickles a value so that it is set before its content is loaded, which may refer to it."""
         if self._names.get(id(value), self._path) != self._path or is_imported(value):
             self.dump(value)  # another variable has the same value, or it comes from a module
             return
         if isinstance(value, type):
-            for text in _texts(_annotations(value)):
+            for text in _texts(annotations_of(value)):
                 self._needs_text(text)
-            reduced: Any = _reduce_class(value)
+            reduced: Any = self._with_late_state(value, _reduce_class(value))
         elif type(value) in (int, float, complex, str, bytes, bool, tuple, types.NoneType):
             self._value = value
             self.dump(value)
@@ -396,6 +431,8 @@ class VariablePickler(Pickler):
             state = object.__getstate__(value)
             reduced = copyreg.__newobj__, (type(value),), state  # type: ignore[attr-defined]
         make, arguments, *rest = reduced
+        if self._late:  # they must refer to this very object, also if it belongs to a class
+            self._names = {**self._names, id(value): self._path}
         self.dump(Reduced(_make_variable, (self._program.id, self._path, make, arguments), *rest))
 
 
@@ -462,7 +499,7 @@ def attributes_of(cls: type) -> dict[str, Any]:
             attributes["__post_init__"] = cls.__dict__["__post_init__"]
         return {k: v for k, v in attributes.items() if k not in cls.__struct_fields__}
     if sys.version_info >= (3, 14):
-        attributes["__annotations__"] = _annotations(cls)
+        attributes["__annotations__"] = annotations_of(cls)
     if isinstance(cls, abc.ABCMeta):
         registered = [reference() for reference in abc._get_dump(cls)[0]]  # type: ignore[attr-defined]
         if registered:
@@ -493,7 +530,7 @@ def _reduce_class(cls: type) -> tuple[Any, ...]:
         }
         return _make_enum, (arguments, more)
     if issubclass(cls, msgspec.Struct):
-        return _make_struct, _describe_script_struct(cls)
+        return _reduce_struct(cls, _make_struct, _describe_script_struct(cls))
     names = ("__module__", "__slots__", "__orig_bases__")
     namespace = {name: cls.__dict__[name] for name in names if name in cls.__dict__}
     namespace["__qualname__"] = cls.__qualname__
@@ -551,10 +588,42 @@ def _find_struct(id: str, *description: Any) -> type:
     return cls
 
 
+def _reduce_struct(cls: type, make: Any, description: tuple[Any, ...]) -> tuple[Any, ...]:
+    """A Struct whose fields may lead back to it gets their types after it is created."""
+    names, bases, fields, *rest = description
+    if not _leads_back(cls):
+        return make, description
+    hints = {name: kind for name, kind, _ in fields}
+    untyped = [(name, Any, default) for name, _, default in fields]
+    return make, (names, bases, untyped, *rest), hints, None, None, _set_annotations
+
+
+def _leads_back(cls: type) -> bool:
+    todo = list(annotations_of(cls).values())
+    seen = set()
+    while todo:
+        hint = todo.pop()
+        if hint is cls or is_alias(hint):
+            return True
+        if isinstance(hint, list):  # the parameters of a Callable
+            todo += hint
+        elif origin := typing.get_origin(hint):
+            todo += [origin, *typing.get_args(hint)]
+        elif isinstance(hint, type) and hint not in seen and not is_imported(hint):
+            seen.add(hint)
+            todo += vars(hint).get("__orig_bases__", hint.__bases__)
+            todo += annotations_of(hint).values()
+    return False
+
+
+def _set_annotations(cls: type, hints: dict[str, Any]) -> None:
+    cls.__annotations__ = hints
+
+
 def _describe_script_struct(cls: type[msgspec.Struct]) -> tuple[Any, ...]:
     """Leaves annotations as they are written: msgspec finds their names in `__main__`."""
     names, bases, fields, _, config, generic = _describe_struct(cls)
-    written = _annotations(cls)
+    written = annotations_of(cls)
     fields = [(name, written.get(name, kind), default) for name, kind, default in fields]
     namespace = {"__post_init__": _post_init} if "__post_init__" in cls.__dict__ else {}
     return names, bases, fields, namespace, config, generic
@@ -569,7 +638,7 @@ def _describe_struct(cls: type[msgspec.Struct]) -> tuple[Any, ...]:
     # Only the fields that the class itself declares: the base classes add theirs.
     structs = [base for base in cls.__mro__[1:] if issubclass(base, msgspec.Struct)]
     inherited = {field.name for base in structs for field in msgspec.structs.fields(base)}
-    declared = inspect.get_annotations(cls)
+    declared = annotations_of(cls)
     fields = [
         (field.name, field.type, _default(field))
         for field in msgspec.structs.fields(cls)
