@@ -2,15 +2,18 @@
 
 An exception travels in two forms. Its pickle is exact, but only processes of the same node and user
 accept it. Its description has the names of its classes and its plain fields. To read that, a
-process imports nothing, and runs no code of the class.
+process imports nothing, and runs no code of a class that the data names. Only pydantic's
+ValidationError is built by its library, since it has no fields that could be set.
 """
 
 from __future__ import annotations
 
 import functools
+import itertools
 import pickle
 import sys
 import traceback
+from collections.abc import Iterator
 from contextlib import suppress
 from types import MemberDescriptorType
 from typing import Any, cast
@@ -29,13 +32,24 @@ FIELD_BYTES_MAX = 1024 * 1024
 """A description leaves out larger fields."""
 _IMMUTABLE_TYPE = 1 << 8
 """The flag of the classes that are written in C."""
+_PYDANTIC = ("pydantic_core._pydantic_core", "ValidationError")
+
+
+class Validation(msgspec.Struct):
+    """The content of pydantic's ValidationError. `errors` is what its `errors()` returns."""
+
+    title: str
+    errors: list[dict[str, Any]]
+    hides_input: bool
 
 
 class Raised(msgspec.Struct, omit_defaults=True):
     """An exception, with those that belong to it.
 
     `classes` are its class and the bases, each as (module, name). `arguments` is None if they are
-    not plain. `members` are those of an exception group.
+    not plain. `members` are those of an exception group. msgpack turns tuples into lists, so
+    `tuples` says which were tuples, by their positions in `_sequences([arguments, fields])`.
+    Older nodes ignore `tuples` and `validation`.
     """
 
     classes: list[tuple[str, str]]
@@ -49,6 +63,8 @@ class Raised(msgspec.Struct, omit_defaults=True):
     context_is_cause: bool = False
     hides_context: bool = False
     traceback: str = ""
+    tuples: list[int] = []
+    validation: Validation | None = None
 
 
 def text_of(error: BaseException) -> str:
@@ -100,9 +116,44 @@ def _pack(error: BaseException, pickles: bool, outer: tuple[BaseException, ...])
     if isinstance(error, BaseExceptionGroup):
         raised.members = [_pack(member, pickles, outer) for member in error.exceptions]
         raised.arguments = [_encodable(error.message)]
+    sequences = _sequences([raised.arguments, raised.fields])
+    raised.tuples = [at for at, one in enumerate(sequences) if type(one) is tuple]
+    if raised.classes[0] == _PYDANTIC:
+        with suppress(Exception):  # a broken `__str__` of an input must not hide the exception
+            raised.validation = _describe_validation(error)
     if pickles:
         raised.pickled = _pickle(error, fields)
     return raised
+
+
+def _sequences(value: Any) -> Iterator[Any]:
+    """Yields the lists and tuples in a plain value, each before those that it contains."""
+    if isinstance(value, dict):
+        for part in value.values():
+            yield from _sequences(part)
+    elif isinstance(value, list | tuple):
+        yield value
+        for part in value:
+            yield from _sequences(part)
+
+
+def _describe_validation(error: Any) -> Validation | None:
+    """Returns None if it is too large."""
+    hides_input = ", input_value=" not in str(error)  # `hide_input_in_errors` has no getter
+    errors = error.errors(include_url=False)
+    size = 0
+    for one in errors:
+        one["input"] = None if hides_input else _plain_or_text(one["input"])
+        if "ctx" in one:
+            one["ctx"] = {name: _plain_or_text(value) for name, value in one["ctx"].items()}
+        size += len(msgspec.msgpack.encode(one))
+        if size > FIELD_BYTES_MAX:
+            return None
+    return Validation(error.title, errors, hides_input)
+
+
+def _plain_or_text(value: Any) -> Any:
+    return value if _is_plain(value) else _encodable(str(value)[:TEXT_CHARS_MAX])
 
 
 def _fields(error: BaseException) -> dict[str, Any]:
@@ -208,6 +259,13 @@ def _unpickle(data: bytes, group: list[Any]) -> BaseException | None:
 
 
 def _from_description(raised: Raised, group: list[Any]) -> BaseException:
+    if raised.tuples:
+        plain = [raised.arguments, raised.fields]
+        arguments, fields = _with_tuples(plain, set(raised.tuples), itertools.count())
+        raised = msgspec.structs.replace(raised, arguments=arguments, fields=fields)
+    if raised.validation is not None:
+        with suppress(Exception):  # pydantic is not imported here, or refuses the data
+            return _restore(_validation_error(raised.validation), None, _plain_fields(raised))
     classes = [loaded_class(module, name) for module, name in raised.classes]
     if classes and classes[0] is not None:
         arguments = group or ([raised.text] if raised.arguments is None else raised.arguments)
@@ -218,6 +276,36 @@ def _from_description(raised: Raised, group: list[Any]) -> BaseException:
             return _stand_in(raised, classes)
         return error
     return _stand_in(raised, classes)
+
+
+def _with_tuples(value: Any, tuples: set[int], positions: Iterator[int]) -> Any:
+    """Restores the tuples in a plain value. It counts in the order of `_sequences`."""
+    if isinstance(value, dict):
+        return {key: _with_tuples(part, tuples, positions) for key, part in value.items()}
+    if isinstance(value, list | tuple):
+        kind = tuple if next(positions) in tuples else list
+        return kind([_with_tuples(part, tuples, positions) for part in value])
+    return value
+
+
+def _validation_error(validation: Validation) -> BaseException:
+    core = sys.modules[_PYDANTIC[0]]
+    errors = [
+        {**one, "type": _error_type(core, one), "loc": tuple(one["loc"])}
+        for one in validation.errors
+    ]
+    create = core.ValidationError.from_exception_data
+    return cast(BaseException, create(validation.title, errors, hide_input=validation.hides_input))
+
+
+def _error_type(core: Any, error: dict[str, Any]) -> Any:
+    """Returns the name of pydantic's own type if that gives the same message, or a custom type."""
+    with suppress(KeyError, TypeError, ValueError):
+        if core.PydanticKnownError(error["type"], error.get("ctx")).message() == error["msg"]:
+            return error["type"]
+    # The message is complete. As a template, it could grow exponentially with its context.
+    context = None if "{" in error["msg"] else error.get("ctx")
+    return core.PydanticCustomError(error["type"], error["msg"], context)
 
 
 def _plain_fields(raised: Raised) -> dict[str, Any]:

@@ -6,6 +6,7 @@ import dataclasses
 import json
 import pickle
 import threading
+from typing import Annotated
 
 import msgspec
 import pytest
@@ -74,6 +75,8 @@ EXAMPLES = {
     "JSON": (lambda: caught(lambda: json.loads("[1,")), ["pos", "msg", "doc"]),
     "Unicode": (lambda: caught(b"\xff".decode), ["start", "object"]),
     "KeyError": (lambda: caught(lambda: {}["a"]), ["args"]),
+    "a tuple as key": (lambda: KeyError((1, 2)), ["args"]),
+    "tuples among lists": (lambda: NoEntry([(), {"a": ([1], (2,))}, []]), ["key"]),
     "frozen": (lambda: Frozen(3), ["code"]),
     "slots": (slotted, ["code"]),
     "a field that cannot travel": (Locked, ["owner"]),
@@ -133,11 +136,47 @@ def test_a_text_that_needs_an_object_still_arrives():
     assert isinstance(back, NeedsItsField) and str(back).endswith("because of x")
 
 
-def test_an_error_of_pydantic_is_a_value_error():
+def invalid(value, **config):
     pydantic = pytest.importorskip("pydantic")
-    error = caught(lambda: pydantic.TypeAdapter(int).validate_python("many"))
-    assert sent(error, trusted=True).errors()[0]["type"] == "int_parsing"
-    back = sent(error, trusted=False)
+    core = pytest.importorskip("pydantic_core")
+
+    def check(number):
+        if number == 1:
+            raise ValueError("too {few}")
+        raise core.PydanticCustomError("taken", "{number} is taken", {"number": number})
+
+    item = Annotated[int, pydantic.Field(gt=0), pydantic.AfterValidator(check)]
+    return caught(lambda: pydantic.TypeAdapter(list[item], config=config).validate_python(value))
+
+
+@pytest.mark.parametrize("trusted", [True, False])
+def test_an_error_of_pydantic_keeps_its_class_and_details(trusted):
+    error = invalid(["many", 0, 1, 2])
+    back = sent(error, trusted=trusted)
+    assert (type(back), str(back), back.json()) == (type(error), str(error), error.json())
+
+
+def test_an_input_that_pydantic_hides_is_not_described():
+    error = invalid(["secret"], hide_input_in_errors=True)
+    assert b"secret" not in codec.encode(codec.to_failure(error))
+    assert str(sent(error, trusted=False)) == str(error)
+
+
+def test_an_input_that_is_not_plain_becomes_text():
+    assert sent(invalid([{1}]), trusted=False).errors()[0]["input"] == "{1}"
+
+
+def test_a_message_of_pydantic_is_not_expanded_again():
+    packed = raised.pack(invalid([2]), pickles=False)
+    packed.validation.errors[0]["msg"] = "{number}"
+    assert raised.unpack(packed, trusted=False, where="").errors()[0]["msg"] == "{number}"
+
+
+@pytest.mark.parametrize("details", [None, raised.Validation("int", [{"loc": 1}], False)])
+def test_without_usable_details_an_error_of_pydantic_is_a_value_error(details):
+    packed = raised.pack(invalid(["many"]), pickles=False)
+    packed.validation = details
+    back = raised.unpack(packed, trusted=False, where="")
     assert isinstance(back, ValueError) and "valid integer" in str(back)
 
 
