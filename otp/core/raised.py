@@ -119,8 +119,10 @@ def _pack(error: BaseException, pickles: bool, outer: tuple[BaseException, ...])
     sequences = _sequences([raised.arguments, raised.fields])
     raised.tuples = [at for at, one in enumerate(sequences) if type(one) is tuple]
     if raised.classes[0] == _PYDANTIC:
-        with suppress(Exception):  # a broken `__str__` of an input must not hide the exception
+        try:
             raised.validation = _describe_validation(error)
+        except Exception:  # a broken `__str__` of an input must not hide the exception
+            raised.validation = None
     if pickles:
         raised.pickled = _pickle(error, fields)
     return raised
@@ -264,7 +266,8 @@ def _from_description(raised: Raised, group: list[Any]) -> BaseException:
         arguments, fields = _with_tuples(plain, set(raised.tuples), itertools.count())
         raised = msgspec.structs.replace(raised, arguments=arguments, fields=fields)
     if raised.validation is not None:
-        with suppress(Exception):  # pydantic is not imported here, or refuses the data
+        # pydantic may not be imported here, or may refuse the data.
+        with suppress(KeyError, TypeError, ValueError):
             return _restore(_validation_error(raised.validation), None, _plain_fields(raised))
     classes = [loaded_class(module, name) for module, name in raised.classes]
     if classes and classes[0] is not None:

@@ -10,7 +10,6 @@ import functools
 import operator
 import sys
 import typing
-from contextlib import suppress
 from types import FunctionType
 from typing import Any, ParamSpec, TypeVar, TypeVarTuple
 
@@ -49,9 +48,10 @@ class HintReducer:
         if sys.version_info >= (3, 14):
             # Both hold whole namespaces, with caches and other values that cannot be pickled.
             if kind is typing.ForwardRef and has_scope(obj):
-                with suppress(Exception):  # an annotation can be any expression
+                try:
                     return operator.getitem, ([obj.evaluate()], 0)
-                return kind, (obj.evaluate(format=Format.STRING),)
+                except Exception:  # an annotation can be any expression
+                    return kind, (obj.evaluate(format=Format.STRING),)
             if kind is FunctionType and _annotates_method(obj):
                 found = call_annotate_function(obj, Format.FORWARDREF)
                 return functools.partial, (_annotate, found)
