@@ -89,6 +89,11 @@ def _reduce_cached_property(value: functools.cached_property[Any]) -> tuple[Any,
     return type(value), (value.func,), state
 
 
+def _reduce_partialmethod(value: functools.partialmethod[Any]) -> tuple[Any, ...]:
+    """Since Python 3.14, its `__new__` needs the function, which pickle does not pass."""
+    return type(value), (value.func,), vars(value)
+
+
 def _reduce_lru_cache(value: Any) -> tuple[Any, ...]:
     return _make_lru_cache, (value.__wrapped__, value.cache_parameters()), dict(value.__dict__)
 
@@ -111,6 +116,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
             CodeType: _reduce_code,
             WeakKeyDictionary: _reduce_weak_keys,
             functools.cached_property: _reduce_cached_property,
+            functools.partialmethod: _reduce_partialmethod,
         },
         cloudpickle.Pickler.dispatch_table,
     )

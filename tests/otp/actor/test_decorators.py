@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+
 import msgspec
 import pytest
 
@@ -138,3 +140,15 @@ def test_a_generator_streams_through_an_async_decorator_and_takes_no_values(one,
 
     with pytest.raises(TypeError, match="cannot send"):
         in_asyncio(node, main)
+
+
+@pytest.mark.long
+def test_a_class_that_travels_by_value_keeps_its_partial_methods(otp_start):
+    class Local(otp.Actor):
+        def power(self, base, exponent):
+            return base**exponent
+
+        square = functools.partialmethod(power, exponent=2)
+
+    node = otp_start(otp.Supervisor("root", children=[otp.ChildSpec("local", Local)]))
+    assert node.ref(Local, "local", timeout=60).square(3) == 9
