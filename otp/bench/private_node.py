@@ -47,6 +47,7 @@ class PrivateNode:
             logs=LogOptions(output="none", dir=self._logs),
             topologies=options.topologies,
             preload=options.preload,
+            setup=options.setup,
             heartbeat=options.heartbeat,
             message_max=options.message_max,
             isolation=options.isolation,

@@ -19,6 +19,7 @@ _FIXED = (
     "metrics",
     "network_timeout",
     "on_give_up",
+    "setup",
     "tls",
     "web",
 )

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from typing import Any
 
 from otp.core.tree import WireChild
@@ -44,6 +44,11 @@ def note_reads() -> Iterator[None]:
         environ.__getitem__, environ.__iter__ = get, names
 
 
+def read_so_far() -> Set[str]:
+    """Returns the variables that `note_reads` has noted."""
+    return _read
+
+
 def without_login(child: WireChild) -> dict[str, str]:
     """Returns the variables of a child, except those that come with its `user`."""
     if child.limits is None or child.limits.user is None:
@@ -54,7 +59,7 @@ def without_login(child: WireChild) -> dict[str, str]:
     return {name: value for name, value in child.env.items() if of_user.get(name) != value}
 
 
-def come_too_late(child: WireChild) -> bool:
+def come_too_late(child: WireChild, also_read: Set[str] = frozenset()) -> bool:
     """Whether a module of the zygote has read a variable of the child's `env` or `env_file`."""
     given = without_login(child).keys() - {INDEX, COUNT}
-    return bool(given) and (_ALL in _read or not _read.isdisjoint(given))
+    return bool(given) and any(name in _read or name in also_read for name in (_ALL, *given))

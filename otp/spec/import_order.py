@@ -1,0 +1,46 @@
+"""Makes a check import in the order of a node: `preload`, the module of `setup`, the children."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Iterable
+from typing import Any
+
+from otp.core import importer
+from otp.core.text import shown
+from otp.spec.rules import is_list
+
+
+def needs_import(targets: Iterable[Any]) -> bool:
+    """Returns whether any "module:name" among these is the user's, and not imported yet."""
+    modules = (target.partition(":")[0] for target in targets if isinstance(target, str))
+    return any(name not in sys.modules and not name.startswith("otp.") for name in modules)
+
+
+def import_preload(modules: Any) -> dict[int, str]:
+    """Imports those modules of `preload` that exist. Returns the failures by their index."""
+    failures = {}
+    for index, name in enumerate(modules if is_list(modules) else ()):
+        if isinstance(name, str) and not importer.missing_module(name):
+            try:
+                importer.look_up(f"{name}:__name__")
+            except LookupError as error:
+                failures[index] = str(error)
+    return failures
+
+
+def setup_problem(setup: str) -> str | None:
+    """Returns why workers could not call this function, or None. Does not call it."""
+    try:
+        function = importer.find(setup)
+    except LookupError as error:
+        return str(error)
+    lazy = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+    if any(is_kind(function) for is_kind in lazy):
+        return f"{shown(setup)} would never run: use a plain function, without `async` or `yield`"
+    if hasattr(function, "__wrapped__"):  # its decorator may supply the arguments
+        return None
+    for _, text in importer.argument_problems(function, {}, partial=False):
+        return f"{text}, but workers call it without arguments: add a default"
+    return None

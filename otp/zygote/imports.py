@@ -1,0 +1,166 @@
+"""Imports the modules that all workers share, and finds those that each must import itself.
+
+An import cannot be undone. So if one leaves a thread or a connection behind, the zygote executes
+itself again, and skips that module. It still imports the module's libraries, which take most of the
+time. Each restart excludes one more module or package, so the restarts end.
+"""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import os
+import sys
+from collections.abc import Sequence
+
+import msgspec
+
+from otp.core.frames import PreloadFailed
+from otp.core.system.linux import create_memory_file
+from otp.zygote import libraries, variables
+from otp.zygote.descriptors import Baseline, LeftOpen
+
+EXCLUDED_VARIABLE = "OTP_ZYGOTE_EXCLUDED"
+"""The environment variable with the descriptor from which a restarted zygote reads `Exclusions`."""
+
+
+class Exclusions(msgspec.Struct):
+    """The findings of a zygote's earlier attempts.
+
+    `modules` has the reason for each excluded module. Those in `reopened` start no threads, but
+    leave something open, and may read `variables`. `libraries` are the installed modules that the
+    excluded ones use; those in `unsafe_packages` cannot be shared either.
+    """
+
+    modules: dict[str, str] = {}
+    reopened: set[str] = set()
+    variables: set[str] = set()
+    libraries: list[str] = []
+    unsafe_packages: set[str] = set()
+
+    @classmethod
+    def inherited(cls) -> Exclusions:
+        """Returns what `prepare_exec` has saved, or no exclusions at the first start."""
+        number = os.environ.pop(EXCLUDED_VARIABLE, "")
+        if not number:
+            return cls()
+        with os.fdopen(int(number), "rb") as file:
+            file.seek(0)
+            return msgspec.msgpack.decode(file.read(), type=cls)
+
+    def prepare_exec(self) -> None:
+        """Saves the findings in a memory file, since they can be too long for a variable."""
+        fd = create_memory_file("otp-exclusions")
+        with os.fdopen(fd, "wb", closefd=False) as file:
+            file.write(msgspec.msgpack.encode(self))
+        os.set_inheritable(fd, True)
+        os.environ[EXCLUDED_VARIABLE] = str(fd)
+
+
+class Attempt:
+    """One pass over the modules. `common` are those of the option `preload`."""
+
+    def __init__(self, excluded: Exclusions, common: Sequence[str]) -> None:
+        self._excluded = excluded
+        self._common = common
+        self._skipped: list[str] = []  # of `common`
+        self.reports: list[PreloadFailed] = []
+
+    def run(self, modules: Sequence[str]) -> bool:
+        """Returns whether this process can be forked. If not, there is a new exclusion."""
+        return (
+            all(map(self._import_module, modules))
+            and self._import_libraries()
+            and all(map(self._import_module, libraries.lazy_modules()))
+        )
+
+    def _import_module(self, name: str) -> bool:
+        if name in self._excluded.modules:
+            self._report(name, self._excluded.modules[name])
+            if name in self._common:
+                self._skipped.append(name)
+            return True
+        if name in sys.modules:
+            return True
+        known = set(sys.modules)
+        baseline = Baseline()
+        failure = _try_import(name)
+        if libraries.threads_remain():
+            self._exclude(name, "it starts threads when it is imported", known, reopened=False)
+            return False
+        is_marked = inspect.getattr_static(sys.modules.get(name), "__otp_shared__", False)
+        left = LeftOpen() if is_marked else baseline.left_open()
+        if left.unsafe and not left.intended:
+            reason = f"it leaves {left.unsafe} open when it is imported"
+            self._exclude(name, reason, known, reopened=True)
+            return False
+        if failure and self._skipped:
+            # It may work after those modules, but not on top of what half an import has registered.
+            reason = f"without {', '.join(self._skipped)}, its {failure}"
+            reopened = self._excluded.reopened.issuperset(self._skipped)
+            self._exclude(name, reason, known, reopened=reopened)
+            return False
+        if failure:  # a child that needs the module raises the error again
+            self._report(name, failure)
+        if left.unsafe:
+            text = (
+                f"it holds {left.intended}, but also leaves {left.unsafe} open, so workers can "
+                f"get each other's data. Move {left.intended} to a module of its own, and list "
+                "that first in `preload`; or set `__otp_shared__ = True` to share both"
+            )
+            self._report(name, text, is_shared=True)
+        return True
+
+    def _report(self, name: str, text: str, *, is_shared: bool = False) -> None:
+        self.reports.append(PreloadFailed(name, _encodable(text), is_shared))
+
+    def _exclude(self, name: str, reason: str, known: set[str], *, reopened: bool) -> None:
+        excluded = self._excluded
+        excluded.modules[name] = _encodable(reason)
+        if reopened:
+            excluded.reopened.add(name)
+            excluded.variables.update(map(_encodable, variables.read_so_far()))
+        known = known.union(excluded.libraries)
+        for other, module in list(sys.modules.items()):
+            if other not in known and _package(other) != _package(name) and _is_library(module):
+                excluded.libraries.append(other)
+
+    def _import_libraries(self) -> bool:
+        baseline = None
+        for name in self._excluded.libraries:
+            if name in sys.modules or _package(name) in self._excluded.unsafe_packages:
+                continue
+            baseline = baseline or Baseline()
+            _try_import(name)  # some need the excluded module first, as Django's models do
+            if libraries.threads_remain() or baseline.left_open().unsafe:
+                self._excluded.unsafe_packages.add(_package(name))
+                return False
+            if baseline.has_changed():
+                baseline = None
+        return True
+
+
+def _try_import(name: str) -> str:
+    """Imports a module. Returns why that failed, or an empty text."""
+    try:
+        importlib.import_module(name)
+    except (Exception, SystemExit) as error:
+        return f"import failed: {type(error).__name__}: {error}"
+    return ""
+
+
+def _is_library(module: object) -> bool:
+    spec = inspect.getattr_static(module, "__spec__", None)  # `getattr` would load a lazy module
+    if _package(getattr(spec, "name", "")) in sys.stdlib_module_names:
+        return True
+    folders = str(getattr(spec, "origin", "")).split(os.sep)
+    return "site-packages" in folders or "dist-packages" in folders
+
+
+def _package(name: str) -> str:
+    return name.partition(".")[0]
+
+
+def _encodable(text: str) -> str:
+    """Escapes the bytes of a file name that are not UTF-8."""
+    return text.encode(errors="backslashreplace").decode()

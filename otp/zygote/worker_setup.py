@@ -1,0 +1,74 @@
+"""Runs before a worker's own code: the imports that the zygote has left to it, and `setup`."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import sys
+
+import msgspec
+
+from otp.core import importer
+from otp.core.frames import Spawn
+from otp.core.system.linux import is_confined
+from otp.worker.loop import crash_reason
+
+
+class SetupError(Exception):
+    """The node's `setup` has failed in this worker; the text says why."""
+
+
+class WorkerSetup(msgspec.Struct, frozen=True):
+    """The options `preload` and `setup` of a node, with what its zygote has found.
+
+    The modules in `reopened` leave something open, and may read `variables`. They must find the
+    same files as in the zygote, so a worker imports them in the node's `folder`, as its user.
+    """
+
+    preload: tuple[str, ...] = ()
+    function: str = ""
+    reopened: frozenset[str] = frozenset()
+    variables: frozenset[str] = frozenset()
+    folder: bytes = b""
+
+    @property
+    def function_module(self) -> str:
+        """The module of `setup`, or an empty text."""
+        return self.function.partition(":")[0]
+
+    def early(self, *modules: str) -> list[str]:
+        """Returns the modules that a new interpreter imports before it changes folder and user."""
+        return [name for name in modules if name in sys.modules or name in self.reopened]
+
+    def run(self, spawn: Spawn) -> None:
+        """Prepares this worker. Raises SetupError, or any error of the worker's own module."""
+        for name in self.preload:
+            if name not in sys.modules and not is_confined(spawn.child):
+                try:
+                    self._import(name, spawn)
+                except (Exception, SystemExit) as error:  # only a worker that needs it fails
+                    print(f"{spawn.path}: importing {name} failed: {error!r}", file=sys.stderr)
+        if self.function:
+            try:
+                self._import(self.function_module, spawn)
+                importer.find(self.function)()
+            except (Exception, SystemExit) as error:
+                text = f"setup {self.function} failed: {crash_reason(error).text}"
+                raise SetupError(text) from error
+        for name in spawn.child.modules:
+            if name in self.reopened:
+                self._import(name, spawn)
+
+    def _import(self, name: str, spawn: Spawn) -> None:
+        if name in sys.modules:
+            return
+        child = spawn.child
+        with contextlib.ExitStack() as stack:
+            if child.cwd and name in self.reopened and not is_confined(child):
+                with contextlib.suppress(FileNotFoundError):  # a deploy has removed the folder
+                    stack.enter_context(contextlib.chdir(self.folder))
+            importlib.import_module(name)
+
+
+current = WorkerSetup()
+"""The zygote sets it, and passes it on to each new interpreter."""

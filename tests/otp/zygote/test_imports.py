@@ -1,0 +1,152 @@
+"""Workers share nothing by accident, call `setup`, and are checked in the node's order."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+import pytest
+
+import otp
+from otp.core.reports import NodeFault
+from otp.core.requests import RecentReports
+from tests.otp.programs import SECONDS_MAX
+
+WORKER = """
+import os, otp
+PID = os.getpid()
+class Worker(otp.GenServer):
+    def handle_call(self, expression: str, sender):
+        return eval(expression)
+"""
+OPENS = "import os\nfd = os.open('letters', os.O_RDONLY)\n"
+THREAD = "import threading\nthreading.Thread(target=threading.Event().wait, daemon=True).start()\n"
+STEP = "from inn_steps import steps\nsteps.append(__name__)\n"
+
+
+@pytest.fixture
+def write(tmp_path, monkeypatch):
+    (tmp_path / "letters").write_text("abc")
+    (tmp_path / "site-packages").mkdir()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path / "site-packages")
+
+    def write_modules(folder=".", **sources):
+        for name, source in sources.items():
+            (tmp_path / folder / f"{name}.py").write_text(source)
+
+    write_modules(inn_steps="steps = []")
+    yield write_modules
+    for name in [name for name in sys.modules if name.startswith("inn_")]:
+        if fd := getattr(sys.modules.pop(name), "fd", None):
+            os.close(fd)
+
+
+def tree(**children):
+    specs = [otp.ChildSpec(id, "inn_desk:Worker", **fields) for id, fields in children.items()]
+    return otp.Supervisor("root", specs)
+
+
+def ask(node, path, expression):
+    return node.call(path, expression, timeout=SECONDS_MAX)
+
+
+def notices(node):
+    return [one.text for one in node.control.ask(RecentReports(99)) if isinstance(one, NodeFault)]
+
+
+def test_each_worker_opens_its_own_file_and_shares_the_libraries(write, otp_start):
+    write("site-packages", inn_library=WORKER)
+    write(inn_desk="import inn_library\n" + OPENS + WORKER)
+    node = otp_start(tree(a={}, b={"cwd": "/"}))
+    assert [ask(node, path, "os.read(fd, 1)") for path in "ab"] == [b"a", b"a"]
+    assert ask(node, "a", "inn_library.PID == os.getppid()")
+    assert ask(node, "b", "os.getcwd()") == "/"
+    (notice,) = notices(node)
+    assert "inn_desk" in notice
+    assert "letters" in notice
+
+
+@pytest.mark.long
+def test_a_library_that_opens_a_file_is_not_shared_either(write, otp_start):
+    write("site-packages", inn_library=OPENS)
+    write(inn_desk="import inn_library\n" + WORKER)
+    node = otp_start(tree(a={}, b={}))
+    assert [ask(node, path, "os.read(inn_library.fd, 1)") for path in "ab"] == [b"a", b"a"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("source", "warnings"), [("__otp_shared__ = True", 0), ("import mmap; m = mmap.mmap(-1, 1)", 1)]
+)
+def test_a_module_that_shares_on_purpose_stays_shared(write, otp_start, source, warnings):
+    write(inn_desk=OPENS + source + WORKER)
+    node = otp_start(tree(a={}, b={}))
+    assert [ask(node, path, "os.read(fd, 1)") for path in "ab"] == [b"a", b"b"]
+    assert ["stays shared" in text for text in notices(node)] == [True] * warnings
+
+
+@pytest.mark.long
+def test_a_worker_imports_preload_then_calls_setup_then_imports_its_module(write, otp_start):
+    write(
+        inn_first=STEP + f"import sys\nif 'pytest' not in sys.modules: exec({THREAD!r})",
+        inn_second=STEP + OPENS,
+        inn_boot="from inn_steps import steps\ndef setup(): steps.append('setup')",
+        inn_desk=STEP + "assert 'inn_second' in steps" + WORKER,
+    )
+    node = otp_start(tree(a={}), preload=["inn_first", "inn_second"], setup="inn_boot:setup")
+    with node.expect(otp.ChildStarted, "root/a"):
+        node.kill("a")
+    assert ask(node, "a", "','.join(steps)") == "inn_first,inn_second,setup,inn_desk"
+
+
+@pytest.mark.long
+@pytest.mark.skipif(os.getuid() != 0, reason="needs root")
+def test_another_user_gets_its_module_from_root_and_calls_setup_itself(write, otp_start, tmp_path):
+    (tmp_path / "letters").chmod(0o600)
+    write(inn_desk=OPENS + WORKER + "users = []\ndef setup(): users.append(os.getuid())")
+    node = otp_start(tree(a={"user": "nobody"}), setup="inn_desk:setup")
+    assert ask(node, "a", "users == [os.getuid()] != [0] and os.read(fd, 1) == b'a'")
+
+
+@pytest.mark.long
+def test_a_failing_setup_stops_the_start(write):
+    write(inn_desk=WORKER, inn_boot="def setup(): raise KeyError('DSN')")
+    with pytest.raises(otp.StartError, match=r"inn_boot:setup failed: KeyError.*inn_boot.py:1"):
+        otp.start(tree(a={}), setup="inn_boot:setup")
+
+
+@pytest.mark.parametrize(
+    "setup",
+    ["inn_none:f", "inn_boot:f", "inn_boot", "inn_boot:later", "inn_boot:needy", "__main__:f", len],
+)
+def test_an_unusable_setup_is_one_problem(write, setup):
+    write(inn_boot="async def later(): pass\ndef needy(x): pass")
+    with pytest.raises(otp.SpecError) as caught:
+        otp.start(tree(), setup=setup)
+    assert [problem.path for problem in caught.value.problems] == ["root.node.setup"]
+
+
+YAML = """
+id: root
+node: {preload: [inn_first], setup: "inn_boot:setup"}
+children: [{id: a, start: "inn_desk:Worker"}]
+"""
+
+
+def test_a_check_imports_in_the_order_of_the_node(write):
+    write(inn_first=STEP, inn_boot=STEP + "def setup(): steps.clear()", inn_desk=STEP + WORKER)
+    otp.loads(YAML, imports=False)
+    otp.loads("{id: root, node: {preload: [inn_first]}, children: []}")
+    assert "inn_steps" not in sys.modules
+    otp.loads(YAML)
+    assert sys.modules["inn_steps"].steps == ["inn_first", "inn_boot", "inn_desk"]
+
+
+def test_a_broken_preload_is_a_problem_only_if_another_import_fails(write):
+    write(inn_first="1 / 0", inn_boot="def setup(): pass", inn_desk="assert False")
+    with pytest.raises(otp.SpecError, match="ZeroDivisionError"):
+        otp.loads(YAML)
+    write(inn_desk=WORKER)
+    otp.loads(YAML)
