@@ -29,8 +29,10 @@ def without_alias(hint: Any) -> Any:
         return hint
     try:
         value = alias.__value__
-    except NameError:
+    except Exception:  # it can be any expression
         return Any
+    if not all(isinstance(one, typing.TypeVar) for one in alias.__type_params__):
+        return without_alias(value)  # `*Ts` and `**P` do not pair up with one argument each
     given = dict(zip(alias.__type_params__, typing.get_args(hint), strict=False))
     if isinstance(value, typing.TypeVar):
         value = given.get(value, Any)

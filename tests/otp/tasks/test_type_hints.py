@@ -186,3 +186,20 @@ with otp.start(otp.Supervisor("root", children=[child])) as node:
 @pytest.mark.long
 def test_a_server_may_have_aliases_for_requests_and_unknown_names_in_its_constructor(tmp_path):
     run(tmp_path, SERVER, "script")
+
+
+STREAM = """
+type Rows[T] = typing.Iterator[list[T]]
+class Table(otp.Actor):
+    def rows(self) -> Rows[int]:
+        return ([n] for n in range(2))
+
+with otp.start(otp.Supervisor("root", children=[otp.ChildSpec("table", Table)])) as node:
+    assert list(node.ref(Table, "table", timeout=60).rows()) == [[0], [1]]
+"""
+
+
+@since(12)
+@pytest.mark.long
+def test_an_alias_of_an_iterator_makes_a_stream(tmp_path):
+    run(tmp_path, STREAM, "script")
