@@ -12,6 +12,7 @@ import inspect
 import selectors
 import time
 from collections.abc import Callable
+from contextvars import copy_context
 from typing import Any
 
 from otp.actor.actor import Actor
@@ -43,7 +44,7 @@ class AsyncActorLoop(ActorLoop):
     _is_serving = False
 
     def _new_scheduler(self, actor: Actor) -> AsyncScheduler:
-        return AsyncScheduler(self._process, actor, self._loop, self._crash)
+        return AsyncScheduler(self._process, actor, self._loop, self._crash, self._context)
 
     def _start(self, args: dict[str, Any]) -> None:
         async def start() -> None:  # also `__init__` may need the running loop
@@ -52,7 +53,8 @@ class AsyncActorLoop(ActorLoop):
 
         self._loop = asyncio.SelectorEventLoop(_Selector(self._wait))
         asyncio.set_event_loop(self._loop)
-        self._starting = self._loop.create_task(start())
+        self._context = copy_context()
+        self._starting = self._loop.create_task(start(), context=self._context)
         try:
             self._loop.run_until_complete(self._starting)
         except asyncio.CancelledError:
