@@ -149,6 +149,20 @@ def test_an_actor_reads_the_stream_of_another(start):
     eventually(lambda: node.ref(Shop, "shop").notes() == [0, 1, "closed"])
 
 
+class Subscriber(otp.Actor):
+    def listen(self):
+        list(self.otp.ref(Model, "model", timeout=3600).stalls())
+
+
+@pytest.mark.long
+def test_the_stream_of_a_killed_reader_is_closed_and_frees_its_place(start):
+    node = start(otp.ChildSpec("model", Model), otp.ChildSpec("reader", Subscriber))
+    node.ref(Subscriber, "reader").listen.cast()
+    eventually(lambda: node.get_state("model")["running"])
+    node.kill("reader")
+    assert node.ref(Model, "model", timeout=60).notes() == ["item", "item cancelled"]
+
+
 def test_in_a_pool_an_open_stream_counts_as_a_call(start):
     node = start(otp.Pool("pool", Shop, size=2))
     pool = node.ref(Shop, "pool", timeout=60)
