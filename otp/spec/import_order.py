@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Iterable
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from otp.core import importer
@@ -24,10 +26,27 @@ def import_preload(modules: Any) -> dict[int, str]:
     for index, name in enumerate(modules if is_list(modules) else ()):
         if isinstance(name, str) and not importer.missing_module(name):
             try:
-                importer.look_up(f"{name}:__name__")
+                with _daemon_threads():
+                    importer.look_up(f"{name}:__name__")
             except LookupError as error:
                 failures[index] = str(error)
     return failures
+
+
+@contextmanager
+def _daemon_threads() -> Iterator[None]:
+    """Makes new threads daemons by default, or `otp check` would wait for them at its exit.
+
+    They inherit the flag from this thread. Importing in a real daemon thread would fail for a
+    module that sets a signal handler.
+    """
+    thread: Any = threading.current_thread()
+    was_daemon = thread.daemon
+    thread._daemonic = True
+    try:
+        yield
+    finally:
+        thread._daemonic = was_daemon
 
 
 def setup_problem(setup: str) -> str | None:

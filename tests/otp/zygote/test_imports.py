@@ -150,3 +150,10 @@ def test_a_broken_preload_is_a_problem_only_if_another_import_fails(write):
         otp.loads(YAML)
     write(inn_desk=WORKER)
     otp.loads(YAML)
+
+
+def test_a_thread_of_preload_does_not_keep_the_checking_program_alive(write):
+    source = "import threading\nthread = threading.Thread()"
+    write(inn_first=source, inn_boot="def setup(): pass", inn_desk=WORKER)
+    otp.loads(YAML)
+    assert sys.modules["inn_first"].thread.daemon
