@@ -103,3 +103,33 @@ def test_on_stop_runs_although_background_tasks_exit(one, gate):
     _, leaver = one(AsyncLeaver, gate=gate)
     leaver.exit_in_two_tasks.cast()
     assert gate.another("normal").arrived()
+
+
+def without_wraps(hook):
+    def wrapper(*args):
+        return hook(*args)
+
+    return wrapper
+
+
+class Disguised(otp.Actor):
+    def __init__(self, gate):
+        self.gate = gate
+
+    @without_wraps
+    async def on_start(self):
+        self.otp.send_after(0, "leave")
+
+    @without_wraps
+    async def on_message(self, message):
+        raise otp.Stop
+
+    @without_wraps
+    async def on_stop(self, reason):
+        self.gate.report()
+
+
+@pytest.mark.long
+def test_async_hooks_run_although_a_decorator_hides_them(start, gate):
+    start(otp.ChildSpec("shop", Disguised, args={"gate": gate}, restart="temporary"))
+    assert gate.arrived()
