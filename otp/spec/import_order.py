@@ -1,4 +1,4 @@
-"""Makes a check import in the order of a node: `preload`, the module of `setup`, the children."""
+"""Lets a check import modules that rely on `preload`, and checks `setup`."""
 
 from __future__ import annotations
 
@@ -11,13 +11,23 @@ from typing import Any
 
 from otp.core import importer
 from otp.core.text import shown
-from otp.spec.rules import is_list
+from otp.spec.rules import is_import_path, is_list
 
 
 def needs_import(targets: Iterable[Any]) -> bool:
     """Returns whether any "module:name" among these is the user's, and not imported yet."""
     modules = (target.partition(":")[0] for target in targets if isinstance(target, str))
     return any(name not in sys.modules and not name.startswith("otp.") for name in modules)
+
+
+def can_import(targets: Iterable[Any]) -> bool:
+    """Imports each "module:name" among these. Returns False at the first that fails."""
+    try:
+        for target in filter(is_import_path, targets):
+            importer.look_up(target)
+    except LookupError:
+        return False
+    return True
 
 
 def import_preload(modules: Any) -> dict[int, str]:

@@ -377,7 +377,6 @@ def _without_rule(annotation: str) -> str:
     return annotation
 
 
-@cache
 def is_import_path(value: Any) -> bool:
     """Returns whether this is text of the form "package.module:name"."""
     if not isinstance(value, str) or value.count(":") != 1:
@@ -391,6 +390,7 @@ SETUP = rule(
 )
 
 
+@cache
 def rules_of(struct: Any) -> dict[str, Rule]:
     """Returns the rules of all fields that are not structs themselves."""
     if struct is Backoff:
