@@ -268,7 +268,8 @@ def _from_description(raised: Raised, group: list[Any]) -> BaseException:
     if raised.validation is not None:
         # pydantic may not be imported here, or may refuse the data.
         with suppress(KeyError, TypeError, ValueError):
-            return _restore(_validation_error(raised.validation), None, _plain_fields(raised))
+            error = _validation_error(raised.validation)
+            return _restore(error, raised.arguments, _plain_fields(raised))
     classes = [loaded_class(module, name) for module, name in raised.classes]
     if classes and classes[0] is not None:
         arguments = group or ([raised.text] if raised.arguments is None else raised.arguments)

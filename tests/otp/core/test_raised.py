@@ -154,6 +154,7 @@ def test_an_error_of_pydantic_keeps_its_class_and_details(trusted):
     error = invalid(["many", 0, 1, 2])
     back = sent(error, trusted=trusted)
     assert (type(back), str(back), back.json()) == (type(error), str(error), error.json())
+    assert back.args == error.args
 
 
 def test_an_input_that_pydantic_hides_is_not_described():
