@@ -30,6 +30,8 @@ SEED ?=
 SOAK_MINUTES ?= 5
 # How many random votes `make soak` compares with the rules of the manual.
 SOAK_VOTES ?= 100000
+# How many random classes `make soak` calls both directly and through a handle.
+SOAK_CLASSES ?= 2000
 # Containers often set it. Without compiled files, each process of a test would compile all modules
 # again: that takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
@@ -46,7 +48,7 @@ help:
 	@echo 'make test-otp-only  install otp alone, from a wheel and from git, and run the examples of the README'
 	@echo 'make test-next    run make test with the Python of the next Debian; needs root and debootstrap'
 	@echo 'make test-portable  run make demo and make test as an ordinary user on a bare machine; needs root'
-	@echo 'make soak         run properties, random votes, simulator, fuzzer and chaos with a fresh seed; SEED=N repeats a run'
+	@echo 'make soak         run properties, random votes and classes, simulator, fuzzer and chaos with a fresh seed; SEED=N repeats a run'
 	@echo 'make docs         build the documentation: docs/_build/html/index.html'
 	@echo 'make references   update the reference pages of the docs from the code'
 	@echo 'make texts        bring the files of all languages up to date with the marked texts'
@@ -140,6 +142,8 @@ soak: $(READY)
 		|| failed="$$failed properties"; \
 	$(BIN)/python -m tests.ballot.oracle.random_votes --seed $$seed --votes $(SOAK_VOTES) \
 		|| failed="$$failed votes"; \
+	$(BIN)/python -m tests.differential --seed $$seed --classes $(SOAK_CLASSES) \
+		|| failed="$$failed classes"; \
 	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
 	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
 		|| failed="$$failed fuzzer"; \

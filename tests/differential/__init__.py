@@ -1,0 +1,1 @@
+"""Compares random classes, called directly and through a handle."""

@@ -1,0 +1,56 @@
+"""A class behaves through a handle as in a direct call, except where the guide says otherwise."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from otp.client.run_dir import RUNS_DIR
+from otp.worker.decorated import Decorated
+from tests.differential.allowed import RULES, WITHOUT_RULE
+from tests.differential.cases import Case, random_cases
+from tests.differential.compare import Comparer, start_comparer
+
+GUIDE = Path(__file__).resolve().parents[2] / "docs/otp/actors.md"
+CASES = random_cases(seed=1, count=100)
+
+
+@pytest.fixture(scope="module")
+def comparer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Comparer]:
+    with tempfile.TemporaryDirectory(prefix="otp") as runs, pytest.MonkeyPatch.context() as patch:
+        patch.setenv(RUNS_DIR, runs)
+        with start_comparer(tmp_path_factory.mktemp("differential")) as started:
+            yield started
+
+
+def test_the_allowed_differences_are_those_in_the_guide() -> None:
+    text = GUIDE.read_text(encoding="utf-8")
+    section = text.split("## Differences from a direct call\n")[1].split("\n## ")[0]
+    _heading, *rows = (line for line in section.splitlines() if line.startswith("| "))
+    subjects = {row.split("|")[1].strip() for row in rows}
+    assert subjects == {rule.subject for rule in RULES} | WITHOUT_RULE.keys()
+
+
+def test_each_rule_applies_to_one_of_the_fixed_cases() -> None:
+    assert [rule.subject for rule in RULES if not any(map(rule.applies, CASES))] == []
+
+
+@pytest.mark.long
+def test_random_classes_behave_as_in_a_direct_call(comparer: Comparer) -> None:
+    finding = next(comparer.findings(CASES), None)
+    assert finding is None, str(finding)
+
+
+@pytest.mark.long
+def test_a_planted_fault_is_found_and_shrunk(
+    comparer: Comparer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The handle forgets which arguments were keywords."""
+    pack = Decorated.pack
+    monkeypatch.setattr(Decorated, "pack", lambda *args: dict(pack(*args)))
+    finding = next(comparer.findings(case for case in CASES if case.decorator == "records_call"))
+    assert finding.case == Case(decorator="records_call")
+    assert finding.actual.log[0] == "0 by position, then ['x']"
