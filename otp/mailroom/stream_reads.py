@@ -13,9 +13,10 @@ from collections.abc import Callable
 
 from otp.core.codec import encode
 from otp.core.frames import CAST, MSGPACK, SYSTEM, Envelope
+from otp.core.messages import NEXT
 from otp.mailroom.endpoint import CallKey
 
-_READ = encode({"type": "otp.Next", "stream": 0})[:-1]
+_READ = encode({"type": NEXT, "stream": 0})[:-1]
 """The body of a read, up to the number of its stream: see `otp.worker.streams.StreamStep`."""
 
 

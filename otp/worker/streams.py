@@ -9,8 +9,8 @@ from typing import Any, cast
 from otp.core import codec
 from otp.core.errors import NoProcess, OtpError, ServerDown, StreamClosed
 from otp.core.frames import MSGPACK
-from otp.core.messages import NOPROC, Address, Reason
-from otp.worker.methods import CLOSE, END, NEXT, Stream
+from otp.core.messages import CLOSE, NEXT, NOPROC, Address, Reason
+from otp.worker.methods import END, Stream
 
 _ONE_WAY = "cannot send a value into an actor's stream; pass it to another method instead"
 

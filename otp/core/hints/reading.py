@@ -41,12 +41,14 @@ def without_alias(hint: Any) -> Any:
     return without_alias(value)
 
 
-def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
     """Returns a signature, also if its annotations have unknown names."""
     if sys.version_info >= (3, 14):
-        return inspect.signature(function, annotation_format=Format.FORWARDREF)
+        return inspect.signature(
+            function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF
+        )
     else:
-        return inspect.signature(function)
+        return inspect.signature(function, follow_wrapped=follow_wrapped)
 
 
 def annotations_of(owner: Any) -> dict[str, Any]:
