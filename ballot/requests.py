@@ -85,7 +85,8 @@ class NodeLog(msgspec.Struct, frozen=True):
     """The log of an election that a node has: in its copy, or in its journal.
 
     - last, last_at: the last entry, and its time in milliseconds since 1970
-    - members, barrier: the nodes of its epoch, and the position of the first entry of this epoch
+    - members, barrier: the nodes of its epoch, and the position of the first entry of this epoch.
+      If that is not committed, of an earlier epoch since which the nodes have been the same
     - promised, commit, voter, incarnation: those of the copy. A journal has committed entries only
     """
 

@@ -194,7 +194,7 @@ class NodeJournal:
         for found, folder, _ in self._found(key):
             try:
                 with closing(CopyReader(folder)) as copy:
-                    log = _describe(found, self.path.stem, copy.last(), copy.entry)
+                    log = _describe(found, self.path.stem, copy.last(), copy.commit, copy.entry)
             except StoreCorrupt:
                 continue
             except (StoreError, JournalError) as error:
@@ -205,7 +205,6 @@ class NodeJournal:
                 yield msgspec.structs.replace(
                     log,
                     source="copy",
-                    commit=copy.commit,
                     promised=copy.promised,
                     voter=copy.voter,
                     incarnation=copy.incarnation,
@@ -214,7 +213,7 @@ class NodeJournal:
             file, last = self.open(), START
             for entry in file.read(key):  # the whole log, since an entry may be damaged
                 last = entry.id
-            yield _describe(key, self.path.stem, last, partial(file.entry, key))
+            yield _describe(key, self.path.stem, last, last.position, partial(file.entry, key))
 
     def part(self, key: str, after: EntryId) -> JournalPart:
         """Returns a part of a log: see `GetJournalPart`. Raises `JournalError`."""
@@ -242,20 +241,33 @@ def _stamp(path: str) -> Stamp | None:
     return status.st_ino, status.st_mtime_ns
 
 
-def _describe(key: str, node: str, last: EntryId, read: Callable[[int], Entry]) -> NodeLog:
+def _describe(
+    key: str, node: str, last: EntryId, commit: int, read: Callable[[int], Entry]
+) -> NodeLog:
     """Returns a log as that of a journal. Raises `JournalError`."""
     if last == START:
         return NodeLog(key, node, "journal", START, 0, (), 0, 0)
-    positions = range(1, last.position + 1)
-    barrier = 1 + bisect_left(positions, last.epoch, key=lambda position: read(position).epoch)
     try:
-        started = _decode(events_of(read(barrier))[0])
+        barrier, members = _start_of_epoch(last.position, read)
+        # Nodes that stop one after the other often interrupt a take-over. That leaves no doubt
+        # about where the log is, as long as the members stayed the same.
+        while barrier > max(commit, 1):
+            earlier, earlier_members = _start_of_epoch(barrier - 1, read)
+            if {*earlier_members} != {*members}:
+                break
+            barrier = earlier
         at = _decode(events_of(read(last.position))[-1]).at
     except msgspec.DecodeError as error:
         problem = f"the log of {key} has an event that {node} cannot read ({error})"
         raise JournalError(f"{problem}; run the version that wrote it") from error
-    members = started.members if isinstance(started, EpochStarted) else ()
-    return NodeLog(key, node, "journal", last, at, members, barrier, last.position)
+    return NodeLog(key, node, "journal", last, at, members, barrier, commit)
+
+
+def _start_of_epoch(position: int, read: Callable[[int], Entry]) -> tuple[int, tuple[str, ...]]:
+    """Returns the first position and the members of the epoch that an entry belongs to."""
+    first = 1 + bisect_left(range(1, position), read(position).epoch, key=lambda p: read(p).epoch)
+    started = _decode(events_of(read(first))[0])
+    return first, started.members if isinstance(started, EpochStarted) else ()
 
 
 def _save_copy(file: JournalFile, key: str, folder: Path, end: EntryId) -> Iterator[EntryId]:

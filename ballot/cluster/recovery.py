@@ -121,11 +121,13 @@ def restored(logs: Sequence[NodeLog], record: Record | None, nodes: MemberList) 
     if newest is None or len(newest.members) not in COPY_COUNTS or rivals(logs):
         return None
     # The members of an epoch hold the log only after its first entry is committed (R7).
-    settled = any(
-        log.commit >= newest.barrier for log in copies if log.last.epoch == newest.last.epoch
-    )
+    # That is so once most of them have it, even if the writer stopped before it could tell them.
+    current = [log for log in copies if log.last.epoch == newest.last.epoch]
+    quorum = majority(len(newest.members))
+    holders = sum(log.node in newest.members for log in current)
+    settled = holders >= quorum or any(log.commit >= log.barrier for log in current)
     present = sum(log.node in newest.members for log in copies)
-    if not settled or present < majority(len(newest.members)):
+    if not settled or present < quorum:
         return None
     return _new_record(logs, record, nodes, newest.members)
 

@@ -203,6 +203,17 @@ def test_it_describes_the_logs_of_its_node(journal: NodeJournal) -> None:
     assert (saved_log.members, saved_log.barrier) == (("w", "a"), 3)
 
 
+@pytest.mark.parametrize(("members", "is_certain"), [(("a", "w"), True), (("a", "b"), False)])
+def test_an_interrupted_take_over_leaves_doubt_only_if_it_changes_the_members(
+    journal: NodeJournal, members: tuple[str, ...], is_certain: bool
+) -> None:
+    commit(journal, epoch_started(1, ("w", "a")), epoch_started(1))
+    commit(journal, epoch_started(2, members), epoch=2)
+    (copy,) = journal.logs("")
+    assert (copy.members, copy.last.position, copy.commit) == (members, 3, 2)
+    assert (copy.commit >= copy.barrier) == is_certain
+
+
 def test_a_copy_gets_the_log_in_parts(
     journal: NodeJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:

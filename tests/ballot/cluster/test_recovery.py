@@ -86,6 +86,11 @@ def test_a_record_is_not_guessed(logs: list[NodeLog]) -> None:
     assert restored(logs, None, NODES) is None
 
 
+def test_members_count_once_most_of_them_hold_the_first_entry_of_their_epoch() -> None:
+    record = restored([log(node, 4, 3, commit=2) for node in (W, A, B)], None, NODES)
+    assert record is not None and record.members == MEMBERS
+
+
 @pytest.mark.parametrize("members", [(W,), (W, A, B)])
 def test_fewer_members_need_only_their_own_majority(members: tuple[str, ...]) -> None:
     logs = [log(node, 4, 9, members=members) for node in members[:2]]
