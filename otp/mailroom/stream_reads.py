@@ -20,6 +20,11 @@ _READ = encode({"type": NEXT, "stream": 0})[:-1]
 """The body of a read, up to the number of its stream: see `otp.worker.streams.StreamStep`."""
 
 
+def is_read(call: Envelope) -> bool:
+    """Returns whether a call asks for the next item of a stream."""
+    return call.codec == MSGPACK and type(call.body) is bytes and call.body.startswith(_READ)
+
+
 class StreamReads:
     """Recent reads. Answered ones stay until `forget_answered`, so that replies cost nothing."""
 
@@ -29,7 +34,7 @@ class StreamReads:
 
     def note(self, call: Envelope) -> None:
         """Remembers a call if it is a read."""
-        if call.codec == MSGPACK and type(call.body) is bytes and call.body.startswith(_READ):
+        if is_read(call):
             self._by_reader.setdefault(call.frm, {})[call.ref] = call.to
 
     def readers(self) -> list[str]:

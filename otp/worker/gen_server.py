@@ -243,6 +243,10 @@ class GenServer(TaskMixin, RegistryMixin):
     def _otp_task_client(self) -> ServerTaskClient:
         return ServerTaskClient(self._process)
 
+    def _otp_is_stalled(self) -> bool:
+        """Whether no call can begin, although the server loop is between two handlers."""
+        return False
+
     def _otp_call_node(self, request: Any) -> Any:
         return run(call_with_retries(self._process, NODE, request, NODE_SECONDS_MAX))
 

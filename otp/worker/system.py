@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from otp.core.codec import KINDS, decode_frame, encode
-from otp.core.frames import CALL, DOWN, ERROR, EXIT, PICKLE, REPLY, Envelope, Failure
+from otp.core.frames import CALL, DOWN, ERROR, EXIT, PICKLE, REPLY, STALLED, Envelope, Failure
 from otp.core.large import LargeBody
 from otp.core.system import linux
 from otp.worker.gen_server import GenServer
@@ -58,6 +58,8 @@ class SystemRequestHandler:
 
     def handle(self, envelope: Envelope) -> None:
         """Answers a request. An exception in a hook of the server goes to the caller."""
+        if envelope.kind == STALLED:
+            self._answer_mailroom(envelope)
         if envelope.kind != CALL:
             return
         try:
@@ -73,6 +75,14 @@ class SystemRequestHandler:
         trace, self._process.trace = self._process.trace, None  # this reply is not traced
         self._process.post(kind, envelope.frm, envelope.ref, body)
         self._process.trace = trace
+
+    def _answer_mailroom(self, question: Envelope) -> None:
+        """Says whether the server is stuck. Neither statistics nor traces show this exchange."""
+        process = self._process
+        process.mailbox.handled -= 1
+        is_stalled = self._server._otp_is_stalled()
+        answer = Envelope(STALLED, "", process.pid, question.ref, int(is_stalled))
+        process.outgoing.send(encode(answer), "")
 
     def _statistics(self) -> Snapshot:
         process, mailbox = self._process, self._process.mailbox

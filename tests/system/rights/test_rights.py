@@ -45,7 +45,8 @@ ALLOWED = {
     },
     "control socket": {
         NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe Reload "
-        "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates",
+        "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates "
+        "GetCallFigures",
     },
     "supervisor": {
         ALL: "TerminateChild RestartChild DeleteChild WhichChildren CountChildren",

@@ -1,0 +1,59 @@
+"""The node's side of the figures of calls: it names each series, and fetches them on request."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from otp.core.frames import Control, ReadMeters
+from otp.core.reactor import Reactor, Timer
+from otp.core.requests import CallFigures
+from otp.supervisor.supervisor import Respond, SupervisorRunner
+
+MAILROOM_SECONDS_MAX = 1.0
+"""The wait for the mailroom's figures. The status must work even while the mailroom is frozen."""
+
+
+def series_of(address: str, supervisors: SupervisorRunner) -> str:
+    """Returns the full path under which the calls to this address are counted.
+
+    Everything below a pool, a durable child or a dynamic supervisor shares one series.
+    """
+    parts = address.split("/")
+    for depth in range(len(parts)):
+        above = supervisors.at("/".join(parts[:depth]))
+        if above is None:
+            continue
+        spec = above.spec
+        if spec.pool or spec.durable or spec.strategy == "simple_one_for_one":
+            return above.path
+    return f"{supervisors.tree.id}/{address}".rstrip("/")
+
+
+class FigureRequests:
+    """Answers `GetCallFigures`. Concurrent requests share one question to the mailroom."""
+
+    def __init__(self, reactor: Reactor, send: Callable[[Control], bool]) -> None:
+        self._reactor = reactor
+        self._send = send
+        self._waiting: list[Respond] = []
+        self._timer: Timer | None = None
+
+    def ask(self, respond: Respond) -> None:
+        """Responds with the current figures, or with none if the mailroom does not answer."""
+        self._waiting.append(respond)
+        if self._timer is not None:
+            return
+        if self._send(ReadMeters()):
+            self._timer = self._reactor.after(MAILROOM_SECONDS_MAX, lambda: self.received([]))
+        else:
+            self.received([])
+
+    def received(self, figures: list[CallFigures]) -> None:
+        """Passes the mailroom's answer on."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        waiting = self._waiting
+        self._waiting = []
+        for respond in waiting:
+            respond(figures)
