@@ -1,4 +1,4 @@
-"""Imports "module:Class", and checks arguments against a signature.
+"""Imports "module:Class".
 
 If a module raises an error while it is imported, the message has the text and the line of that
 error, and does not claim that the module is missing.
@@ -8,18 +8,15 @@ from __future__ import annotations
 
 import importlib
 import importlib.util
-import inspect
 import os
 import sys
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from otp.core.hints.reading import signature_of
-from otp.core.text import did_you_mean, shown
+from otp.core.text import did_you_mean, is_dotted, is_import_path, shown
 
 TEXT_CHARS_MAX = 300  # of the text of another error in a message
-NAME_CHARS_MAX = 300
 
 
 USER_PYTHONPATH = "OTP_USER_PYTHONPATH"
@@ -29,6 +26,19 @@ USER_PYTHONPATH = "OTP_USER_PYTHONPATH"
 imports_children = False
 """True in the zygote, and in a worker while it imports modules. Then no node may start: each of its
 workers would import the same modules, and start another one."""
+
+
+def with_python_path(environ: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Returns the environment for a node, with a PYTHONPATH that finds this package.
+
+    The zygote restores the PYTHONPATH for its children.
+    """
+    package = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+    environ = os.environ if environ is None else environ
+    python_path = environ.get("PYTHONPATH", "")
+    paths = [package, *filter(None, python_path.split(os.pathsep))]
+    path = os.pathsep.join(dict.fromkeys(paths))
+    return {**environ, "PYTHONPATH": path, USER_PYTHONPATH: python_path}
 
 
 def restore_python_path() -> dict[str, str]:
@@ -54,16 +64,16 @@ _MOVED = {
 
 def parse(start: str) -> tuple[str, str]:
     """Splits "module:attribute". Raises LookupError for other text."""
-    module_name, colon, attribute = start.partition(":")
-    if not (colon and _is_dotted(module_name) and _is_dotted(attribute)):
+    if not is_import_path(start):
         raise LookupError(f"{shown(start)} is not of the form 'module:Class'{_as_colon(start)}")
+    module_name, attribute = start.split(":")
     return _MOVED.get(module_name, module_name), attribute
 
 
 def look_up(start: str) -> Any:
     """Imports "module:attribute". Raises LookupError, which says what is missing or failed."""
     module_name, attribute = parse(start)
-    value = _module(module_name)
+    value = import_module(module_name)
     for name in attribute.split("."):
         if not hasattr(value, name):
             guess = did_you_mean(name, (n for n in vars(value) if not n.startswith("_")))
@@ -82,7 +92,7 @@ def find(start: str) -> Callable[..., Any]:
 
 def missing_module(name: str) -> str | None:
     """Returns why a module cannot be found, or None. Imports its parent packages only."""
-    if not _is_dotted(name):
+    if not is_dotted(name):
         return f"{shown(name)} is not the name of a module"
     try:
         spec = importlib.util.find_spec(name)
@@ -101,61 +111,14 @@ def is_durable(start: object) -> bool:
     return isinstance(start, type) and hasattr(start, "_otp_durable_problems")
 
 
-def accepts(target: Callable[..., Any], name: str) -> bool:
-    """Whether `target` has a parameter of this name."""
-    try:
-        parameter = signature_of(target).parameters.get(name)
-    except (TypeError, ValueError):  # some functions in C have no signature
-        return False
-    return parameter is not None and parameter.kind in _BY_NAME
-
-
-def argument_problems(
-    target: Callable[..., Any], args: Mapping[str, Any], *, partial: bool
-) -> Iterator[tuple[str | None, str]]:
-    """Checks the call `target(**args)`. Yields (argument or None, message) for each problem.
-
-    With `partial`, missing arguments are no problem: a template gets them later.
-    """
-    try:
-        parameters = signature_of(target).parameters
-    except (TypeError, ValueError):  # some functions in C have no signature
-        return
-    by_name = {n: p for n, p in parameters.items() if p.kind in _BY_NAME}
-    if not any(p.kind is inspect.Parameter.VAR_KEYWORD for p in parameters.values()):
-        for key in args:
-            if key not in by_name:
-                yield key, f"{_title(target)} takes no argument {shown(key)}{_taken(key, by_name)}"
-    for name, parameter in () if partial else parameters.items():
-        needed = parameter.default is parameter.empty and parameter.kind not in _VARIADIC
-        if needed and (name not in args or name not in by_name):
-            yield None, f"{_title(target)} needs the argument {shown(name)}"
-
-
-_BY_NAME = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
-_VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
-
-
-def _title(target: Callable[..., Any]) -> str:
-    return str(getattr(target, "__qualname__", None) or type(target).__qualname__)
-
-
-def _taken(key: str, by_name: Mapping[str, Any]) -> str:
-    known = ", ".join(by_name) or "none"
-    return did_you_mean(key, by_name) or f"; it takes {known}"
-
-
-def _is_dotted(name: str) -> bool:
-    return len(name) <= NAME_CHARS_MAX and all(part.isidentifier() for part in name.split("."))
-
-
 def _as_colon(start: str) -> str:
     module, _, attribute = start.rpartition(".")
-    likely = ":" not in start and _is_dotted(start) and module
+    likely = ":" not in start and is_dotted(start) and module
     return f"; did you mean '{module}:{attribute}'?" if likely else ""
 
 
-def _module(name: str) -> Any:
+def import_module(name: str) -> Any:
+    """Imports a module. Raises LookupError, which says what is missing or failed."""
     try:
         return importlib.import_module(name)
     except (Exception, SystemExit) as error:

@@ -41,6 +41,20 @@ def is_id(value: Any) -> bool:
     return is_token(value, "/@:<>")
 
 
+DOTTED_CHARS_MAX = 300
+
+
+def is_dotted(name: str) -> bool:
+    """Returns whether this has the form of a module's name, such as "shop.boot"."""
+    return len(name) <= DOTTED_CHARS_MAX and all(part.isidentifier() for part in name.split("."))
+
+
+def is_import_path(value: object) -> bool:
+    """Returns whether this is text of the form "package.module:attribute"."""
+    parts = value.split(":") if isinstance(value, str) else []
+    return len(parts) == 2 and all(map(is_dotted, parts))
+
+
 def did_you_mean(word: str, known: Iterable[str]) -> str:
     """Returns "; did you mean 'x'?" for the end of an error message, or "" if no word is close."""
     if len(word) > GUESS_CHARS_MAX:

@@ -377,16 +377,9 @@ def _without_rule(annotation: str) -> str:
     return annotation
 
 
-def is_import_path(value: Any) -> bool:
-    """Returns whether this is text of the form "package.module:name"."""
-    if not isinstance(value, str) or value.count(":") != 1:
-        return False
-    return all(part.isidentifier() for part in value.replace(":", ".").split("."))
-
-
 SETUP = rule(
     "the name of a function in a module that workers can import, such as 'shop.boot:setup'",
-    lambda value: is_import_path(value) and not value.startswith("__main__:"),
+    lambda value: text.is_import_path(value) and not value.startswith("__main__:"),
 )
 
 

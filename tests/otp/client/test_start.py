@@ -24,7 +24,7 @@ from otp.client.run_dir import RUNS_DIR, make_run_dir, runs_home
 from otp.core import marker
 from otp.core.codec import encode
 from otp.core.frames import INFO, Envelope, NodeConfig, NodeExited
-from otp.core.importer import USER_PYTHONPATH
+from otp.core.importer import USER_PYTHONPATH, with_python_path
 from otp.core.transport import with_length
 from otp.spec.tree import NodeOptions
 from otp.testing import Start, eventually
@@ -254,7 +254,7 @@ def test_the_configuration_is_not_visible_to_other_processes() -> None:
 
 
 def test_a_node_imports_this_package(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = start.environment({"PYTHONPATH": f"/a{os.pathsep}/b", "X": "1"})
+    made = with_python_path({"PYTHONPATH": f"/a{os.pathsep}/b", "X": "1"})
     assert (made["X"], made[USER_PYTHONPATH]) == ("1", f"/a{os.pathsep}/b")
     assert made["PYTHONPATH"].split(os.pathsep) == [str(programs.ROOT), "/a", "/b"]
 

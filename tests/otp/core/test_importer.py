@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from otp.core.importer import argument_problems, find, missing_module
+from otp.core.importer import find, missing_module
+from otp.spec.facts import StartFacts
 
 
 class Worker:
@@ -109,7 +110,7 @@ def test_an_error_inside_a_module_names_its_line() -> None:
 def test_arguments_are_checked_against_the_signature(
     target: Callable[..., Any], args: dict[str, Any], partial: bool, expected: Any
 ) -> None:
-    assert list(argument_problems(target, args, partial=partial)) == expected
+    assert list(StartFacts(target).argument_problems(args, partial=partial)) == expected
 
 
 @pytest.mark.usefixtures("broken")

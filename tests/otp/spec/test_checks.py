@@ -13,7 +13,7 @@ from otp.core.errors import SpecError
 from otp.core.messages import Request
 from otp.core.tree import Backoff
 from otp.spec import checks
-from otp.spec.checks import check, faults, missing, request_of, unsafe
+from otp.spec.checks import check, faults, missing, unsafe
 from otp.spec.loader import loads
 from otp.spec.rules import LEVELS_MAX, rules_of
 from otp.spec.tree import (
@@ -242,7 +242,6 @@ def test_without_imports_health_checks_are_not_imported() -> None:
     check(server(ready={"call": "no.such:Thing"}), imports=False)
     spec = ChildSpec("a", "no.such:Server", heartbeat=1)
     check(Supervisor("root", [spec]), imports=False)
-    assert request_of("no.such:Thing", imports=False) is None
 
 
 def test_problems_in_yaml_have_line_and_column() -> None:

@@ -1,4 +1,4 @@
-"""Workers share nothing by accident, call `setup`, and are checked in the node's order."""
+"""Workers share nothing by accident, and call `setup`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ class Worker(otp.GenServer):
 """
 OPENS = "import os\nfd = os.open('letters', os.O_RDONLY)\n"
 THREAD = "import threading\nthreading.Thread(target=threading.Event().wait, daemon=True).start()\n"
-NEEDS_FIRST = "import sys\nassert 'inn_first' in sys.modules\n"
 STEP = "from inn_steps import steps\nsteps.append(__name__)\n"
 
 
@@ -145,28 +144,3 @@ def test_a_check_leaves_preload_to_the_node_if_no_module_needs_it(write):
 def test_a_setup_that_is_no_text_is_refused():
     with pytest.raises(otp.SpecError, match="setup"):
         otp.start(otp.Supervisor("root", []), setup=["inn_boot:setup"])
-
-
-def test_a_check_imports_in_the_order_of_the_node(write):
-    boot = NEEDS_FIRST + STEP + "def setup(): steps.clear()"
-    write(inn_first=STEP, inn_boot=boot, inn_desk=STEP + WORKER)
-    otp.loads(YAML, imports=False)
-    otp.loads("{id: root, node: {preload: [inn_first]}, children: []}")
-    assert "inn_steps" not in sys.modules
-    otp.loads(YAML)
-    assert sys.modules["inn_steps"].steps == ["inn_first", "inn_boot", "inn_desk"]
-
-
-def test_a_broken_preload_is_a_problem_only_if_another_import_fails(write):
-    write(inn_first="1 / 0", inn_boot="def setup(): pass", inn_desk="assert False")
-    with pytest.raises(otp.SpecError, match="ZeroDivisionError"):
-        otp.loads(YAML)
-    write(inn_desk=WORKER)
-    otp.loads(YAML)
-
-
-def test_a_thread_of_preload_does_not_keep_the_checking_program_alive(write):
-    source = "import threading\nthread = threading.Thread()"
-    write(inn_first=source, inn_boot="def setup(): pass", inn_desk=NEEDS_FIRST + WORKER)
-    otp.loads(YAML)
-    assert sys.modules["inn_first"].thread.daemon

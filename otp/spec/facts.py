@@ -1,0 +1,227 @@
+"""Everything that `checks` and `encode` need to know about the code that a tree names.
+
+They never look at a class themselves, since it may be importable only in another process: see
+`import_order`. Each `cached_property` is a fact that such a process sends back, so it must contain
+no object of the user's code.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Collection, Iterable, Iterator
+from functools import cached_property
+from inspect import Parameter
+from typing import Any, NamedTuple, Self, cast
+
+import msgspec
+
+from otp.core import codec, importer
+from otp.core.hints.reading import signature_of
+from otp.core.messages import Request
+from otp.core.text import did_you_mean, shown
+
+_BY_NAME = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
+_VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+
+
+class Facts:
+    """Describes a value of a tree. If there is a `problem`, no other fact is available."""
+
+    def __init__(self, given: Any) -> None:
+        self.given = given
+        self.problem = ""
+        self._value: Any = None
+        try:
+            self._value = self._load()
+        except LookupError as error:
+            self.problem = str(error)
+
+    @classmethod
+    def of(cls, given: Any) -> Self:
+        """Returns what another process has found for this name, or else imports it here."""
+        known = _remembered.get((cls, given)) if isinstance(given, str) else None
+        return cast(Self, known.facts) if known else cls(given)
+
+    def _load(self) -> Any:
+        return importer.find(self.given) if isinstance(self.given, str) else self.given
+
+    def detach(self) -> None:
+        """Computes all facts and drops the user's object, so that any process can unpickle this."""
+        for name, member in inspect.getmembers(type(self)):
+            if isinstance(member, cached_property) and not self.problem:
+                try:
+                    getattr(self, name)
+                except Exception as error:  # user code may raise anything
+                    self.problem = f"{shown(self.given)} cannot be used: {error}"
+        del self._value
+
+
+class ModuleFacts(Facts):
+    """A module of `preload`. It only has to exist: a node starts even if its import fails."""
+
+    def _load(self) -> None:
+        if problem := importer.missing_module(self.given):
+            raise LookupError(problem)
+
+
+class MethodFacts(NamedTuple):
+    """A public method of an actor."""
+
+    arguments: tuple[str, ...]
+    needs_arguments: bool
+    streams: bool
+
+
+class StartFacts(Facts):
+    """A class or function, or "module:name" of one."""
+
+    @cached_property
+    def name(self) -> str:
+        return str(getattr(self._value, "__name__", ""))
+
+    @cached_property
+    def is_server(self) -> bool:
+        return is_server_class(self._value)
+
+    @cached_property
+    def is_actor(self) -> bool:
+        return importer.is_actor(self._value)
+
+    @cached_property
+    def is_durable(self) -> bool:
+        return importer.is_durable(self._value)
+
+    @cached_property
+    def durable_problems(self) -> list[str]:
+        return list(self._value._otp_durable_problems()) if self.is_durable else []
+
+    @cached_property
+    def loop_modules(self) -> tuple[str, ...]:
+        """The modules of this package that run an actor of this class."""
+        return (self._value._otp_loop_module(),) if self.is_actor else ()
+
+    @cached_property
+    def methods(self) -> dict[str, MethodFacts]:
+        methods = self._value._otp_methods() if self.is_actor else {}
+        return {
+            name: MethodFacts(tuple(method.names), bool(method.required), bool(method.streams))
+            for name, method in methods.items()
+        }
+
+    @cached_property
+    def _title(self) -> str:
+        return str(getattr(self._value, "__qualname__", None) or type(self._value).__qualname__)
+
+    @cached_property
+    def _parameters(self) -> list[Parameter]:
+        """Without annotations, and with None for each default value."""
+        try:
+            parameters = signature_of(self._value).parameters.values()
+        except (TypeError, ValueError):  # some functions in C have no signature
+            return [Parameter("any", Parameter.VAR_KEYWORD)]
+        return [
+            Parameter(one.name, one.kind, default=one.empty if one.default is one.empty else None)
+            for one in parameters
+        ]
+
+    def accepts(self, name: str) -> bool:
+        """Returns whether there is a parameter of this name."""
+        return any(one.name == name and one.kind in _BY_NAME for one in self._parameters)
+
+    def argument_problems(
+        self, keys: Collection[str], *, partial: bool
+    ) -> Iterator[tuple[str | None, str]]:
+        """Checks a call with these keywords. Yields (keyword or None, message) for each problem.
+
+        With `partial`, missing arguments are no problem: a template gets them later.
+        """
+        names = [one.name for one in self._parameters if one.kind in _BY_NAME]
+        if not any(one.kind is Parameter.VAR_KEYWORD for one in self._parameters):
+            for key in keys:
+                if key not in names:
+                    hint = did_you_mean(key, names) or f"; it takes {', '.join(names) or 'none'}"
+                    yield key, f"{self._title} takes no argument {shown(key)}{hint}"
+        for one in () if partial else self._parameters:
+            is_needed = one.default is one.empty and one.kind not in _VARIADIC
+            if is_needed and (one.name not in keys or one.name not in names):
+                yield None, f"{self._title} needs the argument {shown(one.name)}"
+
+
+def is_server_class(start: Any) -> bool:
+    """Returns whether this is a subclass of Actor or GenServer."""
+    return importer.is_actor(start) or (isinstance(start, type) and hasattr(start, "handle_call"))
+
+
+class SetupFacts(Facts):
+    """The node's `setup`, which a check never calls."""
+
+    def _load(self) -> None:
+        function = super()._load()
+        if (
+            inspect.iscoroutinefunction(function)
+            or inspect.isgeneratorfunction(function)
+            or inspect.isasyncgenfunction(function)
+        ):
+            remedy = "use a plain function, without `async` or `yield`"
+            raise LookupError(f"{shown(self.given)} would never run: {remedy}")
+        if hasattr(function, "__wrapped__"):  # its decorator may supply the arguments
+            return
+        for _, text in StartFacts(function).argument_problems((), partial=False):
+            raise LookupError(f"{text}, but workers call it without arguments: add a default")
+
+
+class ProbeFacts(Facts):
+    """The `call` of a probe: a request, its class, "module:Class", or the name of a method."""
+
+    def _load(self) -> Any:
+        if isinstance(name := self.given, str) and name.isidentifier():
+            return msgspec.defstruct(name, [], bases=(Request,), tag=name, frozen=True)()
+        call = super()._load()
+        if isinstance(call, type):
+            try:
+                call = call()
+            except Exception as error:  # user code may raise anything
+                text = f"{shown(call.__name__)} cannot be created without arguments ({error})"
+                remedy = "give its fields defaults, or pass an instance in Python"
+                raise LookupError(f"{text}: {remedy}") from None
+        if not isinstance(call, Request):
+            remedy = "use an instance or 'module:Class'"
+            raise LookupError(f"{shown(call)} is not an otp.Request: {remedy}")
+        return call
+
+    @cached_property
+    def encoded(self) -> tuple[int, bytes]:
+        """The codec and the body of the request."""
+        return codec.short(codec.dump(self._value))
+
+
+class Question(NamedTuple):
+    """Asks another process for the facts about a name."""
+
+    kind: type[Facts]
+    name: str
+
+
+class _Remembered(NamedTuple):
+    facts: Facts
+    path: list[str]
+
+
+_remembered: dict[tuple[type[Facts], str], _Remembered] = {}
+"""Does for imports in another process what `sys.modules` does for those in this one. So loading,
+checking and encoding a tree need only one such process."""
+
+
+def remember(answers: Iterable[Facts]) -> None:
+    """Makes `Facts.of` return these."""
+    for facts in answers:
+        _remembered[type(facts), facts.given] = _Remembered(facts, [*sys.path])
+
+
+def forget_outdated(questions: Iterable[Question]) -> None:
+    """Forgets failures, which may be mended by now, and names that may mean another file now."""
+    for question in questions:
+        known = _remembered.get(question)
+        if known and (known.facts.problem or known.path != sys.path):
+            _remembered.pop(question, None)
