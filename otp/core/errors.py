@@ -170,6 +170,23 @@ class RemoteError(OtpError):
         super().__init__(f"{what} raised {problem}")
 
 
+class HookFailed(OtpError):
+    """A `CallHook` raised an exception, which is the `__cause__`. The actor keeps running.
+
+    `hook` names its class and method. The call was not processed, unless `processed` is True.
+    """
+
+    processed = False
+
+    def __init__(self, *, what: str, hook: str, problem: str, processed: bool = False) -> None:
+        self.what = what
+        self.hook = hook
+        self.problem = problem
+        self.processed = processed
+        outcome = "the method has already run" if processed else "the call was not processed"
+        super().__init__(f"{what}: the hook {hook} failed ({problem}); {outcome}")
+
+
 class StreamClosed(OtpError):
     """The actor `to` closed the stream because it was not read for `seconds`.
 

@@ -25,7 +25,7 @@ from otp.copies.log_user import Addresses, Wording
 from otp.copies.records import CoordinationError
 from otp.copies.store import Store, StoreBusy, StoreCorrupt, StoreError, set_aside
 from otp.core import codec
-from otp.core.errors import CallTimeout, Overloaded, Stop
+from otp.core.errors import CallTimeout, HookFailed, Overloaded, Stop
 from otp.core.frames import CALL, ERROR, SAVED, Envelope
 from otp.core.messages import Reason, Via, wire_address
 from otp.core.tree import FRONT, RECORDS, DurableConfig
@@ -85,6 +85,8 @@ class _LaterCall(PendingCall):
             failure = codec.decode_failure(answer.body)
             self.error = codec.to_exception(failure, what="call", to=wire_address(self.to))
             self.raised = failure.kind == "refused" and not isinstance(self.error, CallTimeout)
+            if isinstance(self.error, HookFailed):  # a broken hook must not lose a saved call
+                self.raised = self.error.processed
         self.settle()
 
 

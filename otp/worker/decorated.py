@@ -20,6 +20,8 @@ from inspect import Parameter, Signature
 from types import FunctionType
 from typing import Any
 
+from otp.worker.hooks.headers import Arguments
+
 KEYWORDS = "otp.keywords"
 """The note. It travels inside `DEFAULTS`, which older nodes forward, save and ignore."""
 _NUMBERED = re.compile(r"#(-?[0-9]{1,9})")
@@ -29,7 +31,7 @@ Call = tuple[tuple[Any, ...], dict[str, Any]]
 """Positional arguments and keywords."""
 
 
-class WrittenArguments(dict[str, Any]):
+class WrittenArguments(Arguments):
     """The arguments of a decorated method. `keywords` is None if the call came without a note."""
 
     def __init__(self, arguments: dict[str, Any], keywords: list[str] | None) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Callable
@@ -17,6 +18,7 @@ ONLY_OUR_PLUGIN = ("--disable-plugin-autoload", "-p", "otp.testing", "-p", "no:c
 """Options for a pytest inside a test. The plugins of other packages take seconds to load."""
 SECONDS_MAX = 30.0
 """How long a command may take on a busy machine; it takes a tenth of a second on a quiet one."""
+PAGE_SECONDS_MAX = 120
 
 COUNTER = """\
 import otp
@@ -128,3 +130,25 @@ def is_one_line(
     assert "Traceback" not in done.stderr
     for text in texts:
         assert text in done.stderr
+
+
+def page_runner(path, folder):
+    """Writes the files of a docs page. Returns a function that runs Python among them."""
+    page = (ROOT / path).read_text(encoding="utf-8")
+    for name, code in re.findall(r"```\w+\n# (\S+)\n(.*?)```", page, re.DOTALL):
+        (folder / name).write_text(code)
+
+    def run(*arguments):
+        done = subprocess.run(
+            [sys.executable, *arguments],
+            cwd=folder,
+            env=os.environ | {"PYTHONPATH": str(ROOT)},
+            capture_output=True,
+            text=True,
+            timeout=PAGE_SECONDS_MAX,
+            check=False,
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    return run

@@ -95,6 +95,17 @@ CASES: list[tuple[type[OtpError], dict[str, Any], type[BaseException], str]] = [
         "Shop.pay raised NoProcess: no bank",
     ),
     (
+        errors.HookFailed,
+        {
+            "what": "call Shop.pay",
+            "hook": "Tenant.run",
+            "problem": "KeyError: 1",
+            "processed": True,
+        },
+        OtpError,
+        "call Shop.pay: the hook Tenant.run failed (KeyError: 1); the method has already run",
+    ),
+    (
         errors.StreamClosed,
         {"to": "model", "seconds": 60.0},
         OtpError,

@@ -2,41 +2,16 @@
 
 from __future__ import annotations
 
-import os
-import re
-import subprocess
-import sys
-from pathlib import Path
-
 import pytest
 
-from tests.otp.programs import ONLY_OUR_PLUGIN
+from tests.otp.programs import ONLY_OUR_PLUGIN, page_runner
 
 pytestmark = pytest.mark.long
-ROOT = Path(__file__).resolve().parents[3]
-RUN_SECONDS_MAX = 120
 
 
 @pytest.fixture
 def python(tmp_path):
-    page = (ROOT / "docs/otp/databases.md").read_text(encoding="utf-8")
-    for name, code in re.findall(r"```\w+\n# (\S+)\n(.*?)```", page, re.DOTALL):
-        (tmp_path / name).write_text(code)
-
-    def run(*arguments):
-        done = subprocess.run(
-            [sys.executable, *arguments],
-            cwd=tmp_path,
-            env=os.environ | {"PYTHONPATH": str(ROOT)},
-            capture_output=True,
-            text=True,
-            timeout=RUN_SECONDS_MAX,
-            check=False,
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-    return run
+    return page_runner("docs/otp/databases.md", tmp_path)
 
 
 def test_a_pool_uses_sqlalchemy(python):
