@@ -105,7 +105,7 @@ class StartFacts(Facts):
     def methods(self) -> dict[str, MethodFacts]:
         methods = self._value._otp_methods() if self.is_actor else {}
         return {
-            name: MethodFacts(tuple(method.names), bool(method.required), bool(method.streams))
+            name: MethodFacts(tuple(method.names), method.needs_arguments, bool(method.streams))
             for name, method in methods.items()
         }
 

@@ -84,7 +84,6 @@ def _is_refused(case: Case, expected: Observation, actual: Observation) -> bool:
         case.value in ODD_VALUES
         or (case.value in TYPED_VALUES and not has_annotation)
         # In these calls, it is unclear which annotation belongs to which argument.
-        or (case.decorator == "supplies_session" and case.call.startswith("value, 5"))
         or (bool(case.decorator) and expected.outcomes == [TYPE_ERROR])
     )
     return may_refuse and actual.outcomes == [UNDECODABLE] and actual.log == []

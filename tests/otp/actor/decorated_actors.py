@@ -39,6 +39,18 @@ def consumes(function):
     return wrapper
 
 
+def caches(function):
+    results = {}
+
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        if args not in results:
+            results[args] = function(self, *args, **kwargs)
+        return results[args]
+
+    return wrapper
+
+
 def only_positions(function):
     return functools.wraps(function)(lambda *args: function(*args))  # noqa: PLW0108
 

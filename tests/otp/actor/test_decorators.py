@@ -25,6 +25,7 @@ CALLS = [
     ("mixed", (1, 2, Order(3)), {}),
     ("load", (Order(1),), {}),
     ("load", (Order(1),), {"user": "bob"}),
+    ("load", (Order(1), "bob"), {}),
     ("load", (), {"order": Order(1)}),
     ("store", (Order(1),), {}),
     ("guarded", ("token", Order(1)), {"times": 2}),
@@ -60,6 +61,7 @@ def test_a_decorator_gets_the_arguments_as_written_in_every_encoding(is_local):
         ({"type": "mixed", "a": 1}, "(1, 2) {'c': 3}"),
         ({"type": "load", "order": Order(1)}, f"{Order(1)} ann"),
         ({"type": "guarded", "#0": "", "#1": Order(1)}, repr(Order(1))),
+        ({"type": "load", "#2": Order(1)}, f"{Order(1)} ann"),
         ({"type": "negate", "n": 1}, -1),
         ({"type": "kind", "value": 1}, "number"),
     ],
@@ -102,8 +104,9 @@ def test_a_pool_hashes_only_arguments_whose_names_are_known(start):
     assert store.pair() == "() {}"
     assert store.pair("bob") == "('bob',) {}"
     assert store.load(Order(1), user="bob") == f"{Order(1)} bob"
+    assert store.load(Order(1)) == f"{Order(1)} ann"
     with pytest.raises(otp.OtpError, match="user"):
-        store.load(Order(1))
+        store.store(Order(1))
 
 
 @pytest.mark.long

@@ -3,8 +3,8 @@
 Arguments travel by name, as in every call: pools, request digests and older nodes rely on that.
 A note lists those that were keywords, and the actor passes the others by position.
 
-A decorator may also supply or consume arguments, and nothing tells us which. If the positional
-arguments do not fill the function's parameters, they are therefore numbered instead of named. The
+A decorator may also supply or consume arguments, and `wrappers` cannot always tell which. If the
+positional arguments do not fill the remaining parameters, they are numbered instead of named. The
 number is that of the parameter whose annotation converts the value. A guessed name would send the
 call to the wrong worker of a pool.
 """
@@ -15,17 +15,17 @@ import inspect
 import re
 import traceback
 from collections.abc import Callable, Collection, Iterator
-from functools import cache, partialmethod, singledispatchmethod
+from functools import cached_property, partialmethod, singledispatchmethod
 from inspect import Parameter, Signature
 from types import FunctionType
 from typing import Any
 
+from otp.worker.decorators.wrappers import CACHE, Wrapping, wrapping_of
 from otp.worker.hooks.headers import Arguments
 
 KEYWORDS = "otp.keywords"
 """The note. It travels inside `DEFAULTS`, which older nodes forward, save and ignore."""
 _NUMBERED = re.compile(r"#(-?[0-9]{1,9})")
-_CACHE = type(cache(len))
 
 Call = tuple[tuple[Any, ...], dict[str, Any]]
 """Positional arguments and keywords."""
@@ -74,12 +74,20 @@ class Decorated:
     """
 
     def __init__(
-        self, function: Any, inner: Signature, outer: Signature | None, *, dispatches: bool
+        self,
+        function: Any,
+        inner: Signature,
+        outer: Signature | None,
+        *,
+        dispatches: bool,
+        is_static: bool,
     ) -> None:
         self._function = inspect.unwrap(function)
+        self._wrapper = function
+        self._is_static = is_static
         self._inner = inner
         self._dispatches = dispatches
-        only_caches = type(function) is _CACHE and function.__wrapped__ is self._function
+        only_caches = type(function) is CACHE and function.__wrapped__ is self._function
         self._may_change_arguments = dispatches or not only_caches
         self._outer = outer if self._may_change_arguments else inner
         self._positional = self._named(Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
@@ -90,15 +98,28 @@ class Decorated:
     def _named(self, *kinds: Any) -> list[str]:
         return [name for name, one in self._inner.parameters.items() if one.kind in kinds]
 
+    @cached_property
+    def _wrapping(self) -> Wrapping:
+        names = self._inner.parameters
+        return wrapping_of(self._wrapper, self._positional, names, is_static=self._is_static)
+
+    @property
+    def may_supply_all(self) -> bool:
+        """Whether a call without arguments may work, although the function requires some."""
+        return not (
+            self._dispatches or self._wrapping.only_forwards or _mismatch(self._outer, (), {})
+        )
+
     def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         """Returns the arguments to send. Raises TypeError if the call is certainly wrong."""
         if problem := _mismatch(self._outer, args, kwargs):
             if _mismatch(self._inner, args, kwargs):
                 raise TypeError(problem)
             return self._inner.bind(*args, **kwargs).arguments  # the actor finds a form that fits
-        packed = dict(zip(self._positional, args, strict=False))
+        filled = self._wrapping.filled
+        packed = dict(zip(filled or (), args, strict=False))
         is_twice = any(name in packed and name in self._by_keyword for name in kwargs)
-        if is_twice or len(self._shifts(len(args), kwargs)) > 1:
+        if filled is None or is_twice or len(self._shifts(filled, len(args), kwargs)) > 1:
             packed = {_label(at): value for at, value in enumerate(args)}
         elif rest := args[len(packed) :]:
             packed[self._args] = rest
@@ -113,16 +134,16 @@ class Decorated:
                 raise TypeError(f"got an unexpected keyword argument {name!r}")
         return WrittenArguments(packed, list(kwargs))
 
-    def _shifts(self, count: int, keywords: Collection[str]) -> range:
+    def _shifts(self, names: list[str], count: int, keywords: Collection[str]) -> range:
         """Returns how many leading arguments the decorator may supply, or consume if negative."""
-        if count > len(self._positional) and not self._args:
-            return range(0, len(self._positional) - count - 1, -1)
-        left = (self._inner.parameters[name] for name in self._positional[count:])
+        if count > len(names) and not self._args:
+            return range(0, len(names) - count - 1, -1)
+        left = (self._inner.parameters[name] for name in names[count:])
         return range(1 + sum(one.default is one.empty and one.name not in keywords for one in left))
 
     def numberings(self, arguments: WrittenArguments) -> list[WrittenArguments]:
         """Returns the arguments with each of their possible numberings."""
-        shifts = self._shifts(len(arguments.numbered), arguments)
+        shifts = self._shifts(self._positional, len(arguments.numbered), arguments)
         return [arguments.shifted(shift) for shift in shifts]
 
     def parameter_of(self, label: str) -> str:
@@ -144,9 +165,12 @@ class Decorated:
         """Returns the call of the wrapper. `usual` is the form that a plain method would get."""
         if arguments.keywords is not None:
             return self._split(arguments, arguments.keywords)
-        # `otp call`, older nodes and their saved calls give only names.
+        # `otp call`, older nodes and their saved calls give only names. Keywords are the
+        # released form, and some decorators look for them, but a cache keyed on `args` is blind
+        # to them.
         call = usual or self._split(arguments, list(arguments))
-        if self._dispatches or _mismatch(self._outer, *call):
+        is_blind = not call[0] and self._wrapping.reads_only_positions
+        if is_blind or self._dispatches or _mismatch(self._outer, *call):
             return self._split(arguments, [])
         return call
 
@@ -154,12 +178,17 @@ class Decorated:
         named = dict(arguments)
         args = [named.pop(label) for label in arguments.numbered]
         rest = named.pop(self._args, ()) if self._args else ()
-        for name in () if args else self._positional:
+        names = self._wrapping.filled
+        # A caller with another version of otp or Python may not know what the decorator supplies.
+        given = (name for name in self._positional if name in named and name not in keywords)
+        if names is None or any(name not in names for name in given):
+            names = self._positional
+        for name in () if args else names:
             if name not in named or (name in keywords and name in self._by_keyword and not rest):
                 break
             args.append(named.pop(name))
-        if rest and len(args) < len(self._positional):
-            raise TypeError(f"{self._function.__qualname__}() needs {self._positional[len(args)]}")
+        if rest and len(args) < len(names):
+            raise TypeError(f"{self._function.__qualname__}() needs {names[len(args)]}")
         if self._kwargs:
             named.update(named.pop(self._kwargs, {}))
         return (*args, *rest), {name: named[name] for name in keywords if name in named} | named

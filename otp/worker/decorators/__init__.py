@@ -1,0 +1,1 @@
+"""Lets a decorated method behave through a handle as in a direct call."""

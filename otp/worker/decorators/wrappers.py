@@ -1,0 +1,155 @@
+"""Finds out what a method's decorators do with its arguments, without running them (pure).
+
+Almost every wrapper has the signature `(*args, **kwargs)`, so only its code tells. We read the
+bytecode, since the source may be missing or newer. Only the plainest calls are recognised, such as
+`function(self, session, *args, **kwargs)`. Anything else, including the bytecode of a future
+Python, gives the answers for an unknown decorator.
+"""
+
+from __future__ import annotations
+
+import dis
+import inspect
+import re
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from functools import cache
+from types import FunctionType
+from typing import Any, NamedTuple
+
+CACHE = type(cache(len))
+_NOISE = frozenset({"PUSH_NULL", "EXTENDED_ARG", "NOP"})
+_LEADING = re.compile(r".*BUILD_LIST:(\d+) args LIST_EXTEND (?:LIST_TO_TUPLE|CALL_INTRINSIC_1)(.*)")
+_SAME_KEYWORDS = ("", " BUILD_MAP:0 kwargs DICT_MERGE")
+
+
+class Wrapping(NamedTuple):
+    """The effect of all decorators of a method."""
+
+    filled: list[str] | None
+    """The parameters that a caller's positional arguments fill. None: they are moved in another
+    way. An unknown decorator is assumed to leave them in place, as most do."""
+    reads_only_positions: bool
+    """A decorator looks at `*args`, and none can need a keyword: a cache keyed on `args`."""
+    only_forwards: bool
+    """The function certainly gets nothing but the caller's arguments."""
+
+
+def wrapping_of(
+    function: Any, positional: list[str], names: Collection[str], *, is_static: bool
+) -> Wrapping:
+    """Inspects a decorated function. `names` are its parameters, of which some are `positional`."""
+    layers: list[Any] = []
+    inspect.unwrap(function, stop=layers.append)
+    filled: list[str] | None = positional
+    reads_positions = False
+    may_need_keywords = False
+    only_forwards = True
+    for layer in reversed(layers):
+        if type(layer) is FunctionType:
+            wrapper = _Wrapper(layer, is_static)
+            filled = None if filled is None else wrapper.fills(filled)
+            reads_positions |= wrapper.reads_positions()
+            may_need_keywords |= wrapper.may_need_keywords(names)
+            only_forwards &= wrapper.only_forwards()
+        elif type(layer) is not CACHE:
+            may_need_keywords = True
+            only_forwards = False
+    return Wrapping(filled, reads_positions and not may_need_keywords, only_forwards)
+
+
+class _Forward(NamedTuple):
+    """A call of the wrapped function, with `added` more arguments before `*args` than it got."""
+
+    added: int
+    keeps_keywords: bool
+
+
+class _Wrapper:
+    def __init__(self, function: FunctionType, is_static: bool) -> None:
+        self._code = code = function.__code__
+        named, self._args, self._kwargs = inspect.getargs(code)
+        self._own = named[0 if is_static else 1 : code.co_argcount]
+        self._keyword_only = named[code.co_argcount :]
+        self._steps = [one for one in dis.get_instructions(code) if one.opname not in _NOISE]
+        self._words = [self._word(step) for step in self._steps]
+        wrapped = set(_names_of_wrapped(function))
+        self._forwards = [
+            self._forward(at)
+            for at, step in enumerate(self._steps)
+            if step.opcode in dis.hasfree + dis.haslocal and step.argval in wrapped
+            if self._words[at + 1] != "LOAD_ATTR"  # such as `function.__name__`
+        ]
+
+    def _word(self, step: dis.Instruction) -> str:
+        if step.opcode in dis.haslocal + dis.hasfree:
+            # From Python 3.13, one instruction may use two variables.
+            variables = step.argval if type(step.argval) is tuple else (step.argval,)
+            if self._args in variables and "STORE" in step.opname:
+                return "new_args"
+            if self._kwargs in variables:
+                return "kwargs"
+            if self._args in variables:
+                return "args"
+        return f"{step.opname}:{step.arg}" if step.opname.startswith("BUILD_") else step.opname
+
+    def _forward(self, load: int) -> _Forward | None:
+        """Describes the call whose function this instruction loads. None for any other use."""
+        if "new_args" in self._words or "CALL_FUNCTION_EX" not in self._words[load:]:
+            return None
+        end = self._words.index("CALL_FUNCTION_EX", load)
+        # A call begins where its function does. This rules out `retry(function, self, *args)`.
+        if (start := _start_of(self._steps[load])) is None or start != _start_of(self._steps[end]):
+            return None
+        text = " ".join(self._words[load + 1 : end])
+        if text.removeprefix("args") in _SAME_KEYWORDS:
+            return _Forward(-self._code.co_argcount, True)
+        if match := _LEADING.fullmatch(text):
+            return _Forward(int(match[1]) - self._code.co_argcount, match[2] in _SAME_KEYWORDS)
+        return None
+
+    def fills(self, inner: list[str]) -> list[str] | None:
+        """Returns the parameters of `inner` that this wrapper's positional arguments fill."""
+        own = self._own
+        counts = {0 if one is None else one.added for one in self._forwards}
+        added = counts.pop() if len(counts) == 1 else 0
+        if own and set(own) <= set(inner):
+            if own != [name for name in inner if name in own]:
+                return inner
+            rest = inner[max(inner.index(own[-1]) + 1, len(own) + added) :]
+            return own + rest if self._args else own
+        if own and (added or (self._args is None and len(own) != len(inner))):
+            return None
+        return inner[added:] if 0 <= added <= len(inner) else None
+
+    def reads_positions(self) -> bool:
+        return self._words.count("args") > max(self._words.count("kwargs"), len(self._forwards))
+
+    def _reads_keywords(self) -> bool:
+        return self._words.count("kwargs") > " ".join(self._words).count("kwargs DICT_MERGE")
+
+    def may_need_keywords(self, names: Collection[str]) -> bool:
+        return (
+            self._args is None
+            or "new_args" in self._words
+            or self._words.count("kwargs") > len(self._forwards)  # such as `check(**kwargs)`
+            or self._reads_keywords()
+            or self._own != list(names)[: len(self._own)]
+            or any(name in names for name in self._keyword_only)
+        )
+
+    def only_forwards(self) -> bool:
+        is_plain = set(self._forwards) == {_Forward(0, True)}
+        return is_plain and not self._own and not self._reads_keywords()
+
+
+def _names_of_wrapped(function: Any) -> Iterator[str]:
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with suppress(ValueError):  # an empty cell
+            if cell.cell_contents is function.__wrapped__:
+                yield name
+
+
+def _start_of(step: dis.Instruction) -> tuple[int | None, int] | None:
+    at = step.positions
+    return None if at is None or at.col_offset is None else (at.lineno, at.col_offset)
