@@ -19,6 +19,8 @@ ifeq ($(origin JOBS),file)
 test-long soak: JOBS = $(shell nproc)
 endif
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadgroup
+# The Python of `make test-python`.
+VERSION := 3.14
 LINT_LOG := .venv/lint.log
 # How many runs of the simulator, each from its own seed.
 SEEDS ?= 2000
@@ -37,7 +39,7 @@ SOAK_CLASSES ?= 2000
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint \
-	test-otp-only lint-to-log upgrade docs pictures references texts bench simulate chaos clean
+	test-otp-only test-python lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
 help:
 	@echo 'make demo         run an election on real processes while some of them are killed'
@@ -46,6 +48,7 @@ help:
 	@echo 'make test-long    all other tests: more faults, rare cases, etcd, browsers'
 	@echo 'make test-lowest  run the unit tests with the lowest versions that pyproject.toml allows'
 	@echo 'make test-otp-only  install otp alone, from a wheel and from git, and run the examples of the README'
+	@echo 'make test-python  run the tests that depend on the version of Python, with VERSION=3.14'
 	@echo 'make test-next    run make test with the Python of the next Debian; needs root and debootstrap'
 	@echo 'make test-portable  run make demo and make test as an ordinary user on a bare machine; needs root'
 	@echo 'make soak         run properties, random votes and classes, simulator, fuzzer and chaos with a fresh seed; SEED=N repeats a run'
@@ -126,6 +129,9 @@ test-lowest:
 
 test-otp-only: $(READY)
 	$(BIN)/python -m pytest -n 2 tests/install_otp_only.py $(ARGS)
+
+test-python: $(READY)
+	tests/other_python.sh $(VERSION) -n $(JOBS) --dist loadgroup $(ARGS)
 
 test-next: $(READY)
 	tests/next_python.sh -n $(JOBS) --dist loadgroup -m 'not long' $(ARGS)

@@ -28,3 +28,6 @@ def pytest_configure(config: pytest.Config) -> None:
     # Hypothesis also draws the literals of all imported modules of ours, and has no setting for
     # that. A new string anywhere, or another order of tests, would change the examples of a seed.
     providers.is_local_module_file = lambda path: False
+    # Hypothesis asks the garbage collector who refers to its own generator. On Python 3.14 it finds
+    # nobody, since `collection.py` has frozen the owner.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed")
