@@ -67,6 +67,13 @@ groups:
         annotations:
           summary: "followers are taking {{ $value | humanizeDuration }} to acknowledge a ballot"
           action: "Check the network between the data centres and the CPU load on the nodes."
+      - alert: ProcessStuck
+        expr: otp_warning{kind="stuck_worker"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.child }} on {{ $labels.node }} is not answering calls"
+          action: "Check the disk and the CPU load on that machine. If the process stays stuck, restart the node."
       - alert: ProcessesFailAgainAndAgain
         # The first value of a series is 1, which does not count as an increase.
         expr: >-

@@ -135,6 +135,8 @@ OTP: Final[Mapping[str, str]] = {
         the headers that hooks add to a call | {otp.worker.hooks.headers:HEADERS_BYTES_MAX bytes}
         the mailbox of a process | {otp.worker.mailbox:MAILBOX_BYTES_MAX bytes}
         calls waiting for a reply from one server | {otp.mailroom.endpoint:CALLS_MAX}
+        children without a process whose counts of calls are kept
+            | {otp.mailroom.meters:UNUSED_SERIES_MAX}
         messages waiting for another node to connect | {otp.mailroom.peers:BACKLOG_BYTES_MAX bytes}
         lanes of one process | {otp.worker.lanes:LANES_MAX}, each with up to
             {otp.worker.lanes:LANE_BYTES_MAX bytes} of unsent messages

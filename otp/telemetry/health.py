@@ -11,9 +11,12 @@ from posixpath import commonpath
 
 import msgspec
 
-from otp.core.requests import Metric, ProcessInfo, UpdateInfo
+from otp.core.requests import CallFigures, Metric, ProcessInfo, UpdateInfo
 from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop
 from otp.core.text import one_line
+
+STUCK_SECONDS = 10.0
+"""A stalled worker becomes a warning when it has not finished a call for this long."""
 
 
 class NodeWarning(msgspec.Struct, frozen=True):
@@ -42,6 +45,7 @@ class Facts(msgspec.Struct, frozen=True):
     updates: Sequence[UpdateInfo] = ()
     metrics: Sequence[Metric] = ()
     store_errors: Mapping[str, str] = {}
+    calls: Sequence[CallFigures] = ()
 
 
 Findings = Iterator[tuple[str, float, str]]
@@ -64,6 +68,45 @@ def _crash_loops(facts: Facts) -> Findings:
             why = "" if exit_kind(row) in ("", "shutdown") else f" ({one_line(row.last_exit)})"
             text = f"crash loop, {count}{why}; see `otp logs {row.path}`"
             yield row.path, row.failing_since, text
+
+
+def _stuck_workers(facts: Facts) -> Findings:
+    for calls in facts.calls:
+        stalled = {pid: age for pid, age in calls.stalled.items() if age >= STUCK_SECONDS}
+        if not stalled:
+            continue
+        below = (row for row in facts.rows if f"{row.path}/".startswith(f"{calls.path}/"))
+        workers = [row for row in below if row.type == "worker"]
+        # A slow start or stop has its own state and its own time limit.
+        stuck = [row for row in workers if row.process in stalled and row.status == "running"]
+        if not stuck:
+            continue
+        ages = [stalled[row.process] for row in stuck]
+        target = stuck[0].path
+        if len(stuck) == 1:
+            which = "the" if len(workers) == 1 else "1"
+            problem = f"{which} worker is busy, and has not finished a call"
+        else:
+            problem = f"{len(stuck)} workers are busy, and none has finished a call"
+            if len(stuck) == len(workers):
+                problem = f"all {problem}"
+                target = calls.path
+        advice = f"see `otp stack {_short_path(target, facts.rows)}`"
+        yield calls.path, facts.now - max(ages), f"{problem} for {_roughly(min(ages))}; {advice}"
+
+
+def _short_path(path: str, rows: Sequence[ProcessInfo]) -> str:
+    """Leaves out the root, unless the rest could also mean another process."""
+    short = path.partition("/")[2]
+    is_taken = any(short in (row.path, row.name) for row in rows if row.path != path)
+    return path if is_taken or not short else short
+
+
+def _roughly(seconds: float) -> str:
+    for unit, length in (("d", 86400), ("h", 3600), ("m", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds // length:.0f}{unit}"
+    return f"{int(seconds)}s"
 
 
 def _failed_jobs(facts: Facts) -> Findings:
@@ -110,6 +153,7 @@ def _sums(facts: Facts, name: str) -> dict[str, float]:
 
 KINDS: dict[str, Callable[[Facts], Findings]] = {
     "crash_loop": _crash_loops,
+    "stuck_worker": _stuck_workers,
     "record_store": _record_stores,
     "overdue_call": _overdue_calls,
     "failed_job": _failed_jobs,

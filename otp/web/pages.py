@@ -12,7 +12,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from otp.client.control.selection import find, root_of
-from otp.client.control.snapshot import NodeSnapshot, Usage, summary
+from otp.client.control.snapshot import NodeSnapshot, ShownCalls, summary
 from otp.client.control.status import concerning
 from otp.client.control.updates import including, title
 from otp.client.control.view import Branch, as_tree, failing, one_line, span, state_text, uptime
@@ -59,6 +59,7 @@ class ProcessRow(msgspec.Struct, frozen=True):
     restarts: str
     cpu: str
     memory: str
+    calls: ShownCalls
     last_exit: str
     started: int
     next_start: int
@@ -139,6 +140,7 @@ def render(
         failures=failures,
         more_failures=max(0, len(failed) - FAILING_MAX),
         groups=[[row for row in rows if not row.own], [row for row in rows if row.own]],
+        has_calls=bool(snapshot.calls),
         selected=selected,
         info=info,
         row=row_of.get(info.path) if info else None,
@@ -163,7 +165,7 @@ def table(snapshot: NodeSnapshot, now: float) -> list[ProcessRow]:
         return []
     root = root_of(snapshot.rows).path
     return [
-        _row(branch, indent, root, snapshot.usage_of(branch.row), now)
+        _row(branch, indent, root, snapshot, now)
         for child in as_tree(snapshot.rows).children
         for indent, branch in _indented(child)
     ]
@@ -175,8 +177,9 @@ def _indented(branch: Branch, indent: int = 0) -> Iterator[tuple[int, Branch]]:
         yield from _indented(child, indent + 1)
 
 
-def _row(branch: Branch, indent: int, root: str, usage: Usage | None, now: float) -> ProcessRow:
+def _row(branch: Branch, indent: int, root: str, snapshot: NodeSnapshot, now: float) -> ProcessRow:
     info = branch.row
+    usage = snapshot.usage_of(info)
     is_supervisor = info.type == "supervisor"
     state = "" if is_supervisor and info.state == "running" else state_text(info, now)
     return ProcessRow(
@@ -193,6 +196,7 @@ def _row(branch: Branch, indent: int, root: str, usage: Usage | None, now: float
         restarts=str(info.restarts or ""),
         cpu=f"{usage.cpu:.1f}" if usage else "",
         memory=short_size(usage.memory) if usage else "",
+        calls=snapshot.calls_of(info),
         last_exit=one_line(info.last_exit),
         started=int(info.started),
         next_start=int(info.next_start),

@@ -170,6 +170,20 @@ tests:
               summary: followers are taking 500ms to acknowledge a ballot
               action: "Check the network between the data centres and the CPU load on the nodes."
 
+  - name: one process is stuck, and another has recovered
+    interval: 1m
+    input_series:
+      - {series: 'otp_warning{node="MI-A-1", child="root/journal", kind="stuck_worker"}', values: 1x10}
+      - {series: 'otp_warning{node="MI-A-2", child="root/journal", kind="stuck_worker"}', values: 1 stale}
+    alert_rule_test:
+      - alertname: ProcessStuck
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {node: MI-A-1, child: root/journal, kind: stuck_worker, severity: warning}
+            exp_annotations:
+              summary: root/journal on MI-A-1 is not answering calls
+              action: "Check the disk and the CPU load on that machine. If the process stays stuck, restart the node."
+
   - name: a certificate expires in ten days
     interval: 1m
     input_series:

@@ -41,8 +41,12 @@ def _top(arguments: argparse.Namespace) -> None:
     screen = layout.render(state, 160, height, time.time())
     lines = ["".join(text for text, _ in line).rstrip() for line in screen[:-2]]
     updates = [as_json(update.info) for update in snapshot.updates]
+    calls = [
+        {"path": path, "per_second": one.per_second, "waiting": one.open, "oldest": one.oldest}
+        for path, one in snapshot.calls.items()
+    ]
     answer = {"at": snapshot.at, "processes": rows, "updates": updates}
-    print_answer(arguments, answer | {"warnings": snapshot.warnings()}, *lines)
+    print_answer(arguments, answer | {"warnings": snapshot.warnings(), "calls": calls}, *lines)
 
 
 def _arguments(parser: argparse.ArgumentParser) -> None:
@@ -54,7 +58,8 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 TOP = Command(
     arguments=(_arguments, node_arguments),
     run=_top,
-    json="print one JSON object: processes (as in `otp ps`, plus cpu, memory), updates, warnings",
+    json="print one JSON object: processes (as in `otp ps`, plus cpu, memory), updates, "
+    "warnings, calls",
     examples="""\
 examples:
   otp top
@@ -70,6 +75,9 @@ keys:
 CPU is shown as a percentage of one core. Shared memory is divided among the processes that share
 it. Both figures include a process's descendants and, during an update, the child's second process
 (`+pid`).
+
+A child that has been called also shows its calls per second, how many calls are waiting for their
+reply, and the age of the oldest. Below 100 columns, these appear as `12/s 3 wait 40ms`.
 
 Running updates and the warnings of `otp status` are listed below the table.""",
 )

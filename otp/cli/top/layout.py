@@ -171,9 +171,12 @@ Text: TypeAlias = tuple[str, str]
 Line: TypeAlias = list[Text]
 
 KEYS_LINE = "arrows select  r restart  s stop  S start  k kill -9  l log  / filter  q quit"
-HEADINGS = ("STATE", "PID", "UP", "RST", "CPU%", "MEM", "LAST EXIT")
+HEADINGS = ("STATE", "PID", "UP", "RST", "CPU%", "MEM")
 WIDTHS = (10, 7, 6, 4, 5, 6)
 """Widths of all columns except the first and the last."""
+CALL_HEADINGS = ("CALLS/S", "WAITING", "OLDEST")
+CALL_COLUMNS_MIN = 100
+"""In a narrower terminal, the figures of calls share the last column."""
 NAME_CHARS_MIN, LAST_CHARS_MIN = 14, 8
 NAME_CHARS_MAX = 60
 LINES_MIN, COLUMNS_MIN = 6, 40
@@ -257,15 +260,22 @@ def _log_pane(state: State, columns: int, lines: int) -> list[Line]:
 
 def _body(state: State, columns: int, height: int, now: float) -> list[Line]:
     rows = state.rows()
-    name, last = _widths(rows, columns)
+    of_calls = _call_headings(state, columns)
+    name, last = _widths(rows, columns - sum(len(title) + 1 for title in of_calls))
     head = [_fit(" PROCESS", name)]
-    for title, width in zip(HEADINGS, (*WIDTHS, last), strict=True):
-        head.append(_fit(title, width, right=title not in ("STATE", "LAST EXIT")))
+    for title, width in zip(HEADINGS, WIDTHS, strict=True):
+        head.append(_fit(title, width, right=title != "STATE"))
+    is_shared = state.snapshot.calls and not of_calls
+    head += [*of_calls, _fit("CALLS, LAST EXIT" if is_shared else "LAST EXIT", last)]
     lines: list[Line] = [[(_fit(" ".join(head), columns), "head")]]
     first = max(0, min(state.position - (height - 2) // 2, len(rows) - (height - 1)))
     for row in rows[first : first + height - 1]:
         lines.append(_row(state, row, (name, last), columns, now))
     return [*lines, *([("", "plain")] for _ in range(height - len(lines)))]
+
+
+def _call_headings(state: State, columns: int) -> tuple[str, ...]:
+    return CALL_HEADINGS if state.snapshot.calls and columns >= CALL_COLUMNS_MIN else ()
 
 
 def _widths(rows: list[Row], columns: int) -> tuple[int, int]:
@@ -296,8 +306,14 @@ def _row(state: State, row: Row, widths: tuple[int, int], columns: int, now: flo
     rest = " ".join(
         _fit(number, w, right=True) for number, w in zip(numbers, WIDTHS[1:], strict=True)
     )
-    second = f"+pid {info.second_pid} " if info.second_pid else ""
-    last_exit = _fit(one_line(second + info.last_exit), last)
+    notes = [f"+pid {info.second_pid}" if info.second_pid else "", info.last_exit]
+    calls = state.snapshot.calls_of(info)
+    if of_calls := _call_headings(state, columns):
+        for figure, title in zip(calls, of_calls, strict=True):
+            rest += f" {_fit(figure, len(title), right=True)}"
+    else:
+        notes.insert(0, calls.in_brief())
+    last_exit = _fit(one_line(" ".join(filter(None, notes))), last)
     if info.path == state.selected:
         return [(_fit(" ".join((label, status, rest, last_exit)), columns), "mark")]
     stem = len(row.stem) + 1

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import msgspec
 
-from otp.client.control.view import (
-    uptime,
-)
-from otp.core.requests import Metric, ProcessInfo, UpdateInfo
+from otp.client.control.view import span, uptime
+from otp.core.requests import CallFigures, Metric, ProcessInfo, UpdateInfo
 from otp.core.states import is_down, pids_of
 from otp.core.text import short_size
 from otp.telemetry.health import Facts, NodeWarning, judge
@@ -33,10 +33,24 @@ class ShownUpdate(msgspec.Struct, frozen=True):
     text: str
 
 
+class ShownCalls(NamedTuple):
+    """Calls per second, calls that wait for their reply, and the age of the oldest, as text."""
+
+    rate: str = ""
+    waiting: str = ""
+    oldest: str = ""
+
+    def in_brief(self) -> str:
+        """All three, for a screen without room for their columns. Empty for an idle child."""
+        if self.waiting:
+            return f"{self.rate}/s {self.waiting} wait {self.oldest}"
+        return "" if self.rate in ("", "0") else f"{self.rate}/s"
+
+
 class NodeSnapshot(msgspec.Struct, frozen=True):
     """The processes of a node and their usage by pid; `at` is seconds since the epoch.
 
-    `updates` are those that run, wait or have failed.
+    `updates` are those that run, wait or have failed. `calls` are by path.
     """
 
     at: float
@@ -45,10 +59,23 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     problem: str = ""
     updates: tuple[ShownUpdate, ...] = ()
     metrics: tuple[Metric, ...] = ()
+    calls: dict[str, CallFigures] = {}
 
     def warnings(self) -> list[NodeWarning]:
         """The warnings that `otp status` would show."""
-        return judge(Facts(self.at, self.rows, [one.info for one in self.updates], self.metrics))
+        updates = [one.info for one in self.updates]
+        return judge(Facts(self.at, self.rows, updates, self.metrics, calls=[*self.calls.values()]))
+
+    def calls_of(self, row: ProcessInfo) -> ShownCalls:
+        """The figures of a child's calls. Those of a pool are in the row of its supervisor."""
+        calls = self.calls.get(row.path)
+        if calls is None or row.type not in ("worker", "supervisor"):  # the node may share a path
+            return ShownCalls()
+        rate = f"{calls.per_second:.1f}" if 0 < calls.per_second < 10 else f"{calls.per_second:.0f}"
+        if not calls.open:
+            return ShownCalls(rate)
+        oldest = f"{calls.oldest * 1000:.0f}ms" if calls.oldest < 1 else span(calls.oldest)
+        return ShownCalls(rate, str(calls.open), oldest)
 
     def unfinished_updates(self) -> list[ShownUpdate]:
         """The updates that run or wait. Failed ones are among the warnings."""

@@ -11,8 +11,8 @@ import msgspec
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.selection import Selection, find_all
 from otp.client.control.updates import including, list_updates
-from otp.core.errors import OtpError
-from otp.core.requests import Metric, NodeInfo, ProcessInfo, UpdateInfo
+from otp.core.errors import OtpError, Undecodable
+from otp.core.requests import CallFigures, GetCallFigures, Metric, NodeInfo, ProcessInfo, UpdateInfo
 from otp.core.states import has_failed_run, is_down
 from otp.core.tree import FRONT
 from otp.telemetry.health import Facts, judge
@@ -50,6 +50,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     """Judges these children, or all. With `jobs`, a failed job is not ok. Raises OtpError."""
     everything = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     rows, named = selected_rows(paths, everything)
+    calls = call_figures(control)
     now = time.time()
     durable = []
     has_all_shards = True
@@ -70,10 +71,18 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     failed_jobs = [*filter(has_failed_run, rows)]
     infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
-    warnings = judge(Facts(now, everything, updates, metrics, store_errors))
+    warnings = judge(Facts(now, everything, updates, metrics, store_errors, calls))
     warnings = concerning(warnings, [row.path for row in named])
     is_ok = has_all_shards and not (down or (jobs and failed_jobs))
     return Status(is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards, warnings)
+
+
+def call_figures(control: ControlConnection) -> list[CallFigures]:
+    """Returns the figures of the children that have been called. Raises OtpError."""
+    try:
+        return list(control.ask(GetCallFigures(), timeout=ANSWER_SECONDS_MAX))
+    except Undecodable:  # the node is too old to count calls
+        return []
 
 
 def concerning(warnings: list[NodeWarning], paths: Sequence[str]) -> list[NodeWarning]:

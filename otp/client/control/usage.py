@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import closing
 
 from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, ShownUpdate, Usage
+from otp.client.control.status import call_figures
 from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
 from otp.core import marker
@@ -78,7 +79,11 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
     zygote = next((row.pid for row in rows if row.type == "zygote"), 0)
     usage = sampler.sample([pid for row in rows for pid in pids_of(row)], zygote)
     metrics = _metrics(control)
-    return NodeSnapshot(time.time(), tuple(rows), usage, updates=_updates(control), metrics=metrics)
+    paths = {row.path for row in rows}
+    calls = {one.path: one for one in call_figures(control) if one.path in paths}
+    return NodeSnapshot(
+        time.time(), tuple(rows), usage, updates=_updates(control), metrics=metrics, calls=calls
+    )
 
 
 def _metrics(control: ControlConnection) -> tuple[Metric, ...]:
