@@ -1,4 +1,4 @@
-"""`otp status`, `otp tree`, `otp ps`, `otp kill`, `otp signal`."""
+"""`otp status`, `otp tree`, `otp ps`, `otp stack`, `otp kill`, `otp signal`."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from contextlib import closing
 
 from otp.cli.command import (
     DOWN,
+    FAILURE,
     OK,
     PATH_HELP,
     Command,
     UsageError,
     ask,
+    complain,
     node_arguments,
     paint,
     print_answer,
@@ -72,6 +74,30 @@ def _status(arguments: argparse.Namespace) -> int:
 
 def _why(row: ProcessInfo) -> str:
     return f" ({view.one_line(row.last_exit)})" if row.last_exit else ""
+
+
+# ---------------------------------------------------------------- otp stack
+
+
+def _stack(arguments: argparse.Namespace) -> int:
+    from otp.client.control.stack_reader import read_stacks
+    from otp.client.control_connection import ControlConnection
+
+    with closing(ControlConnection.of(run_dir(arguments))) as control:
+        found = read_stacks(control, arguments.paths)
+    code = OK
+    for one in found:
+        title = f"{one.path}, pid {one.pid}"
+        if one.problem:
+            code = complain(FAILURE, f"otp stack: {title}: {one.problem}")
+        else:
+            answer = {"path": one.path, "pid": one.pid, "stack": one.stack}
+            print_answer(arguments, answer, title, one.stack)
+    return code
+
+
+def _stack_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("paths", metavar="PATH", nargs="+", help=PATH_HELP)
 
 
 # ---------------------------------------------------------------- otp kill
@@ -186,6 +212,18 @@ examples:
   otp ps
   otp ps pool web                 only these children and their descendants
   otp ps --json | jq '.[] | select(.restarts > 0)'""",
+)
+STACK = Command(
+    arguments=(_stack_arguments, node_arguments),
+    run=_stack,
+    json="print one JSON object per process, each on its own line: path, pid, stack",
+    examples="""\
+examples:
+  otp stack model/0               one worker
+  otp stack model                 all workers of a pool, or below a supervisor
+
+The workers keep running. If one cannot answer, the command says why, shows the others, and exits
+with code 1.""",
 )
 KILL = Command(
     arguments=(_kill_arguments, node_arguments),

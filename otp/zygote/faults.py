@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from typing import Any, NoReturn
 
 from otp.core.errors import InjectedCrash
@@ -40,7 +41,7 @@ def _hang(*_: Any) -> NoReturn:
     """Blocks the main thread for ever. Other threads continue."""
     set_process_name(HUNG_NAME)
     while True:
-        signal.pause()
+        time.sleep(3600)  # not `signal.pause`, which `otp stack` does not interrupt
 
 
 def _crash(*_: Any) -> NoReturn:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import os
 import sys
+from functools import partial
 
 import msgspec
 
@@ -12,6 +14,7 @@ from otp.core import importer
 from otp.core.frames import Spawn
 from otp.core.system.linux import is_confined
 from otp.worker.loop import crash_reason
+from otp.zygote import debugger
 
 
 class SetupError(Exception):
@@ -23,6 +26,7 @@ class WorkerSetup(msgspec.Struct, frozen=True):
 
     The modules in `reopened` leave something open, and may read `variables`. They must find the
     same files as in the zygote, so a worker imports them in the node's `folder`, as its user.
+    `terminal` is for `breakpoint()`.
     """
 
     preload: tuple[str, ...] = ()
@@ -30,6 +34,7 @@ class WorkerSetup(msgspec.Struct, frozen=True):
     reopened: frozenset[str] = frozenset()
     variables: frozenset[str] = frozenset()
     folder: bytes = b""
+    terminal: str = ""
 
     @property
     def function_module(self) -> str:
@@ -42,6 +47,7 @@ class WorkerSetup(msgspec.Struct, frozen=True):
 
     def run(self, spawn: Spawn) -> None:
         """Prepares this worker. Raises SetupError, or any error of the worker's own module."""
+        self._set_breakpoint_hook(spawn)
         for name in self.preload:
             if name not in sys.modules and not is_confined(spawn.child):
                 try:
@@ -58,6 +64,13 @@ class WorkerSetup(msgspec.Struct, frozen=True):
         for name in spawn.child.modules:
             if name in self.reopened:
                 self._import(name, spawn)
+
+    def _set_breakpoint_hook(self, spawn: Spawn) -> None:
+        """Leaves a debugger that the user has chosen, or has given its input, as it is."""
+        limits = spawn.child.limits
+        is_chosen = os.environ.get("PYTHONBREAKPOINT") or (limits is not None and limits.stdin)
+        if not is_chosen and sys.breakpointhook is sys.__breakpointhook__:
+            sys.breakpointhook = partial(debugger.stop_here, self.terminal, spawn.path)
 
     def _import(self, name: str, spawn: Spawn) -> None:
         if name in sys.modules:

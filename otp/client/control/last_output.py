@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Sequence
+from itertools import takewhile
 
 from otp.client.control.view import one_line
 from otp.core import marker
@@ -20,6 +21,7 @@ LOGGER_SECONDS_MAX = 1.0
 POLL_SECONDS = 0.02
 _is_end = re.compile("exited|did not start").match
 _is_failure = re.compile("did not start|exited.*(crash|killed)").match
+_begins_stack = re.compile(r": killed by a timeout at:$|^(Current thread|Thread) 0x").search
 
 
 def with_last_output(problem: str, run_dir: str, path: str, since: float) -> str:
@@ -47,6 +49,13 @@ def _read(folder: str, path: str, since: float) -> list[LogLine]:
         time.sleep(POLL_SECONDS)
 
 
+def _without_stack(lines: list[str]) -> list[str]:
+    """Drops the stack of a kill by a timeout: its end says less than the worker's own output."""
+    if any(line.startswith("Fatal Python error") for line in lines):
+        return lines
+    return [*takewhile(lambda line: not _begins_stack(line), lines)]
+
+
 def _failed_run(lines: Sequence[LogLine]) -> list[str]:
     """The output of the last run that ended, without that of the rollback which follows it."""
     running: dict[str, list[str]] = {}
@@ -56,7 +65,7 @@ def _failed_run(lines: Sequence[LogLine]) -> list[str]:
         if line.stream == "report":
             if _is_end(line.line):
                 last = line.path
-                ended[last] = running.pop(last, [])
+                ended[last] = _without_stack(running.pop(last, []))
                 # Siblings that were only shut down have ended, too.
                 failed = last if ended[last] and _is_failure(line.line) else failed
         elif line.line.strip():

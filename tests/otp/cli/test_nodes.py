@@ -31,6 +31,7 @@ ASKING = {
     "logs": [],
     "call": ["counter", "X"],
     "durable": [],
+    "stack": ["counter"],
     "kill": ["counter"],
     "shell": ["-c", "ps()"],
     "diff": ["supervisors.yaml"],

@@ -42,6 +42,7 @@ WITH_NODE = {
     "events": ((), "app/server"),
     "logs": ((), "app/server"),
     "call": (("otp.sys.GetState",), "{"),
+    "stack": ((), "shop/app/server, pid PID"),
     "kill": (("--signal", "CONT"), "PID"),
     "signal": (("CONT",), "shop/app/server: PID"),
     "exec": (("--", "printenv", "WHO"), "server"),

@@ -203,7 +203,7 @@ class FakeSpawner:
     def set_ready(self, running: ChildProcess) -> None:
         self.ready += 1
 
-    def kill_for(self, running: ChildProcess, reason: Reason) -> None:
+    def kill_late(self, running: ChildProcess, reason: Reason) -> None:
         raise AssertionError(f"killed: {reason}")
 
     def send(self, running: ChildProcess, message: Control) -> None:
