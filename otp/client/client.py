@@ -183,7 +183,8 @@ class Channel:
 
 
 def _milliseconds(seconds: float) -> int:
-    return int(min(seconds, POLL_SECONDS_MAX) / RESOLUTION_SECONDS) + 1
+    limited = POLL_SECONDS_MAX if seconds > POLL_SECONDS_MAX else seconds  # faster than `min`
+    return int(limited / RESOLUTION_SECONDS) + 1
 
 
 def _connect_deadline(deadline: float) -> float:

@@ -190,7 +190,7 @@ def contents(body: bytes) -> bytes | memoryview:
 def encode_frame(envelope: Envelope) -> bytes:
     """Encodes a message. The body of a large one stays in its file."""
     body = envelope.body
-    if not isinstance(body, LargeBody):
+    if type(body) is not LargeBody:  # faster than an `isinstance` that fails
         return _encode_envelope(envelope)
     envelope.body = b""
     frame = LargeFrame(_encode_envelope(envelope), body.file)
@@ -208,7 +208,7 @@ def _encode_envelope(e: Envelope) -> bytes:
 def decode_frame(frame: bytes) -> Envelope:
     """Decodes a message that this process has received. The opposite of `encode_frame`."""
     envelope = decode_envelope(frame)
-    if isinstance(frame, LargeFrame):
+    if type(frame) is LargeFrame:
         envelope.body = LargeBody(frame.file)
     return envelope
 
@@ -562,6 +562,8 @@ def ttl_ms(timeout: float) -> int:
         raise TypeError(
             "timeout is None, but a call needs a timeout in seconds, such as timeout=60"
         )
+    if 1.0 <= timeout <= TTL_SECONDS_MAX:  # `min` and `max` are slow for a step of every call
+        return int(timeout * 1000)
     return max(1, int(min(timeout, TTL_SECONDS_MAX) * 1000))
 
 

@@ -182,7 +182,9 @@ class Reactor:
         if not timers:
             return -1
         seconds = timers[0][0] - self.now()
-        return 0 if seconds < 0 else min(seconds, WAIT_SECONDS_MAX)
+        if seconds > WAIT_SECONDS_MAX:  # not `min`, which is slow for a step of every message
+            return WAIT_SECONDS_MAX
+        return 0.0 if seconds < 0.0 else seconds
 
     def _run_timers(self) -> None:
         now = self.now()
