@@ -181,7 +181,8 @@ def test_a_shard_is_stuck_once_the_callers_behind_its_batch_have_left():
     model.call(0, 30, to=front.process, via="via:model:ada")
     model.call(1, 600)  # the batch
     model.call(2)  # the regular survey
+    model.call(3, to=front.process, via="via:model:bob")
     model.wait(20)
     assert (model.stalled, model.figures.open) == (0, 1)
     model.wait(20)
-    assert (model.stalled, sum(model.figures.outcomes.values())) == (40, 1)
+    assert (model.stalled, sum(model.figures.outcomes.values())) == (40, 2)
