@@ -94,6 +94,8 @@ OTP: Final[Tables] = {
     "standard": {
         "PATH": "Where the node looks for the program in a `command`. `otp install-service` adds "
         "the folders of these programs to the `PATH` of the unit.",
+        "PYTHONBREAKPOINT": "If it is set, `breakpoint()` in a worker follows it, instead of "
+        "[opening pdb on the node's terminal](debugging.md#stop-at-a-breakpoint).",
         "PYTHONPATH": "Additional folders from which the modules of workers are imported.",
         "OMP_NUM_THREADS OPENBLAS_NUM_THREADS": "In the `env` of a worker, these limit the threads "
         "of numerical libraries, even if the library was loaded before the worker was forked.",

@@ -172,6 +172,8 @@ OTP: Final[Mapping[str, str]] = {
             {otp.telemetry.log_daemons:SYSLOG_LINE_BYTES_MAX} bytes for syslog; longer lines are
             split
         reports that a node keeps for `otp events` | {otp.node.control:REPORTS_MAX}
+        the stacks of one process | {otp.core.system.stack_text:TASKS_MAX} asyncio tasks, and
+            {otp.core.system.stack_text:FRAMES_MAX} frames for each thread or task
         metrics of one process | {otp.worker.gen_server:METRICS_MAX}
     """,
 }

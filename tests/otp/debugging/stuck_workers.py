@@ -15,7 +15,7 @@ import otp
 from tests.gate import SECONDS_MAX
 
 
-def in_python(*_):
+def in_python(value=None):
     threading.Event().wait(SECONDS_MAX)
 
 
@@ -97,6 +97,16 @@ def debugged():
     total = 41
     breakpoint()
     return total
+
+
+def hang_outside(pid):
+    if os.getpid() != pid:
+        in_python()
+
+
+class HangsTheZygote:
+    def __reduce__(self):
+        return hang_outside, (os.getpid(),)
 
 
 class Plain(otp.Actor):

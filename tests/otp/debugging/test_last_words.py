@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from contextlib import suppress
 
 import pytest
 
@@ -10,7 +11,7 @@ import otp
 from otp.client.control.last_output import _without_stack
 from tests.otp.debugging import stuck_workers as w
 
-pytestmark = pytest.mark.long
+long = pytest.mark.long
 CALL_TIMEOUT = "a call took longer than `call_timeout`"
 
 
@@ -32,6 +33,7 @@ def exit_after(node, path, *call):
         (otp.ChildSpec("w", w.Plain, heartbeat=0.5), "no heartbeat within 0.5 s"),
     ],
 )
+@long
 def test_a_stuck_call(start, capfd, spec, text):
     node = start(spec)
     for place in (w.in_python, w.in_c, w.in_full_stderr):
@@ -41,6 +43,7 @@ def test_a_stuck_call(start, capfd, spec, text):
         assert place is w.in_full_stderr or place.__name__ in capfd.readouterr().err
 
 
+@long
 def test_a_stopped_worker(start, capfd):
     node = start(otp.ChildSpec("w", w.Busy, heartbeat=0.3))
     with node.expect(otp.ChildExited, "root/w"):
@@ -48,6 +51,7 @@ def test_a_stopped_worker(start, capfd):
     assert "in_task" in capfd.readouterr().err
 
 
+@long
 def test_a_slow_start(start, capfd):
     with pytest.raises(otp.StartError, match="killed"):
         start(otp.ChildSpec("w", w.NeverStarts, start_timeout=1))
@@ -67,12 +71,14 @@ def test_a_slow_shutdown_but_no_kill_by_request(start, capfd):
         assert log.count("killed by a timeout") == log.count("in_task") == count
 
 
+@long
 def test_a_slow_exit_function(start, capfd):
     node = start(otp.ChildSpec("w", w.Plain, shutdown=0.3))
     assert exit_after(node, "w", w.crash_then_hang).text == "killed by SIGALRM"
     assert "in in_python" in capfd.readouterr().err
 
 
+@long
 def test_a_slow_item_of_a_task_stream(start, capfd):
     node = start(otp.task_supervisor("tasks"))
     with pytest.raises(otp.CallTimeout):
@@ -80,6 +86,7 @@ def test_a_slow_item_of_a_task_stream(start, capfd):
     assert "in in_python" in capfd.readouterr().err
 
 
+@long
 def test_a_slow_call_of_an_executor(home, capfd):
     with otp.Executor(1, initializer=w.Plain, call_timeout=0.5) as executor:
         assert executor.submit(w.in_python).exception() is not None
@@ -100,3 +107,12 @@ def test_a_hook_gets_a_crash_once_and_changes_neither_log_nor_reason(start, capf
         assert lines.count("hook got RuntimeError") == 1
         assert lines.count("RuntimeError: no such template") == 1
         assert ("KeyError: 'broken hook'" in lines) == (kind == "fails")
+
+
+@long
+def test_a_zygote_that_hangs(capfd, otp_start):
+    node = otp_start(otp.Supervisor("root", [otp.ChildSpec("w", w.Plain)]), heartbeat=0.3)
+    spec = otp.ChildSpec("new", w.in_python, args={"value": w.HangsTheZygote()})
+    with node.expect(otp.ChildStarted, "root/w"), suppress(otp.OtpError):
+        node.start_child("/", spec)
+    assert "zygote: killed by a timeout" in capfd.readouterr().err

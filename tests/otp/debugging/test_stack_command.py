@@ -138,7 +138,7 @@ def test_another_user_in_a_pid_namespace(stack, otp_start):
     if "CAP_SYS_PTRACE" in done.stderr:
         pytest.skip(done.stderr)
     assert "in_task" in done.stdout
-    assert stack(node, "zygote", "mailroom").stdout.count("Main thread") == 2
+    assert stack(node, "zygote", "otp/mailroom").stdout.count("Main thread") == 2
 
 
 @long
