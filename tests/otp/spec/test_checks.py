@@ -630,7 +630,10 @@ def test_the_root_must_be_a_supervisor() -> None:
 @pytest.mark.parametrize(
     ("spec", "elsewhere"),
     [
-        (ChildSpec, {"ready", "liveness", "backoff", "pool", "logs", "update", "durable"}),
+        (
+            ChildSpec,
+            {"ready", "liveness", "backoff", "pool", "logs", "update", "durable", "per_key"},
+        ),
         (DurableOptions, {"etcd"}),
         (UpdateOptions, set()),
         (ChildLogs, set()),

@@ -1,0 +1,35 @@
+"""The actor's side of `per_key`. See `otp.mailroom.key_table` for the protocol."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from otp.actor.scheduler import ActorJob, Scheduler
+from otp.core.frames import CALL, IDLE, LEAVE, PROBE, Envelope
+from otp.worker.process import Process
+
+Handler = Callable[[Envelope], None]
+
+
+def key_handlers(
+    process: Process, scheduler: Scheduler, handle_call: Handler
+) -> dict[int, Handler]:
+    """Returns the handlers, by kind of message, that differ for the process of a key."""
+
+    def call(envelope: Envelope) -> None:
+        handle_call(envelope)
+        if envelope.frm != PROBE:  # most blocking calls run without a job that would note this
+            scheduler.served_at = time.monotonic()
+
+    def answer(question: Envelope) -> None:
+        seconds = 0.0 if scheduler.has_messages else time.monotonic() - scheduler.served_at
+        process.post(IDLE, "", question.ref, b"", ttl=int(seconds * 1000))
+
+    def shut_down() -> None:
+        process.shutting_down = True
+
+    def leave(envelope: Envelope) -> None:
+        scheduler.add(ActorJob(shut_down))  # as a job, so that queued casts run first
+
+    return {CALL: call, IDLE: answer, LEAVE: leave}

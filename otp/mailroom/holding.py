@@ -1,0 +1,111 @@
+"""Messages that wait in the mailroom while their receiver is replaced or started (pure).
+
+The queue knows nothing about its receiver. Its owner decides when to hold and when to release.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from typing import NamedTuple
+
+from otp.core.codec import encode_frame
+from otp.core.frames import CALL, Envelope, Failure
+from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeFrame, size_of
+from otp.mailroom.endpoint import CALLS_MAX, QUEUE_BYTES_MAX, CallKey, call_deadline
+
+FRAMING_BYTES = 4
+"""The length before each frame. Counting it ensures that a full queue fits a new connection."""
+
+
+class HeldMessage(NamedTuple):
+    """A message, its encoding, and the time when its sender stops waiting."""
+
+    envelope: Envelope
+    frame: bytes
+    deadline: float
+
+
+class HeldMessages:
+    """The messages for one receiver, in order of arrival and within the limits of a connection.
+
+    A call leaves early only if it times out or is cancelled. The exit of a sender changes nothing,
+    just as if its messages had been delivered at once.
+    """
+
+    def __init__(self) -> None:
+        self._messages: dict[CallKey | int, HeldMessage] = {}  # calls by key, others by number
+        self._numbers = itertools.count()
+        self._calls = 0
+        self._bytes = 0
+        self._large_bytes = 0
+        self._expires = math.inf  # no deadline is earlier
+
+    def __len__(self) -> int:
+        return len(self._messages)
+
+    def add(self, envelope: Envelope, frame: bytes, now: float) -> Failure | None:
+        """Appends a message. Returns the error if there is no room for it."""
+        if self._exceeded_limit(envelope, frame):
+            self.remove_expired(now)
+        if limit := self._exceeded_limit(envelope, frame):
+            return Failure("overloaded", limit)
+        if envelope.kind == CALL:
+            call = envelope.frm, envelope.ref
+            self.cancel(call)  # in case its caller has used the number twice
+            message = HeldMessage(envelope, frame, call_deadline(envelope, now))
+            self._messages[call] = message
+        else:
+            message = HeldMessage(envelope, frame, math.inf)
+            self._messages[next(self._numbers)] = message
+        self._expires = min(self._expires, message.deadline)
+        self._count(message, 1)
+        return None
+
+    def cancel(self, call: CallKey) -> bool:
+        """Removes a call. Returns False if it is not here."""
+        message = self._messages.pop(call, None)
+        if message is not None:
+            self._count(message, -1)
+        return message is not None
+
+    def remove_expired(self, now: float) -> None:
+        """Removes the calls whose callers have timed out."""
+        if now < self._expires:
+            return
+        for name in [name for name, one in self._messages.items() if one.deadline <= now]:
+            self._count(self._messages.pop(name), -1)
+        self._expires = min((one.deadline for one in self._messages.values()), default=math.inf)
+
+    def release(self, now: float) -> list[HeldMessage]:
+        """Empties the queue. Returns the messages, each call with the rest of its timeout."""
+        self.remove_expired(now)
+        released = []
+        for message in self._messages.values():
+            self._count(message, -1)
+            envelope, frame, deadline = message
+            if envelope.kind == CALL and envelope.ttl:
+                envelope.ttl = min(envelope.ttl, math.ceil((deadline - now) * 1000))
+                frame = encode_frame(envelope)
+            released.append(HeldMessage(envelope, frame, deadline))
+        self._messages.clear()
+        return released
+
+    def _exceeded_limit(self, envelope: Envelope, frame: bytes) -> str:
+        if envelope.kind == CALL and self._calls >= CALLS_MAX:
+            return f"{CALLS_MAX} calls"
+        if self._bytes and self._bytes + len(frame) > QUEUE_BYTES_MAX:
+            return f"{QUEUE_BYTES_MAX} bytes"
+        large = self._large_bytes
+        if (
+            isinstance(frame, LargeFrame)
+            and large
+            and large + frame.file.size > LARGE_QUEUE_BYTES_MAX
+        ):
+            return f"{LARGE_QUEUE_BYTES_MAX} bytes in large messages"
+        return ""
+
+    def _count(self, message: HeldMessage, sign: int) -> None:
+        self._calls += sign * (message.envelope.kind == CALL)
+        self._bytes += sign * (len(message.frame) + FRAMING_BYTES)
+        self._large_bytes += sign * (size_of(message.frame) - len(message.frame))

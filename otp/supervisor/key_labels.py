@@ -1,0 +1,45 @@
+"""The labels of the processes of a child with `per_key` (pure).
+
+A key is data, so a process is named by a number instead: `rooms/0`. Numbers are reused. Whatever
+is kept by path, such as metrics and crash counts, therefore cannot grow with the past keys.
+"""
+
+from __future__ import annotations
+
+import itertools
+
+SHOWN_CHARS_MAX = 200
+"""Longer keys are shortened in logs and in the list of processes."""
+
+
+class KeyLabels:
+    """A key has a label from the request for its process until the exit of that process."""
+
+    def __init__(self) -> None:
+        self._labels: dict[str, str] = {}
+        self._latest_keys: dict[str, str] = {}
+
+    def __contains__(self, key: str) -> bool:
+        return key in self._labels
+
+    def take(self, key: str, preferred: str = "0") -> str:
+        """Gives a key the preferred label if it is free, and otherwise the lowest free one."""
+        taken = set(self._labels.values())
+        candidates = itertools.chain([preferred], map(str, itertools.count()))
+        label = next(one for one in candidates if one not in taken)
+        self._labels[key] = label
+        self._latest_keys[label] = key
+        return label
+
+    def release(self, key: str) -> None:
+        """Frees the label of a key."""
+        del self._labels[key]
+
+    def key_of(self, label: str) -> str | None:
+        """Returns the key that has this label, or had it last."""
+        return self._latest_keys.get(label)
+
+    def shown(self, label: str) -> str | None:
+        """Returns that key, shortened if necessary."""
+        key = self.key_of(label)
+        return f"{key[:SHOWN_CHARS_MAX]}..." if key and len(key) > SHOWN_CHARS_MAX else key
