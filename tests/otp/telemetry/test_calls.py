@@ -94,6 +94,7 @@ def test_only_stuck_workers_are_a_warning_until_they_go_on(otp_start, gate, tmp_
         *(otp.ChildSpec(id, Awaiting, args=args) for id in ("patient", "free", "cast", "loop")),
         otp.ChildSpec("poll", Ignoring),
         otp.Pool("pool", Blocking, args=args, size=1),
+        otp.PerKey("rooms", Blocking, args=args),
         otp.ChildSpec("bank", Account, durable={"dir": str(tmp_path / "bank"), "shards": 1}),
     ]
     node = otp_start(otp.Supervisor("shop", children))
@@ -119,12 +120,16 @@ def test_only_stuck_workers_are_a_warning_until_they_go_on(otp_start, gate, tmp_
         for id in ("single", "pool"):
             hasty(Blocking, id).block.cast()
             give_up(hasty(Blocking, id).block)
+        room = node.ref(Blocking, "rooms", key="lobby", timeout=SECONDS_MAX)
+        room.ping()
+        room.block.cast()
+        give_up(node.ref(Blocking, "rooms", key="lobby", timeout=0.05).ping)
         in_shard = gate.another("shard")
         node.ref(Account, "bank", key="ada").block.cast(in_shard)
         in_shard.arrived()
         give_up(node.ref(Account, "bank", key="ada", timeout=0.05).balance)
-        stuck = {"single", "pool", "cast", "loop"}
-        eventually(lambda: warned() == stuck | {"bank"}, within=SECONDS_MAX)
+        stuck = {"single", "pool", "cast", "loop", "rooms", "bank"}
+        eventually(lambda: warned() == stuck, within=SECONDS_MAX)
         assert node.status("pool").ok
         gate.open()
         in_shard.open()
@@ -136,6 +141,7 @@ def test_many_processes_of_one_child_are_one_series(otp_start, tmp_path):
     template = otp.ChildSpec("job", Blocking)
     children = [
         otp.Pool("pool", Blocking, size=2),
+        otp.PerKey("rooms", Blocking),
         otp.Supervisor("jobs", [template], strategy="simple_one_for_one"),
         otp.ChildSpec("bank", Account, durable={"dir": str(tmp_path / "bank"), "shards": 2}),
     ]
@@ -143,6 +149,7 @@ def test_many_processes_of_one_child_are_one_series(otp_start, tmp_path):
     node = otp_start(otp.Supervisor("shop", children), metrics=address)
     for key in ("ada", "bob", "eve"):
         node.ref(Blocking, "pool").ping()
+        node.ref(Blocking, "rooms", key=key).ping()
         node.ref(Blocking, node.start_dynamic("jobs", key).process).ping()
         node.ref(Account, "bank", key=key).balance()
     with urllib.request.urlopen(f"http://{address}/metrics", timeout=SECONDS_MAX) as page:
