@@ -51,7 +51,8 @@ class NameService:
 
     `send` sends a message to the mailroom, `send_signal` one to a worker that must not miss it.
     `set_peers` replaces the other nodes. `has_worker` says whether a pid is that of a worker here.
-    `will_run` answers `WillRun`.
+    `will_run` answers `WillRun`. `is_reserved` says whether the keys of a registry belong to a
+    child, so that the worker with a given pid must not take them.
     """
 
     def __init__(
@@ -67,10 +68,12 @@ class NameService:
         set_peers: Callable[[dict[str, str]], None],
         has_worker: Callable[[str], bool],
         will_run: Callable[[str], bool],
+        is_reserved: Callable[[str, str], bool],
     ) -> None:
         self._node, self._topologies = node, frozenset(topologies)
         self._addresses, self._send, self._send_signal = addresses, send, send_signal
         self._has_worker = has_worker
+        self._is_reserved = is_reserved
         self._registries = KeyRegistry()
         self._groups = GroupTable(node)
         self.connects_to_all = False
@@ -123,6 +126,9 @@ class NameService:
         if request.registry in self._topologies or ":" in request.registry:
             why = "contains a colon" if ":" in request.registry else "is the name of a topology"
             raise ValueError(f"invalid registry name {request.registry!r}: it {why}")
+        if request.unique and self._is_reserved(request.registry, frm):
+            why = "it is reserved for the keys of a child; choose another name"
+            raise ValueError(f"invalid registry name {request.registry!r}: {why}")
         if len(request.value.body) > VALUE_BYTES_MAX:
             size = len(request.value.body)
             raise ValueError(f"the value has {size} bytes; the limit is {VALUE_BYTES_MAX}")
@@ -133,6 +139,16 @@ class NameService:
             if self._addresses.register(frm, (address,)):
                 self._send(Alias(frm, address))
         return holder
+
+    def reclaim_keys(self, child: str) -> None:
+        """Remove the reserved keys that workers registered before this child was added."""
+        for registry in (child, f"{child}@{self._node}"):
+            for pid, key in self._registries.unique_keys(registry):
+                if self._is_reserved(registry, pid):
+                    self._unregister(Unregister(registry, key), pid)
+                    # A restarted mailroom also knows each address with the name of the node.
+                    longer = wire_address(Via(registry, f"{key}@{self._node}"))
+                    self._send(Alias(pid, longer, remove=True))
 
     def _unregister(self, request: Unregister, frm: str) -> None:
         address = wire_address(Via(request.registry, request.key))

@@ -70,6 +70,13 @@ class KeyRegistry:
         here = self._entries.get((registry, key), {})
         return [RegistryEntry(pid, value) for pid, value in here.items()]
 
+    def unique_keys(self, registry: str) -> list[tuple[str, str]]:
+        """The pid and the key of each entry, if a registry has unique keys."""
+        if not self._unique.get(registry):
+            return []
+        entries = self._entries.items()
+        return [(pid, key) for (name, key), pids in entries if name == registry for pid in pids]
+
     def keys(self, pid: str, registry: str) -> list[str]:
         """The keys of a process in a registry."""
         return [key for where, key in self._keys_of.get(pid, ()) if where == registry]

@@ -16,7 +16,7 @@ from typing import Any
 from otp.core import requests as r
 from otp.core.codec import classes_in
 from otp.core.frames import OTHER_USER, REMOTE, SAVED, Envelope
-from otp.core.tree import FRONT
+from otp.core.tree import FRONT, WireSupervisor
 
 
 class Senders(enum.Enum):
@@ -68,6 +68,17 @@ def refusal(rights: Rights | None, message: object, envelope: Envelope, receiver
     if envelope.origin & SAVED:
         source = "as a saved or imported call"
     return f"{type(message).__name__} is not accepted {source}; call a worker that sends it"
+
+
+def reserves_keys(child: object, *, is_other_user: bool) -> bool:
+    """Whether a worker must not register unique keys under the path of the child with this spec.
+
+    Such a key would receive the child's messages. The node's own user may still do this to a
+    durable child, as earlier versions allowed.
+    """
+    if not isinstance(child, WireSupervisor):
+        return False
+    return child.per_key is not None or (child.durable is not None and is_other_user)
 
 
 def _is_among(senders: Senders, envelope: Envelope, receiver: str) -> bool:
