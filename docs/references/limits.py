@@ -142,6 +142,7 @@ OTP: Final[Mapping[str, str]] = {
             {otp.worker.lanes:LANE_BYTES_MAX bytes} of unsent messages
         postponed messages of a state machine | {otp.worker.state_machine:POSTPONED_MAX}
         handlers of an event manager | {otp.worker.event_manager:HANDLERS_MAX}
+        a key of `per_key`, together with its path | {otp.worker.handles:VIA_BYTES_MAX} bytes
         registry keys of one process | {otp.node.registry:KEYS_MAX}
         connections from clients and other nodes | {otp.mailroom.listener:CLIENTS_MAX}
         other nodes that a node can send to | {otp.mailroom.other_nodes:PEERS_MAX}

@@ -26,10 +26,11 @@ from otp.cli.command import (
     print_lines,
     run_dir,
 )
-from otp.cli.durable import is_durable
 from otp.client.client import Client
 from otp.client.control import view
-from otp.client.control.selection import find
+from otp.client.control.durable import has_keys
+from otp.client.control.selection import Selection, find
+from otp.client.control_connection import ControlConnection
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
 from otp.core import codec
@@ -168,23 +169,28 @@ def _reply(client: Client, arguments: argparse.Namespace, request: Any) -> Any:
 
 
 def _below_root(arguments: argparse.Namespace, via: Via) -> Via:
-    """Returns the address that the node knows, if the group is any PATH of a durable child."""
+    """Returns the address that the node knows, if the group is any PATH of a child with keys."""
     try:
         target = find(ask(arguments, NodeInfo()), via.group)
     except OtpError:
         return via
-    return Via(target.address, via.key) if is_durable(arguments, target) else via
+    return Via(target.address, via.key) if _has_keys(arguments, target) else via
+
+
+def _has_keys(arguments: argparse.Namespace, target: Selection) -> bool:
+    with closing(ControlConnection.of(run_dir(arguments))) as control:
+        return has_keys(control, target)
 
 
 def _require_key(arguments: argparse.Namespace) -> None:
-    """Raises UsageError if PATH is a durable child."""
+    """Raises UsageError if PATH is a child with keys."""
     if "@" in arguments.path or arguments.path.startswith("via:"):
         return
     try:
         target = find(ask(arguments, NodeInfo()), arguments.path)
     except OtpError:
         return
-    if is_durable(arguments, target):
+    if _has_keys(arguments, target):
         command = shlex.join(["otp", "call", f"via:{target.address}:KEY", *arguments.request])
         raise UsageError(f"{arguments.path} has one actor per key; use `{command}`")
 

@@ -132,7 +132,7 @@ def _child(tree: WireSupervisor, path: str, rows: Sequence[ProcessInfo]) -> Wire
     if isinstance(spec, WireChild):
         return spec
     first = spec_at(spec, ("0",)) if spec.durable else next(iter(spec.children), member_of(spec))
-    if isinstance(first, WireChild) and (spec.durable or is_replica_group(spec)):
+    if isinstance(first, WireChild) and (spec.durable or spec.per_key or is_replica_group(spec)):
         return first
     example = f", such as {path.rstrip('/')}/{first.id}" if first else ""
     raise UsageError(f"{path} is a supervisor; specify one of its children{example}")

@@ -97,9 +97,12 @@ def state_of(row: ProcessInfo) -> State:
 def is_down(row: ProcessInfo) -> bool:
     """Returns whether a child should run, and does not.
 
-    A failed child with `autostart: false` is the business of whoever has started it.
+    A failed child with `autostart: false` is the business of whoever has started it. A key that
+    is starting is part of normal operation.
     """
     name = state_name(row)
+    if row.key is not None:
+        return name == "unkillable"
     return STATES[name].is_down and (row.autostart or name != "failed")
 
 

@@ -205,7 +205,7 @@ class LoggerManager:
         user = spec.limits.user if spec.limits else None
         message = CaptureOutput(
             process.serial,
-            process.path,
+            process.path if process.key is None else process.path.rpartition("/")[0],
             _ready_pattern(spec),
             self._captures_all,
             spec.logs,
@@ -229,11 +229,13 @@ class LoggerManager:
 
     # ------------------------------------------------------------ reports
 
-    def log(self, report: Report) -> None:
+    def log(self, report: Report, key: str | None = None) -> None:
         """Write a report, after the output of the child that it is about.
 
         The logger may read the first lines of a program before it gets the report of the start. So
         that report has the time at which the logger was told of the program.
+
+        A report about the process of a `key` goes to the log that all keys of its child share.
         """
         node, style = self._config.name, self._config.log
         line = format_report(report, node, style) if style != "none" else ""
@@ -244,7 +246,11 @@ class LoggerManager:
                 if (process.path, process.os_pid) == (report.path, report.pid):
                     at = self._spawned_at.pop(process)
                     break
-        self._log(report.path, at, line, text)
+        path = report.path
+        if key is not None:
+            path, _, label = path.rpartition("/")
+            text = f"process {label}, key {key!r}: {text}"
+        self._log(path, at, line, text)
 
     def log_text(self, text: str) -> None:
         """Write a line of the node itself."""

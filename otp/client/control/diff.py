@@ -74,7 +74,7 @@ def lines(
     changed = [_line(old, change, restarts) for change in changes]
     seen = {line.path for line in changed}
     whole = tuple(f"{line.path}/" for line in changed if line.change in ("add", "restart", "later"))
-    paths = [new.id, *(path for path, _, _ in walk(new, f"{new.id}/"))]
+    paths = [new.id, *(path for path, _, above in walk(new, f"{new.id}/") if not above.per_key)]
     rest = [path for path in paths if path not in seen and not path.startswith(whole)]
     return changed + [DiffLine(path, "unchanged") for path in rest]
 
@@ -94,7 +94,10 @@ def _line(old: WireSupervisor, change: AnyChange, restarts: Callable[[Replace], 
         case SupervisorFields(_, spec):
             return _compared(old, path, "flags", spec)
         case Template(_, spec):
-            return _compared(old, (*path, spec.id), "template", spec)
+            line = _compared(old, (*path, spec.id), "template", spec)
+            if spec_at(old, path).per_key:  # the user has declared one child, not two
+                return msgspec.structs.replace(line, path=joined(old, *path))
+            return line
         case Reorder(_, ids):
             return DiffLine(joined(old, *path), "reorder", {"order": ", ".join(ids)})
 

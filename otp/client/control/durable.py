@@ -21,15 +21,24 @@ THREADS_MAX = 16
 
 def is_durable(control: ControlConnection, target: Selection) -> bool:
     """Returns whether a child is durable."""
+    return getattr(_group_spec(control, target), "durable", None) is not None
+
+
+def has_keys(control: ControlConnection, target: Selection) -> bool:
+    """Returns whether a child is called by key: it has `durable` or `per_key`."""
+    spec = _group_spec(control, target)
+    return any(getattr(spec, field, None) for field in ("durable", "per_key"))
+
+
+def _group_spec(control: ControlConnection, target: Selection) -> object:
     if target.row.type != "supervisor" or target.supervisor is None:
-        return False
+        return None
     try:
-        spec = control.ask(
+        return control.ask(
             GetChildSpec(target.id), to=target.supervisor, timeout=ANSWER_SECONDS_MAX
         )
     except (NoProcess, SupervisorError):  # it has stopped meanwhile
-        return False
-    return getattr(spec, "durable", None) is not None
+        return None
 
 
 def running(

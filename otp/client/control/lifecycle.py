@@ -232,7 +232,8 @@ class Lifecycle:
             return set()
         for group in groups:
             for child in group:
-                _check_restartable(child)
+                if child.row.key is None:
+                    _check_restartable(child)
         told: set[str] = set()
 
         def on_news(news: ChildNews) -> None:
@@ -393,7 +394,7 @@ def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, fl
     """Returns the processes below `path` that have run for less than STABLE_SECONDS.
 
     Each has the seconds until then. Stopped children do not count, but supervisors that are
-    stopping do: they give up.
+    stopping do: they give up. Keys do not count either, since new ones may start all the time.
     """
     seconds_needed = {}
     for row in rows:
@@ -402,7 +403,7 @@ def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, fl
         if row.type == "supervisor":
             if row.state == "running" or not (below or path.startswith(f"{row.path}/")):
                 continue
-        elif not below or row.state == "undefined":
+        elif not below or row.state == "undefined" or row.key is not None:
             continue
         elif row.state == "running":
             remaining -= now - row.started

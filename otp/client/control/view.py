@@ -99,18 +99,20 @@ def _tree_line(stem: str, branch: Branch, width: int, now: float, paint: Paint) 
     facts += [paint(f"restarts {row.restarts}", "busy")] if row.restarts else []
     facts += [paint(f"last exit: {one_line(row.last_exit)}", "faint")] if row.last_exit else []
     facts += [second_text(row)] if row.second_pid else []
+    facts += [_key_text(row)] if row.key is not None else []
     return f"{paint(stem, 'faint')}{name}  {'  '.join(facts)}"
 
 
 def table(rows: Sequence[ProcessInfo], now: float, paint: Paint = plain) -> list[str]:
     """The lines of `otp ps`: headings, then one line per child.
 
-    A second process is named at the end of the line, since scripts read the columns by position.
+    A second process or a key comes at the end of the line, since scripts read columns by position.
     """
     cells = [HEADINGS]
     for row in rows:
         pid, up = str(row.pid or ""), uptime(row, now) if row.started else ""
         state, rest = state_text(row, now), f"{one_line(row.last_exit)} {second_text(row)}".strip()
+        rest = f"{rest} {_key_text(row)}".strip()
         cells.append((row.path, row.type, state, pid, up, str(row.restarts), rest))
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
     styles = ["bold"] + [state_of(row).style for row in rows]
@@ -140,6 +142,10 @@ def state_text(row: ProcessInfo, now: float) -> str:
     if row.next_start and state is STATES["restarting"]:
         return f"{state.text} in {max(0.0, row.next_start - now):.1f} s"
     return state.text
+
+
+def _key_text(row: ProcessInfo) -> str:
+    return "" if row.key is None else f"(key {row.key!r})"
 
 
 def second_text(row: ProcessInfo) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Iterator
 
 import otp
@@ -15,7 +16,7 @@ class Room(otp.Actor):
     def __init__(self, gate: Gate | None = None, topic: str = "") -> None:
         self.gate = gate
         self.lines = [topic] if topic else []
-        if self.otp.key == "broken":
+        if "broken" in (self.otp.key, topic):
             raise RuntimeError("no such room")
         if self.otp.key == "ignored":
             raise otp.Ignore
@@ -48,6 +49,49 @@ class Room(otp.Actor):
 
     def crash(self) -> None:
         os._exit(3)
+
+
+class AsyncRoom(Room):
+    async def block(self) -> None:
+        import asyncio
+
+        await asyncio.to_thread(self.gate.wait)
+
+
+class Visitor(otp.Actor):
+    def register(self, registry: str) -> None:
+        self.otp.register(registry, "a")
+
+    def watch(self, key: str, gate: Gate) -> None:
+        self.gate = gate
+        self.otp.monitor(otp.Via("rooms", key))
+
+    def on_message(self, message: otp.Down) -> None:
+        self.gate.another(message.reason.kind).report()
+
+
+class Leaver(otp.Actor):
+    def on_stop(self, reason):
+        self.otp.ref(Room, "rooms", key="late", timeout=60).block()
+
+
+class Recorder(otp.Actor):
+    """Writes its life to a file. A pipe tells the test when it stops, which takes a moment."""
+
+    def __init__(self, folder: str) -> None:
+        self.folder = folder
+        self.note("start")
+
+    def note(self, word: str) -> str:
+        with open(f"{self.folder}/{self.otp.key}", "a") as file:
+            file.write(f"{word}\n")
+        return word
+
+    def on_stop(self, reason):
+        with open(f"{self.folder}/stops", "w") as pipe:
+            pipe.write(f"{self.otp.key}\n")
+        threading.Event().wait(int(self.otp.key) % 4 * 0.05)
+        self.note("stop")
 
 
 class OnB:
