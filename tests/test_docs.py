@@ -37,13 +37,13 @@ from ballot.requests import WORDING
 from otp.cli.main import parser
 from otp.cli.schema import schema
 from otp.core.errors import NotRestarted
+from otp.core.forms.sameness import difference
 from otp.core.messages import Reason
 from otp.core.reports import report_text
 from otp.spec.tree import ChildSpec, Ready, Supervisor
 from otp.supervisor.spawner import open_files_text, unkillable_text
 from otp.testing import eventually
 from otp.web import hosting
-from otp.worker.methods import would_change
 from tests.otp.programs import ONLY_OUR_PLUGIN
 from tests.ports import ports_in_a_row
 
@@ -492,7 +492,7 @@ def real_messages(shell: Shell) -> Iterator[str]:
     yield str(NotRestarted(what="call Counter.add", to="counter", seconds=5))
     nested = otp.NoProcess(what="call Stock.take", to="stock")
     yield str(otp.RemoteError(what="Shop.order", problem=f"NoProcess: {nested}"))
-    problem = would_change("the argument order")
+    problem = difference((1, 2), [1, 2]).not_sent("the argument order.sizes")
     yield str(otp.Undecodable(what="call Shop.price", to="shop@b", problem=problem))
     yield str(otp.StreamClosed(to="model", seconds=60))
     last = f"{WORDING.no_quorum}; retry with the same id"

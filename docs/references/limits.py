@@ -132,6 +132,8 @@ OTP: Final[Mapping[str, str]] = {
             | {otp.mailroom.endpoint:QUEUE_BYTES_MAX bytes}, plus
             {otp.core.large:LARGE_QUEUE_BYTES_MAX bytes} of large messages (from
             {otp.core.messages:LARGE_BYTES_MIN bytes} each) in shared memory
+        numpy arrays in a cast to a key on another node, or that `otp call` prints for a local actor
+            | {otp.core.forms.round_trip:SPARE_ARRAY_BYTES_MAX bytes} per argument or result
         the headers that hooks add to a call | {otp.worker.hooks.headers:HEADERS_BYTES_MAX bytes}
         the mailbox of a process | {otp.worker.mailbox:MAILBOX_BYTES_MAX bytes}
         calls waiting for a reply from one server | {otp.mailroom.endpoint:CALLS_MAX}

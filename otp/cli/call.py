@@ -35,6 +35,7 @@ from otp.client.node import Node
 from otp.client.run_dir import socket_in
 from otp.core import codec
 from otp.core.errors import NoProcess, OtpError, Undecodable
+from otp.core.forms.printable import without_marks
 from otp.core.messages import SYSTEM_REQUESTS, Request, Via, parse_via, wire_address
 from otp.core.requests import NodeInfo
 from otp.core.text import shown
@@ -121,7 +122,7 @@ def _call(arguments: argparse.Namespace) -> None:
         closing(_replies(client, arguments, request)) as replies,
     ):
         for reply in replies:
-            print_lines(msgspec.json.encode(reply, enc_hook=repr).decode())
+            print_lines(msgspec.json.encode(without_marks(reply), enc_hook=repr).decode())
             sys.stdout.flush()
 
 
@@ -308,7 +309,8 @@ examples:
   otp call counter otp.sys.GetState     any server; also Statistics, Suspend, Resume, Trace
 
 Each VALUE is JSON or plain text: n=5 is a number, and n='"5"' is a string. Any part of the reply
-that cannot be represented as JSON is printed as its repr().
+that cannot be represented as JSON is printed as its repr(). Write a pydantic model as an object,
+and a numpy array as a list.
 
 exit codes: 0 success; 1 there was no reply, or the server refused the request""",
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from otp.core.forms.flaws import flaw_in
 from otp.core.messages import Address
 from otp.durable.fields import default_of, field_problems, fields_of
 from otp.durable.later import LaterServer, Planned, Shown, later_handle
@@ -129,6 +130,21 @@ class Durable:
     @classmethod
     def _otp_loop_module(cls) -> str:
         return "otp.durable.shard"
+
+    @classmethod
+    def _otp_durable_warnings(cls) -> Iterator[str]:
+        """Yields the annotations whose values can never be saved. The rest of the class works."""
+        try:
+            hints = {f"{cls.__name__}.{name}": hint for name, hint in fields_of(cls).items()}
+        except (NameError, TypeError):  # `field_problems` reports it
+            return
+        for method in methods_of(cls).values():
+            for name, hint in method.argument_types.items():
+                hints[f"{method.title}: the argument {name}"] = hint
+            hints[f"{method.title}: the result"] = method.result_type
+        for subject, hint in hints.items():
+            if flaw := flaw_in(hint):
+                yield f"{subject}{flaw.path} cannot be saved: {flaw.problem}; {flaw.remedy}"
 
     @classmethod
     def _otp_durable_problems(cls) -> Iterator[str]:

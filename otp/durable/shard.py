@@ -120,6 +120,9 @@ class Shard(CopyServer):
         self._group = group = self.path.rpartition("/")[0]
         self._is_single, self._has_copy = config.copies == 1, False
         self.key, self._records = log_key(number, config.shards), f"{group}/{RECORDS}"
+        if number == 0:  # all shards have the same class
+            for warning in self._otp_class._otp_durable_warnings():
+                print(f"otp: warning: {warning}", file=sys.stderr)
         if self._is_single or shard_folder(config, number).exists():
             self._start_copy()
         else:

@@ -97,6 +97,10 @@ class StartFacts(Facts):
         return list(self._value._otp_durable_problems()) if self.is_durable else []
 
     @cached_property
+    def durable_warnings(self) -> list[str]:
+        return list(self._value._otp_durable_warnings()) if self.is_durable else []
+
+    @cached_property
     def loop_modules(self) -> tuple[str, ...]:
         """The modules of this package that run an actor of this class."""
         return (self._value._otp_loop_module(),) if self.is_actor else ()

@@ -17,11 +17,18 @@ TYPED_VALUES = {
     "Suit.HEARTS": "Suit", "Span(1, 2)": "Span", "Box((1.5, 2.0))": "Box",
     "decimal.Decimal('1.10')": "decimal.Decimal", "uuid.UUID(int=1)": "uuid.UUID",
     "datetime.datetime(2020, 1, 1)": "datetime.datetime",
+    "datetime.datetime(2020, 1, 1, fold=1)": "datetime.datetime",
+    "datetime.datetime.fromisoformat('2020-01-01T10:00-03:30')": "datetime.datetime",
+    "REPEATED_HOUR": "datetime.datetime", "REPEATED_HOUR.timetz()": "datetime.time",
+    "pathlib.Path('a/b')": "pathlib.Path", "collections.Counter('aab')": "collections.Counter[str]",
+    "collections.deque([(1, 2)], 3)": "collections.deque[tuple[int, int]]",
+    "Form(age=3)": "Form", "[Visit(form=Form(age=3), at=REPEATED_HOUR)]": "list[Visit]",
+    "numpy.eye(2, dtype='f4')": "numpy.ndarray", "numpy.int8(3)": "numpy.int8",
 }  # fmt: skip
 """Values that need their annotation on a route without pickles."""
 ODD_VALUES = {
     "2**70": "int", "False": "int", "float('nan')": "float", r"'\udc80'": "str",
-    "collections.OrderedDict(a=1)": "dict[str, int]",
+    "collections.OrderedDict(a=1)": "dict[str, int]", "numpy.float64(1)": "float",
 }  # fmt: skip
 """Values that a route without pickles may refuse, but must not change."""
 VALUES = PLAIN_VALUES | TYPED_VALUES | ODD_VALUES
@@ -63,7 +70,7 @@ CHOICES = {
 CHANCE_OF_ALTERNATIVE = 0.45
 
 _MODULE = """\
-import collections, datetime, decimal, functools, json, subprocess, uuid
+import collections, datetime, decimal, functools, json, numpy, pathlib, subprocess, uuid
 from collections.abc import AsyncIterator, Iterator
 from tests.differential.parts import *
 

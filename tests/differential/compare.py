@@ -22,6 +22,7 @@ from tests.differential.observe import WAIT_SECONDS, Observation, observe
 from tests.ports import free_ports
 
 PRELOAD = (
+    "numpy",
     "tests.differential.parts",
     "otp.actor.blocking_loop",
     "otp.actor.async_loop",

@@ -2,11 +2,13 @@
 
 import contextvars
 import dataclasses
+import datetime
 import decimal
 import enum
 import functools
 import inspect
 from typing import NamedTuple
+from zoneinfo import ZoneInfo
 
 import pydantic
 
@@ -14,6 +16,7 @@ import otp
 
 PRECISIONS = {"init": 5, "call": 6, "method": 7, "caller": 8}
 """Each place that sets the context also sets its own decimal precision."""
+REPEATED_HOUR = datetime.datetime(2027, 10, 31, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
 _setter = contextvars.ContextVar("setter", default="nobody")
 
 
@@ -81,6 +84,15 @@ class QuotaError(Exception):
 
 class Form(pydantic.BaseModel):
     age: int
+
+
+class Visit(pydantic.BaseModel):
+    form: Form
+    at: datetime.datetime
+    note: str = ""
+
+    def __repr__(self) -> str:
+        return f"{super().__repr__()} with {sorted(self.model_fields_set)} set"
 
 
 def records_call(function):

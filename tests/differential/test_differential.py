@@ -51,6 +51,7 @@ def test_a_planted_fault_is_found_and_shrunk(
     """The handle forgets which arguments were keywords."""
     pack = Decorated.pack
     monkeypatch.setattr(Decorated, "pack", lambda *args: dict(pack(*args)))
-    finding = next(comparer.findings(case for case in CASES if case.decorator == "records_call"))
+    case = Case("pool", decorator="records_call", is_async=True, value="Form(age=3)")
+    finding = next(comparer.findings([case]))
     assert finding.case == Case(decorator="records_call")
     assert finding.actual.log[0] == "0 by position, then ['x']"

@@ -68,7 +68,7 @@ def test_an_argument_that_would_change_is_named_and_not_sent(far):
     with pytest.raises(otp.Undecodable, match="the argument order would not reach"):
         far.price(Discounted(9, 3))
     with pytest.raises(otp.Undecodable, match="the argument at would not reach"):
-        far.price(Order(9), NEW_YEAR)
+        far.price(Order(9), NEW_YEAR.date())
     with pytest.raises(otp.Undecodable, match="the argument value would not reach"):
         far.note.cast((1, 2))
     assert far.notes() == []

@@ -14,6 +14,7 @@ import pytest
 
 import otp
 from otp.core import codec, values
+from otp.core.forms.round_trip import dump_native
 from otp.core.frames import CALL, MSGPACK, PICKLE, Envelope
 from otp.core.messages import LARGE_BYTES_MIN
 from tests.errors import raises
@@ -147,5 +148,5 @@ def test_a_reply_that_could_never_be_decoded_is_refused_before_the_call():
     ],
     ids=lambda value: getattr(value, "__name__", type(value).__name__),
 )
-def test_whether_a_value_survives(value, annotation, survives):
-    assert values.survives(value, annotation) is survives
+def test_whether_a_value_survives_msgspec_alone(value, annotation, survives):
+    assert (dump_native(value, annotation) is not None) is survives

@@ -75,9 +75,8 @@ class Account(otp.Durable):
         self.balance += 1
         if how == "tuple":
             self.items = (Item("a", set()),)
-        elif how == "zone":
-            zone = datetime.timezone(datetime.timedelta(hours=1))
-            self.opened = datetime.datetime(2030, 1, 1, tzinfo=zone)
+        elif how == "date":
+            self.opened = datetime.date(2030, 1, 1)
         elif how == "object":
             self.note = object()
         elif how == "result":

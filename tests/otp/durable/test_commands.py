@@ -60,12 +60,12 @@ def test_keys_share_no_default_and_no_object(shard):
 @pytest.mark.parametrize(
     ("call", "error", "text"),
     [
-        (("set", "balance", "5"), TypeError, "Account.balance is '5', which would not be read"),
+        (("set", "balance", "5"), TypeError, "Account.balance would not be read"),
         (("set", "balnce", 5), TypeError, "Account.balnce is not a field"),
-        (("misbehave", "tuple"), TypeError, "Account.items is"),
-        (("misbehave", "zone"), TypeError, "Account.opened is"),
-        (("misbehave", "object"), TypeError, "Account.note is"),
-        (("misbehave", "result"), TypeError, "the result of Account.misbehave"),
+        (("misbehave", "tuple"), TypeError, "Account.items would not"),
+        (("misbehave", "date"), TypeError, "Account.opened would not"),
+        (("misbehave", "object"), TypeError, "Account.note would not"),
+        (("misbehave", "result"), TypeError, "Account.misbehave has saved nothing"),
         (("misbehave", "nested"), otp.RemoteError, "Account.misbehave raised NoProcess"),
         (("misbehave", "huge error"), otp.RemoteError, "raised ValueError: xxx"),
         (("fill", 1 << 20), ValueError, "the limit is 1048576: split it"),

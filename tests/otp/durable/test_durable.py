@@ -48,7 +48,7 @@ class Wrong(otp.Durable):
 def test_each_mistake_in_a_class_is_named():
     assert [" ".join(text.split()[:4]) for text in problems(bank("data", Wrong))] == [
         "Wrong.missing has no default",
-        "Wrong.other is '1', which",
+        "the default of Wrong.other",
         "Wrong cannot have an",
         "Wrong.call_timeout is None: use",
         "Wrong.on_start would never run,",

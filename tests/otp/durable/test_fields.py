@@ -66,6 +66,7 @@ def chain(length):
         (int | None, 0, None),
         (Any, 1, True),
         (datetime.datetime, NOON, NOON.replace(tzinfo=None)),
+        (datetime.datetime, NOON, NOON.astimezone(PARIS)),
         (set[tuple[int, str]], set(), {(1, "a")}),
         (dict[tuple[int, int], Colour], {}, {(1, 2): Colour.RED}),
         (Chain, chain(1), chain(20)),
@@ -98,7 +99,7 @@ def test_a_value_that_would_change_or_be_unreadable_is_refused(annotation, value
         (Any, [1], (1,)),
         (Any, "red", Colour.RED),
         (Point, Point(), Corner()),
-        (datetime.datetime, NOON, NOON.astimezone(PARIS)),
+        (Any, NOON, NOON.astimezone(PARIS)),
         (dict[str, int], {}, collections.Counter()),
     ],
 )

@@ -60,7 +60,7 @@ def test_a_unit_test_sees_the_arguments_as_they_were_sent():
         (lambda later: later(Mailer, "a").post(), "has no public method 'post'"),
         (lambda later: later(Mailer, "a").lines(), "is a generator"),
         (lambda later: later(Mailer, "a").send(), "missing a required argument"),
-        (lambda later: later(Mailer, "a").send(Item("a", set())), "gate cannot be saved"),
+        (lambda later: later(Mailer, "a").send(Item("a", set())), "gate would not be read"),
         (lambda later: later(MailServer, "a").call("text"), "str cannot be saved"),
         (lambda later: later(MailServer, "a").call(Mail(object())), "Mail cannot be saved"),
     ],
