@@ -32,6 +32,7 @@ import cloudpickle
 import msgspec
 
 from otp.core import script
+from otp.core.hints import older_structs
 from otp.core.hints.reading import annotations_of, is_alias
 from otp.core.hints.reducers import HintReducer
 from otp.core.importer import is_importable
@@ -651,16 +652,28 @@ def _describe_struct(cls: type[msgspec.Struct]) -> tuple[Any, ...]:
         if field.name not in inherited or field.name in declared
     ]
     own = _STRUCT_NAMES.union(cls.__struct_fields__)
-    namespace = {k: v for k, v in cls.__dict__.items() if k not in own}
+    namespace = {k: v for k, v in cls.__dict__.items() if k not in own and not _is_slot(cls, v)}
     if "__post_init__" in cls.__dict__:
         namespace["__post_init__"] = cls.__dict__["__post_init__"]
     namespace["__doc__"] = cls.__doc__
     options = cls.__struct_config__
     config = {name: getattr(options, name) for name in dir(options) if name[0] != "_"}
     config["kw_only"] = any(name not in cls.__match_args__ for name, _, _ in fields)
+    # msgspec does not show the rule of `rename`, only its results.
+    config["rename"] = dict(zip(cls.__struct_fields__, cls.__struct_encode_fields__, strict=True))
+    if options.tag is None:
+        config["tag"] = False  # None would inherit the tag of a base class
+    if type(cls) is not msgspec.StructMeta:
+        config["metaclass"] = type(cls)
     generic = getattr(cls, "__orig_bases__", None) if "__orig_bases__" in cls.__dict__ else None
     names = (cls.__name__, cls.__qualname__, cls.__module__)
     return names, cls.__bases__, fields, namespace, config, generic
+
+
+def _is_slot(cls: type, value: Any) -> bool:
+    """Whether msgspec has added this attribute to the class, as it does for some options."""
+    is_native = type(value) in (*_DESCRIPTORS, types.WrapperDescriptorType)
+    return is_native and value.__objclass__ is cls
 
 
 def _default(field: msgspec.structs.FieldInfo) -> Any:
@@ -680,15 +693,19 @@ def _make_struct(
     generic: tuple[Any, ...] | None,
 ) -> type:
     name, qualname, module = names
-    space = {**namespace, "__qualname__": qualname}
+    space = {**namespace, "__qualname__": qualname, "__module__": module}
+    space["__annotations__"] = {field: kind for field, kind, _ in fields}
     if generic is not None:
         space["__orig_bases__"] = generic
-    specs: list[Any] = []
-    for field, kind, default in fields:
-        if default is None:
-            specs.append((field, kind))
-        elif default[0] == "value":
-            specs.append((field, kind, default[1]))
-        else:
-            specs.append((field, kind, msgspec.field(default_factory=default[1])))
-    return msgspec.defstruct(name, specs, bases=bases, module=module, namespace=space, **config)
+    options = dict(config)
+    encoded = options.pop("rename", {})
+    for field, _, default in fields:
+        given = {"name": encoded.get(field)}
+        if default is not None:
+            given["default" if default[0] == "value" else "default_factory"] = default[1]
+        space[field] = msgspec.field(**given)
+    # Skips the code of a custom metaclass: it has run in the program, and its effects are sent.
+    metaclass = options.pop("metaclass", msgspec.StructMeta)
+    cls: type = msgspec.StructMeta.__new__(metaclass, name, bases, space, **options)
+    older_structs.note(cls)
+    return cls

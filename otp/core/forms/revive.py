@@ -19,12 +19,15 @@ from otp.core.forms import arrays, models, times
 from otp.core.forms.flatten import ITEMS, MAXLEN
 from otp.core.forms.refusal import Refusal, field_step, item_step, mismatch
 from otp.core.forms.shapes import Shape, added, shape_of
+from otp.core.hints import older_structs
 
 _ANY = shape_of(Any)
 
 
 def converted(plain: Any, annotation: Any) -> Any:
     """Returns decoded msgpack as the type of an annotation. Raises ValidationError."""
+    if older_structs.has_any:
+        plain = older_structs.updated(plain, annotation)
     try:
         try:
             # msgspec comes first, so the data of earlier versions keeps its meaning.

@@ -19,8 +19,10 @@ import pytest
 
 from otp.core import pickled, pickling, script_pickler
 from otp.core import script as scripts
+from otp.core.hints import older_structs
 from otp.core.importer import is_importable
 from otp.core.messages import Message, Reason, Request
+from otp.durable.fields import Loaded
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX
 
@@ -100,6 +102,7 @@ def other_process() -> Iterator[None]:
         patch.object(scripts, "_programs", {}),
         patch.object(script_pickler, "_structs", {}),
         patch.object(script_pickler, "_ids", {}),
+        patch.object(older_structs, "has_any", False),
     ):
         yield
 
@@ -269,3 +272,67 @@ def test_a_module_that_another_thread_imports_is_complete(
         assert found.result(SECONDS_MAX).complete
     first.join()
     assert pickled.imported("otp_never") is None
+
+
+OPTIONS = """
+import abc, msgspec
+class Meta(msgspec.StructMeta, abc.ABCMeta): ...
+class Base(msgspec.Struct, {base}):
+    first_name: str = "a"
+    kept_name: str = "b"
+class Item(Base, {own}):
+    kept_name: str = msgspec.field(default="b", name="kept_name")
+    unit_price: int = 1
+    from_: list[int] = msgspec.field(default_factory=list, name="from")
+"""
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+@pytest.mark.parametrize(
+    ("base", "own"),
+    [
+        ("rename='camel'", ""),
+        ("rename=str.upper", "rename={'unit_price': 'p'}"),
+        ("rename='kebab', kw_only=True", "rename=None"),
+        ("tag=str.lower, tag_field='kind'", ""),
+        ("tag=True", "tag=False"),
+        ("dict=True, weakref=True, eq=False", ""),
+        ("gc=False, frozen=True", "cache_hash=True"),
+        ("metaclass=Meta", ""),
+    ],
+)
+def test_a_struct_keeps_its_encoded_names_and_inherited_options(script, base, own, is_local):
+    def traits(cls):
+        config = cls.__struct_config__
+        options = [getattr(config, name) for name in dir(config) if name[0] != "_"]
+        return msgspec.json.encode(cls()), options, cls.__match_args__, type(cls).__name__
+
+    variables = {"__name__": "no.such.module"} if is_local else vars(script)
+    exec(OPTIONS.format(base=base, own=own), variables)
+    assert traits(there_and_back(variables["Item"])) == traits(variables["Item"])
+
+
+SAVED = """
+class Item(msgspec.Struct, rename="camel", tag=True):
+    unit_price: int = 0
+class Fee(msgspec.Struct, rename="kebab", tag=True):
+    unit_price: int = 0
+class Row(Item, tag=False, array_like=True):
+    part: Item | None = None
+class Cart(otp.Durable):
+    lines: dict[str, list[tuple[Item | Fee, Box[Row]]]] = {}
+"""
+
+
+def test_a_durable_actor_reads_what_was_saved_without_the_options_of_its_structs(script):
+    exec(SAVED, vars(script))
+    row = ["Item", 2, {"type": "Item", "unit_price": 3}]
+    older = {"a": [[{"type": "Fee", "unit_price": 1}, {"inside": row}]]}
+    present = {"a": [(script.Fee(1), script.Box(script.Row(2, script.Item(3))))]}
+    data = pickling.dumps(script.Cart)
+    with other_process():
+        cart = pickling.loads(data)
+        scripts.enter()
+        for lines in (older, present):
+            loaded = Loaded(cart, msgspec.msgpack.encode({"lines": lines}))
+            assert repr(loaded.object.lines) == repr(present)
