@@ -463,13 +463,22 @@ class Client:
             ref = next(channel.refs) if kind == CALL else 0
             frame = envelope(kind, to, channel.pid, ref, message, ttl)
             is_usable = False
-            if not channel.send(frame, None if deadline == math.inf else deadline):
-                return None
             answer = None
+            is_sent = False
             try:
+                is_sent = channel.send(frame, None if deadline == math.inf else deadline)
+                if not is_sent:
+                    return None
                 answer = _answer(channel, ref, deadline) if kind == CALL else _SENT
             finally:
-                if answer is None and isinstance(message, codec.Prepared):  # a timeout, or Ctrl-C
+                # A timeout, or Ctrl-C. An interrupted `send` may have written the call, but if it
+                # wrote only a part, the cancellation would be read as the rest.
+                if (
+                    answer is None
+                    and kind == CALL
+                    and isinstance(message, codec.Prepared)
+                    and (is_sent or len(frame) <= UNSPLIT_BYTES_MAX)
+                ):
                     with contextlib.suppress(EOFError):
                         channel.frames.send_now(codec.cancellation(to, channel.pid, ref))
             is_usable = True
@@ -533,6 +542,8 @@ if hasattr(os, "register_at_fork"):  # Windows cannot fork
     os.register_at_fork(after_in_child=_after_fork)
 
 
+UNSPLIT_BYTES_MAX = 2048
+"""A Unix socket takes such a frame whole or not at all, even with the smallest buffer."""
 _SENT = Envelope(REPLY, "", "")
 """Stands for the answer to a message that gets none."""
 

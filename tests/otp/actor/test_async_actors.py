@@ -137,6 +137,23 @@ def test_ctrl_c_cancels_a_call_and_a_def_can_see_it(one, gate, cls):
     assert shop.notes() == ["cancelled"]
 
 
+def test_ctrl_c_cancels_a_call_that_has_just_been_written(one, gate, monkeypatch):
+    node, shop = one(Shop)
+    shop.notes()
+    channel = node.client._local.channel
+    send = channel.send
+
+    def interrupted(*arguments):
+        send(*arguments)
+        gate.arrived()
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(channel, "send", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        node.ref(Shop, "shop", timeout=600).until_cancelled(gate)
+    assert shop.notes() == ["cancelled"]
+
+
 def test_a_cancellation_goes_on_to_nested_calls(start, gate, in_asyncio):
     node = start(otp.ChildSpec("shop", Shop), otp.ChildSpec("model", Model))
 
