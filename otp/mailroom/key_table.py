@@ -105,7 +105,7 @@ class KeyTable:
         if key not in self._keys:
             if len(self._keys) >= self.options.max:
                 text = (
-                    f"the limit of {self.options.max} keys is reached: raise `max` or lower `idle`"
+                    f"too many running keys: raise `max` above {self.options.max}, or lower `idle`"
                 )
                 return [Refuse(envelope, Failure("overloaded", text))]
             self._keys[key] = _Key()
