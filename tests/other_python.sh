@@ -12,6 +12,7 @@ TESTS=(
     tests/otp/core/test_{codec,importer,messages,pickling,raised,values}.py
     tests/otp/spec/test_import_order.py
     tests/otp/tasks/test_{script_state,type_hints}.py
+    tests/otp/values
     --ignore=tests/otp/actor/test_pyright.py
 )
 DOWNLOAD_SECONDS_MAX=180
