@@ -30,6 +30,7 @@ def test_django_starts_from_yaml_even_if_its_preload_connects(python, tmp_path):
     program = """
 import otp
 with otp.start(otp.load("shop.yaml")) as node:
+    import boot
     from teams import Teams
     teams = node.ref(Teams, "teams", timeout=30)
     teams.add("blue")
