@@ -14,7 +14,7 @@ from otp.core.tree import EnvFile, WireChild, WireSupervisor
 from otp.spec import environment
 from otp.spec.diff import is_job
 from otp.spec.replicas import COUNT, expanded, with_number
-from otp.supervisor.releases import names_switched_link
+from otp.supervisor.release_folders import names_switched_link
 from otp.supervisor.spawner import ChildProcess
 
 

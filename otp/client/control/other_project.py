@@ -10,7 +10,7 @@ from otp.core.errors import OtpError
 from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor, walk
 from otp.spec.replicas import INDEX
-from otp.supervisor.releases import are_releases
+from otp.supervisor.release_folders import are_releases
 
 
 def check_project(

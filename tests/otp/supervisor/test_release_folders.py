@@ -8,7 +8,7 @@ import pytest
 
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor.kept import KeptStopped
-from otp.supervisor.releases import are_releases, names_switched_link
+from otp.supervisor.release_folders import are_releases, names_switched_link
 from otp.supervisor.state_file import StateFile
 
 VERSIONS = ["42", "v7", "v1.2", "1.10.3", "1.2.0-rc.1", "1.2b3", "0.3.0.dev0", "1.2.0-3"]
