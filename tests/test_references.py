@@ -200,6 +200,7 @@ NOT_VARIABLES = {
     *("SC_CLK_TCK", "SC_OPEN_MAX", "SC_PAGE_SIZE"),  # for sysconf
     *("DELETE_GLOBAL", "IMPORT_NAME", "LOAD_CONST", "LOAD_FROM_DICT_OR_GLOBALS"),  # opcodes
     *("LOAD_GLOBAL", "LOAD_NAME", "STORE_GLOBAL"),
+    *("CALL_FUNCTION_EX", "EXTENDED_ARG", "LOAD_ATTR", "PUSH_NULL"),
     "OMP",  # the start of OMP_NUM_THREADS
 }
 
