@@ -57,6 +57,7 @@ from otp.client.expect import EXPECT_SECONDS, Expected, Wanted
 from otp.client.start import StartedNode, launch
 from otp.copies.disks import TEST_FOLDER_VARIABLE, is_on_disk
 from otp.core.errors import NoProcess, OtpError
+from otp.core.messages import Address, wire_address
 from otp.core.reports import Report
 from otp.core.states import pids_of
 from otp.core.system.requirements import check_can_start
@@ -234,14 +235,15 @@ class BreakableNode(StartedNode):
         super().__init__(*args)
         self._frozen, self._hung = {}, []
 
-    def freeze(self, path: str) -> int:
+    def freeze(self, path: Address) -> int:
         """Stops a process and its descendants with SIGSTOP, and returns its OS pid.
 
         Frozen processes keep their sockets and memory, but do not respond: calls time out, and a
         supervisor kills them after their `shutdown` time. Raises NoProcess.
         """
-        frozen = self._frozen.setdefault(path, [])
+        path = wire_address(path)
         top = psutil.Process(self.pid if path == "node" else self.kill(path, signal=0))
+        frozen = self._frozen.setdefault(path, [])
 
         def all_stopped() -> bool:
             for process in _subtree(top):  # repeated, because it may be forking
@@ -253,14 +255,15 @@ class BreakableNode(StartedNode):
         eventually(all_stopped, what=f"{path} is frozen")
         return top.pid
 
-    def thaw(self, path: str) -> None:
+    def thaw(self, path: Address) -> None:
         """Resumes the processes that `freeze` stopped. Raises NoProcess if `path` is not frozen."""
+        path = wire_address(path)
         if path not in self._frozen:
             raise NoProcess(what="thaw", to=path)
         for process in reversed(self._frozen.pop(path)):
             _unless_exited(process.resume)
 
-    def hang(self, path: str) -> int:
+    def hang(self, path: Address) -> int:
         """Blocks the main thread of a worker forever, and returns its OS pid.
 
         The worker stops responding, even to a shutdown, until it is killed. Its other threads keep
@@ -271,7 +274,7 @@ class BreakableNode(StartedNode):
         eventually(lambda: faults.is_hung(pid), what=f"{path} hangs")
         return pid
 
-    def crash(self, path: str) -> int:
+    def crash(self, path: Address) -> int:
         """Raises `InjectedCrash` in the main thread of a worker, and returns its OS pid.
 
         The effect is the same as for any crash: `terminate` runs, waiting callers get ServerDown,
@@ -293,7 +296,7 @@ class BreakableNode(StartedNode):
         self.heal()
         super().close()
 
-    def _inject(self, path: str, fault: int) -> int:
+    def _inject(self, path: Address, fault: int) -> int:
         """Sends the signal `fault` to a worker, whose handler then hangs or crashes."""
         pid = self.kill(path, signal=0)
         kind = next((row.type for row in self.processes() if pid in pids_of(row)), "worker")

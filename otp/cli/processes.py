@@ -87,11 +87,11 @@ def _stack(arguments: argparse.Namespace) -> int:
         found = read_stacks(control, arguments.paths)
     code = OK
     for one in found:
-        title = f"{one.path}, pid {one.pid}"
+        title = f"{one.row.path}, pid {one.pid} {view.key_text(one.row)}".rstrip()
         if one.problem:
             code = complain(FAILURE, f"otp stack: {title}: {one.problem}")
         else:
-            answer = {"path": one.path, "pid": one.pid, "stack": one.stack}
+            answer = {"path": one.row.path, "pid": one.pid, "key": one.row.key, "stack": one.stack}
             print_answer(arguments, answer, title, one.stack)
     return code
 
@@ -216,11 +216,12 @@ examples:
 STACK = Command(
     arguments=(_stack_arguments, node_arguments),
     run=_stack,
-    json="print one JSON object per process, each on its own line: path, pid, stack",
+    json="print one JSON object per process, each on its own line: path, pid, key, stack",
     examples="""\
 examples:
   otp stack model/0               one worker
   otp stack model                 all workers of a pool, or below a supervisor
+  otp stack via:rooms:lobby       the process of a key
 
 The workers keep running. If one cannot answer, the command says why, shows the others, and exits
 with code 1.""",

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import itertools
 
-SHOWN_CHARS_MAX = 200
-"""Longer keys are shortened in logs and in the list of processes."""
+from otp.core.text import KEY_CHARS_SHOWN
 
 
 class KeyLabels:
@@ -42,4 +41,4 @@ class KeyLabels:
     def shown(self, label: str) -> str | None:
         """Returns that key, shortened if necessary."""
         key = self.key_of(label)
-        return f"{key[:SHOWN_CHARS_MAX]}..." if key and len(key) > SHOWN_CHARS_MAX else key
+        return f"{key[:KEY_CHARS_SHOWN]}..." if key and len(key) > KEY_CHARS_SHOWN else key

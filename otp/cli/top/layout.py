@@ -22,6 +22,7 @@ import msgspec
 from otp.client.control.snapshot import NodeSnapshot, summary
 from otp.client.control.view import (
     as_tree,
+    key_text,
     one_line,
     span,
     state_text,
@@ -306,7 +307,7 @@ def _row(state: State, row: Row, widths: tuple[int, int], columns: int, now: flo
     rest = " ".join(
         _fit(number, w, right=True) for number, w in zip(numbers, WIDTHS[1:], strict=True)
     )
-    notes = [f"+pid {info.second_pid}" if info.second_pid else "", info.last_exit]
+    notes = [f"+pid {info.second_pid}" if info.second_pid else "", key_text(info), info.last_exit]
     calls = state.snapshot.calls_of(info)
     if of_calls := _call_headings(state, columns):
         for figure, title in zip(calls, of_calls, strict=True):

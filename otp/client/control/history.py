@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from otp.client.control.selection import find
 from otp.core.errors import OtpError
+from otp.core.messages import parse_via
 from otp.core.requests import ProcessInfo
 from otp.spec.paths import HISTORY, Entry, Form, forms, suggestion, with_parents
 from otp.telemetry.log_format import short_path
@@ -31,6 +32,8 @@ class PathFilter:
         self._rules: list[tuple[str, set[Form]]] = []
         entries = [entry for path in dict.fromkeys(known) for entry in self._entries(path)]
         for word in words:
+            if via := parse_via(word):  # the path of its process has served other keys before
+                raise OtpError(f"logs and events are not kept by key; use {via.group!r}")
             if not (rule := _by_path(word, entries) or _by_name(word, entries, rows())):
                 guess = suggestion(word, entries)
                 raise OtpError(f"{missing} {word!r}{guess} (`otp ps` lists all processes)")

@@ -7,7 +7,9 @@ from collections.abc import Sequence
 import msgspec
 
 from otp.core.errors import OtpError
+from otp.core.messages import Via, all_keys, parse_via
 from otp.core.requests import ProcessInfo
+from otp.core.text import KEY_CHARS_SHOWN, shown
 from otp.core.tree import WireSupervisor
 from otp.spec.paths import (
     ONE_PROCESS,
@@ -47,9 +49,25 @@ def find(rows: Sequence[ProcessInfo], path: str) -> Selection:
     except LookupError as error:
         raise OtpError(str(error)) from None
     if found is None:
+        if via := parse_via(path):
+            if path == all_keys(via.group):  # must not select the empty key
+                raise OtpError(f"{path!r} names no key; write {path}:KEY")
+            return _find_key(rows, via)
         guess = suggestion(path, entries)
         raise OtpError(f"no process {path!r}{guess} (`otp ps` lists all processes)")
     return _selection(rows, entries[found])
+
+
+def _find_key(rows: Sequence[ProcessInfo], via: Via) -> Selection:
+    """Returns the current process of a key of a child with `per_key`. Raises OtpError."""
+    group = find(rows, via.group).row.path
+    advice = f"choose a path from `otp ps {group}`"
+    if len(via.key) > KEY_CHARS_SHOWN:  # rows have only its beginning, which others may share
+        raise OtpError(f"the key {shown(via.key)} is too long to look up; {advice}")
+    for row in rows:
+        if row.key == via.key and row.path.rpartition("/")[0] == group:
+            return _selection(rows, row)
+    raise OtpError(f"the key {shown(via.key)} has no process of its own; {advice}")
 
 
 def _entries(rows: Sequence[ProcessInfo]) -> dict[Entry, ProcessInfo]:
@@ -103,7 +121,7 @@ def find_all(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> list[Selectio
     for path in paths:
         if not isinstance(path, str):
             raise TypeError(f"{path!r} is not a path; pass each path as a separate string")
-        if not is_pattern(path):
+        if not is_pattern(path) or parse_via(path):  # a key has no wildcards
             target = find(rows, path)
             found[target.row.path] = target
             continue

@@ -41,7 +41,7 @@ _CONTROL_CHARACTER = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]")
 class WorkerStack(msgspec.Struct, frozen=True):
     """The stacks of one process. If there are none, `problem` says why."""
 
-    path: str
+    row: ProcessInfo
     pid: int
     stack: str = ""
     problem: str = ""
@@ -61,8 +61,8 @@ def read_stacks(control: ControlConnection, paths: Sequence[str]) -> list[Worker
         return [*threads.map(_stack_of, workers.values(), workers.keys())]
 
 
-def _workers(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> dict[int, str]:
-    """Returns paths by pid. A program is an error only if it is named, or if there is no worker."""
+def _workers(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> dict[int, ProcessInfo]:
+    """Returns rows by pid. A program is an error only if it is named, or if there is no worker."""
     targets = find_all(rows, paths)
     below = tuple(f"{target.row.path}/" for target in targets)
     for row in (target.row for target in targets if not target.by_pattern):
@@ -70,7 +70,7 @@ def _workers(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> dict[int, str
             advice = "use a tool for its language, such as py-spy or gdb"
             raise OtpError(f"{row.path} is a program, not a Python worker; {advice}")
     workers = {
-        pid: row.path
+        pid: row
         for row in rows
         if row.type not in ("program", "node") and f"{row.path}/".startswith(below)
         for pid in (row.pid, row.second_pid)
@@ -81,7 +81,7 @@ def _workers(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> dict[int, str
     return workers
 
 
-def _stack_of(path: str, pid: int) -> WorkerStack:
+def _stack_of(row: ProcessInfo, pid: int) -> WorkerStack:
     try:
         with _stack_file(pid) as (name, file):
             if not name:
@@ -92,14 +92,14 @@ def _stack_of(path: str, pid: int) -> WorkerStack:
             with _locked(file) as fd:
                 text = _ask(pid, fd)
         # The worker of another user must not control this terminal.
-        return WorkerStack(path, pid, _CONTROL_CHARACTER.sub("?", text))
+        return WorkerStack(row, pid, _CONTROL_CHARACTER.sub("?", text))
     except (FileNotFoundError, ProcessLookupError):
         problem = "it has just exited; try again"
     except PermissionError:
         problem = f"no access to /proc/{pid}/fd; run this command as root, with CAP_SYS_PTRACE"
     except (OSError, OtpError) as error:
         problem = str(error)
-    return WorkerStack(path, pid, problem=problem)
+    return WorkerStack(row, pid, problem=problem)
 
 
 def _polls(seconds: float) -> Iterator[None]:

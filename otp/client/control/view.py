@@ -99,7 +99,7 @@ def _tree_line(stem: str, branch: Branch, width: int, now: float, paint: Paint) 
     facts += [paint(f"restarts {row.restarts}", "busy")] if row.restarts else []
     facts += [paint(f"last exit: {one_line(row.last_exit)}", "faint")] if row.last_exit else []
     facts += [second_text(row)] if row.second_pid else []
-    facts += [_key_text(row)] if row.key is not None else []
+    facts += [key_text(row)] if row.key is not None else []
     return f"{paint(stem, 'faint')}{name}  {'  '.join(facts)}"
 
 
@@ -112,7 +112,7 @@ def table(rows: Sequence[ProcessInfo], now: float, paint: Paint = plain) -> list
     for row in rows:
         pid, up = str(row.pid or ""), uptime(row, now) if row.started else ""
         state, rest = state_text(row, now), f"{one_line(row.last_exit)} {second_text(row)}".strip()
-        rest = f"{rest} {_key_text(row)}".strip()
+        rest = f"{rest} {key_text(row)}".strip()
         cells.append((row.path, row.type, state, pid, up, str(row.restarts), rest))
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
     styles = ["bold"] + [state_of(row).style for row in rows]
@@ -144,7 +144,8 @@ def state_text(row: ProcessInfo, now: float) -> str:
     return state.text
 
 
-def _key_text(row: ProcessInfo) -> str:
+def key_text(row: ProcessInfo) -> str:
+    """Names the key that a process serves; "" if there is none."""
     return "" if row.key is None else f"(key {row.key!r})"
 
 
