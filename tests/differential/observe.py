@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import time
+import traceback
 from collections.abc import AsyncGenerator, Callable, Generator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -40,7 +42,15 @@ class Observation:
     """The context that the next call sees."""
 
 
+def _is_dispatch_bug(error: BaseException) -> bool:
+    """Without a positional argument, older `singledispatchmethod`s raise the wrong exception."""
+    files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return isinstance(error, IndexError) and files[-1:] == [functools.__file__]
+
+
 def raised(error: BaseException) -> Outcome:
+    if _is_dispatch_bug(error):
+        error = TypeError()
     name = type(error).__name__
     if isinstance(error, TypeError | RuntimeError | otp.Undecodable):
         return Outcome("error", name)  # Python and otp each have their own wording

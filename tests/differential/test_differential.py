@@ -55,3 +55,11 @@ def test_a_planted_fault_is_found_and_shrunk(
     finding = next(comparer.findings([case]))
     assert finding.case == Case(decorator="records_call")
     assert finding.actual.log[0] == "0 by position, then ['x']"
+
+
+@pytest.mark.long
+def test_a_dispatch_without_its_argument_is_a_type_error_as_in_newer_pythons(
+    comparer: Comparer,
+) -> None:
+    case = Case(decorator="functools.singledispatchmethod", signature="{}, /", call="y=5, {}=value")
+    assert [*comparer.findings([case])] == []
