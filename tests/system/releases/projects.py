@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import otp
+from otp.cli.call import parse_request
 from otp.core.requests import Deploy, Rollback, UpdateInfo, WatchUpdate
 from tests.system.help import PATIENCE_SECONDS, assert_gone, family
 
@@ -54,6 +55,21 @@ class Model(Plain):
     def __init__(self, key=None):
         raise KeyError("size")
 """
+
+
+class Handle:
+    """Calls methods by name, as `otp call` does, since the test must not import the app."""
+
+    def __init__(self, node: otp.Node, address: Any) -> None:
+        self._node = node
+        self._address = address
+
+    def __getattr__(self, method: str) -> Any:
+        def call(**arguments: Any) -> Any:
+            request = parse_request([json.dumps({"type": method, **arguments})])
+            return self._node.call(self._address, request, timeout=PATIENCE_SECONDS)
+
+        return call
 
 
 class Project:
@@ -112,15 +128,14 @@ class Project:
         self._node = otp.connect(run_dir=self.run_dir)
         return self._node
 
-    def actor(self, path: str, **options: Any) -> Any:
-        """An untyped handle, since the test's own process must not import the app."""
-        return self.node.ref(path, timeout=PATIENCE_SECONDS, **options)
+    def actor(self, path: str, key: str | None = None) -> Handle:
+        return Handle(self.node, path if key is None else otp.Via(path, key))
 
     def versions(self, *paths: str) -> list[int]:
         return [self.actor(path).version() for path in paths]
 
     def ask(self, request: Any) -> Any:
-        return self.node.control.request(request, timeout=PATIENCE_SECONDS)
+        return self.node.control.ask(request, timeout=PATIENCE_SECONDS)
 
     def begin(self, folder: Path | str = "", **fields: Any) -> UpdateInfo:
         """Sends `Deploy` itself, which is much cheaper than the command."""
