@@ -25,7 +25,7 @@ from otp.cli.command import (
     timeout_argument,
     wait_arguments,
 )
-from otp.cli.updates import report_cancel
+from otp.cli.updates import new_code_argument, report_cancel
 from otp.client.control.lifecycle import (
     Lifecycle,
     problem_with,
@@ -67,7 +67,7 @@ def _start(arguments: argparse.Namespace) -> None:
 def _restart(arguments: argparse.Namespace) -> None:
     if problem := problem_with(arguments.paths, rolling=arguments.rolling, pause=arguments.pause):
         raise UsageError(problem)
-    with _lifecycle(arguments) as lifecycle:
+    with _lifecycle(arguments, new_code=arguments.new_code) as lifecycle:
         targets = lifecycle.restart_paths(
             arguments.paths,
             rolling=arguments.rolling,
@@ -83,7 +83,7 @@ def _wait(arguments: argparse.Namespace, targets: Sequence[Selection]) -> None:
 
 
 @contextmanager
-def _lifecycle(arguments: argparse.Namespace) -> Iterator[Lifecycle]:
+def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iterator[Lifecycle]:
     if problem := problem_with(arguments.paths):
         raise UsageError(problem)
     arguments.run_dir = run_dir(arguments)
@@ -96,7 +96,7 @@ def _lifecycle(arguments: argparse.Namespace) -> Iterator[Lifecycle]:
             line = f"{path}: {state}{f', pid {pid}' if pid else ''}"
             print_answer(arguments, {"path": path, "state": state, "pid": pid}, line)
 
-        yield Lifecycle(control, arguments.timeout, show, report_cancel)
+        yield Lifecycle(control, arguments.timeout, show, report_cancel, new_code=new_code)
 
 
 def _stop_arguments(parser: argparse.ArgumentParser) -> None:
@@ -162,7 +162,13 @@ The command returns when the child is ready. If the start fails, the child stays
 exit code is 1.""",
 )
 RESTART = Command(
-    arguments=(_start_arguments, wait_arguments, node_arguments, _restart_arguments),
+    arguments=(
+        _start_arguments,
+        wait_arguments,
+        node_arguments,
+        _restart_arguments,
+        new_code_argument,
+    ),
     run=_restart,
     json=_JSON,
     examples="""\
@@ -174,9 +180,10 @@ examples:
   otp restart web --rolling --pause 11s
                                   behind nginx, which avoids a failed server for 10 s
   otp restart root                all children of the root
+  otp restart counter --new-code  with the code on disk; `otp deploy` does that for all
 
-Other children are not affected, and the restart does not count towards `max_restarts`. Python code
-that the node has preloaded is not reloaded. A pattern only matches children that are running or
+Other children are not affected, and the restart does not count towards `max_restarts`. Without
+--new-code, Python workers keep their code. A pattern only matches children that are running or
 should be. If that leaves the command nothing to restart, it starts the matching children that were
 stopped without --keep and have `autostart`. With --rolling, the stopped children of a supervisor
 stay stopped.

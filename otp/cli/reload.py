@@ -28,12 +28,12 @@ from otp.cli.command import (
 )
 from otp.cli.run import project_arguments, tree_of
 from otp.cli.tree_file import check_folder, connect
-from otp.cli.updates import report_cancel
+from otp.cli.updates import new_code_argument, report_cancel
 from otp.client.control.diff import (
     DiffLine,
     Kind,
 )
-from otp.client.control.reload import Diff, compare, reload, scale
+from otp.client.control.reload import Diff, code_notes, compare, reload, scale
 from otp.client.control.view import Paint, one_line, plain
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import option_notes
@@ -88,7 +88,9 @@ def _reload(arguments: argparse.Namespace) -> int:
     restore_python_path()  # after SIGHUP, the node runs this command
     with closing(connect(arguments)) as control:
         diff = _compare(arguments, control)
-        result = reload(control, diff, arguments.timeout, report_cancel)
+        result = reload(
+            control, diff, arguments.timeout, report_cancel, new_code=arguments.new_code
+        )
     if arguments.json:
         print_json(_as_json(diff) | msgspec.to_builtins(result))
     elif not result.problem:
@@ -117,6 +119,8 @@ def _compare(arguments: argparse.Namespace, control: ControlConnection) -> Diff:
     """Compares the file with the tree of the node. Prints the differences, unless with --json."""
     diff = compare(control, partial(tree_of, arguments), partial(check_folder, arguments))
     diff.notes += option_notes(diff.declared, diff.options)
+    if arguments.command == "reload":
+        diff.notes += code_notes(control, diff, new_code=arguments.new_code)
     for note in diff.notes:
         print(f"otp {arguments.command}: {note}", file=sys.stderr)
     if not arguments.json:
@@ -154,7 +158,7 @@ run time are not shown, and `otp reload` keeps them.
 exit codes: 0 no changes; 3 changes; 1 failure; 2 invalid arguments or an error in the file""",
 )
 RELOAD = Command(
-    arguments=(project_arguments, timeout_argument, node_arguments),
+    arguments=(project_arguments, new_code_argument, timeout_argument, node_arguments),
     run=_reload,
     json="print one JSON object: changes, unchanged, notes, done, problem",
     examples="""\
@@ -166,7 +170,7 @@ are restarted in start order. Each new program is on trial for its `stable_for` 
 A running job is allowed to finish, and a child stopped with `otp stop --keep` stays stopped.
 
 Supervisor options (such as `strategy` and `max_restarts`) and child options such as `restart` and
-`shutdown` change without a restart. Python code that the node has preloaded is not reloaded.
+`shutdown` change without a restart. Without --new-code, Python workers keep their code.
 `${NAME}` in the file is taken from the node's environment, as it is on SIGHUP.
 
 If --timeout expires, the node continues the reload; use `otp wait` to follow it. Ctrl-C cancels the

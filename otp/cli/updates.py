@@ -16,6 +16,7 @@ from otp.cli.command import (
     OK,
     PATH_HELP,
     Command,
+    complain,
     duration,
     node_arguments,
     print_answer,
@@ -37,6 +38,7 @@ from otp.core.requests import (
     NodeInfo,
     UpdateInfo,
 )
+from otp.telemetry.health import noun_for
 
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection
@@ -51,7 +53,8 @@ def as_json(info: UpdateInfo) -> dict[str, Any]:
     """An update in the output of --json."""
     names = ("paths", "state", "changes", "done", "child", "phase", "since", "problem")
     fields = msgspec.structs.asdict(info)
-    return {"path": title(info), **{name: fields[name] for name in names}}
+    deploy = {"deploy": info.deploy} if info.deploy else {}
+    return {"path": title(info), **{name: fields[name] for name in names}, **deploy}
 
 
 # ---------------------------------------------------------------- the commands
@@ -80,6 +83,8 @@ def _wait(arguments: argparse.Namespace) -> int:
             seconds = max(arguments.timeout - int(time.monotonic() - begun), 0.0)
             end = follow(control, info, seconds, lambda news: None)
             print_answer(arguments, as_json(end), describe(end, time.time()))
+            warnings = end.deploy.warnings if end.deploy else ()
+            complain(OK, *(f"otp wait: {text}" for text in warnings))
             code = code if end.state == "done" else FAILURE
     if not (infos or arguments.json):
         print_answer(arguments, None, "no update has run")
@@ -92,6 +97,8 @@ def _cancel(arguments: argparse.Namespace) -> None:
         for info in reversed(infos):  # those that wait must not begin meanwhile
             end: UpdateInfo = control.ask(CancelUpdate(info.id), timeout=ANSWER_SECONDS_MAX)
             line = f"{title(end)}: the update will stop after {end.child or 'the current change'}"
+            if end.deploy and not end.deploy.committed and noun_for(end) != "update":
+                line = f"{title(end)}: the {noun_for(end)} will be undone"
             print_answer(arguments, as_json(end), describe(end, 0.0) if end.has_ended else line)
     if not (infos or arguments.json):
         print_answer(arguments, None, "no update is running")
@@ -101,7 +108,14 @@ def _paths_argument(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", nargs="*", help=f"{PATH_HELP} (default: all)")
 
 
-def _timeout_argument(parser: argparse.ArgumentParser) -> None:
+def new_code_argument(parser: argparse.ArgumentParser) -> None:
+    """Adds --new-code."""
+    text = "give the code on disk to the Python workers that this command starts"
+    parser.add_argument("--new-code", action="store_true", help=text)
+
+
+def open_timeout_argument(parser: argparse.ArgumentParser) -> None:
+    """Adds a --timeout without a default limit: the node limits each step of an update."""
     text = (
         "stop waiting after this long, such as 90, 90s or 5m (default: wait until the "
         "update has finished)"
@@ -111,15 +125,15 @@ def _timeout_argument(parser: argparse.ArgumentParser) -> None:
 
 _JSON = (
     "print one JSON object per update: path, paths, state, changes, done, child, "
-    "phase, since, problem"
+    "phase, since, problem, and deploy if it loads code"
 )
 WAIT = Command(
-    arguments=(_paths_argument, _timeout_argument, node_arguments),
+    arguments=(_paths_argument, open_timeout_argument, node_arguments),
     run=_wait,
     json=_JSON,
     examples="""\
 examples:
-  otp wait                        until all restarts and reloads have finished
+  otp wait                        until all deploys, restarts and reloads have finished
   otp wait worker                 only those that include this child
 
 The node completes an update even if the command that started it has exited. If no update is
@@ -133,9 +147,9 @@ CANCEL = Command(
     json=_JSON,
     examples="""\
 examples:
-  otp cancel                      all restarts and reloads that are running or queued
+  otp cancel                      all deploys, restarts and reloads that are running or queued
   otp cancel worker               only those that include this child
 
-The current process is still replaced, so no child stays down. The command returns immediately;
-use `otp wait` to wait until the update has stopped.""",
+A restart or reload still replaces the current process, so no child stays down. A deploy or rollback
+is undone. The command returns immediately; use `otp wait` to wait until the update has stopped.""",
 )

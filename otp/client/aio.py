@@ -240,6 +240,8 @@ class AsyncNode(AsyncNames):
             reuse=reuse,
         )
 
+    deploy = _operates(Node.deploy)
+    rollback = _operates(Node.rollback)
     restart = _operates(Node.restart)
     reload = _operates(Node.reload)
     scale = _operates(Node.scale)

@@ -115,14 +115,22 @@ def _failed_jobs(facts: Facts) -> Findings:
         yield row.path, row.failing_since, text
 
 
+def noun_for(info: UpdateInfo) -> str:
+    """Returns "deploy", "rollback", "dry run" or "update"."""
+    if info.deploy is None or info.deploy.kind in ("restart", "reload"):
+        return "update"
+    return "dry run" if info.deploy.dry_run else info.deploy.kind
+
+
 def _failed_updates(facts: Facts) -> Findings:
     paths = {row.path for row in facts.rows}
     for info in facts.updates:
         # A reload may have failed to add its child. Older nodes do not say what an update was.
         is_obsolete = info.is_reload is False and paths.isdisjoint(info.paths)
-        if info.state == "failed" and not is_obsolete:
+        noun = noun_for(info)
+        if info.state == "failed" and not is_obsolete and noun != "dry run":
             path = commonpath(info.paths) if info.paths else facts.rows[0].path
-            text = f"update failed: {info.problem}; fix the cause and repeat the update"
+            text = f"{noun} failed: {info.problem}; fix the cause and repeat the {noun}"
             yield path, info.ended or info.since, text
 
 

@@ -21,6 +21,7 @@ from otp.client.control.limits import (
     STABLE_SECONDS,
 )
 from otp.client.control.older_nodes import stop_and_start
+from otp.client.control.running_code import old_code_notes, releases_of, workers_at
 from otp.client.control.selection import Selection, children_of, find, find_all, root_of
 from otp.client.control.updates import OLDER_NODE, OnNews, carry_out, new_update
 from otp.client.control_connection import ControlConnection
@@ -38,6 +39,7 @@ from otp.core.requests import (
     StopNode,
     Subscribe,
     TerminateChild,
+    UpdateCode,
 )
 from otp.core.states import should_run, state_name
 from otp.core.system.linux import open_pidfd
@@ -55,7 +57,10 @@ def problem_with(paths: Sequence[str], *, rolling: bool = False, pause: float | 
 
 
 class Lifecycle:
-    """Starts, stops and restarts children of one node, within `seconds` in total."""
+    """Starts, stops and restarts children of one node, within `seconds` in total.
+
+    With `new_code`, restarted workers get the code on disk.
+    """
 
     def __init__(
         self,
@@ -63,7 +68,10 @@ class Lifecycle:
         seconds: float,
         on_change: OnNews = lambda news: None,
         on_cancel: Callable[[], None] = lambda: None,
+        *,
+        new_code: bool = False,
     ) -> None:
+        self._new_code = new_code
         self._control, self._on_change = control, on_change
         self._on_cancel = on_cancel
         self._seconds = seconds
@@ -160,7 +168,7 @@ class Lifecycle:
     ) -> list[Selection]:
         """Restarts what these PATHs select, and returns the selection. Raises OtpError.
 
-        `on_note` is told beforehand about matching children that stay stopped.
+        `on_note` is told beforehand about matching children that stay stopped, and about old code.
         """
         if problem := problem_with(paths, rolling=rolling, pause=pause):
             raise OtpError(problem)
@@ -172,11 +180,20 @@ class Lifecycle:
         else:
             for row in filter(_is_stopped_for_now, left_out):
                 on_note(f"{row.path} stays stopped; `otp start` starts it")
+        for note in self.code_notes(rows, [one for one in targets if _is_taken(rows, one)]):
+            on_note(note)
         if rolling:
             self.rolling_restart(targets, pause)
         else:
             self.restart(*targets)
         return targets
+
+    def code_notes(self, rows: Sequence[ProcessInfo], targets: Sequence[Selection]) -> list[str]:
+        """Returns a note if a restart of these children may not load the code on disk."""
+        workers = workers_at(rows, [target.row.path for target in targets])
+        if self._new_code or not workers:
+            return []
+        return old_code_notes(releases_of(self._control, compare=True), workers)
 
     def restart(self, *targets: Selection) -> None:
         """Restarts children, each with all below it. Raises OtpError.
@@ -241,7 +258,8 @@ class Lifecycle:
             self._on_change(news)
 
         addresses = tuple(tuple(child.address for child in group) for group in groups)
-        request = new_update(restart=addresses, rolling=rolling, pause=pause)
+        update = new_update(restart=addresses, rolling=rolling, pause=pause)
+        request = UpdateCode(update) if self._new_code else update
         begun = time.time()
         try:
             end = carry_out(self._control, request, self._seconds, on_news, self._on_cancel)

@@ -26,6 +26,7 @@ from otp.core.requests import (
     Reloaded,
     RestartChild,
     TerminateChild,
+    UpdateCode,
 )
 from otp.core.states import state_name
 from otp.core.tree import WireChild, WireSupervisor
@@ -117,10 +118,13 @@ def change_tree(
     seconds: float,
     on_cancel: Callable[[], None],
     scale: tuple[str, int] | None = None,
+    *,
+    new_code: bool = False,
 ) -> Reloaded:
     """Changes the tree that the node has `sent` to the new one, perhaps only by a `scale`."""
     try:
-        request = new_update(scale=scale) if scale else new_update(tree=new, seen=digest(sent))
+        update = new_update(scale=scale) if scale else new_update(tree=new, seen=digest(sent))
+        request = UpdateCode(update) if new_code else update
         end = carry_out(control, request, seconds, on_cancel=on_cancel)
         return Reloaded(end.changes, end.done, end.problem)
     except Undecodable:

@@ -12,7 +12,7 @@ import msgspec
 from otp.client.control.diff import DiffLine
 from otp.client.control.lifecycle import Lifecycle
 from otp.client.control.other_project import check_project
-from otp.client.control.reload import compare, reload
+from otp.client.control.reload import code_notes, compare, reload
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import option_notes
 from otp.core import marker
@@ -28,7 +28,7 @@ class Restarted(msgspec.Struct, frozen=True):
     """The result of `Node.restart`.
 
     `paths` are the full paths that were selected, and `steps` lists each stop and start in order.
-    `notes` mention matching children that stay stopped.
+    `notes` mention matching children that stay stopped, and workers that keep old code.
     """
 
     paths: list[str]
@@ -50,11 +50,12 @@ def restart(
     *,
     rolling: bool,
     pause: float | None,
+    new_code: bool,
 ) -> Restarted:
     """Restarts children and collects the steps. Raises OtpError."""
     steps: list[ChildNews] = []
     notes: list[str] = []
-    lifecycle = Lifecycle(control, seconds, steps.append)
+    lifecycle = Lifecycle(control, seconds, steps.append, new_code=new_code)
     targets = lifecycle.restart_paths(paths, rolling=rolling, pause=pause, on_note=notes.append)
     return Restarted([target.row.path for target in targets], steps, notes)
 
@@ -74,6 +75,7 @@ def reload_from(
     seconds: float,
     *,
     is_guessed: bool,
+    new_code: bool,
 ) -> Reloaded:
     """Changes the node's tree to `source`. Raises SpecError, OtpError.
 
@@ -97,7 +99,8 @@ def reload_from(
         diff = compare(control, build, check_folder)
     if diff.options or not isinstance(source, Supervisor):  # `otp.start` may have had the options
         diff.notes += option_notes(diff.declared, diff.options)
-    result = reload(control, diff, seconds)
+    diff.notes += code_notes(control, diff, new_code=new_code)
+    result = reload(control, diff, seconds, new_code=new_code)
     if result.problem:
         rest = f"; {result.done} of {result.changes} changes applied; `otp diff` shows the rest"
         raise OtpError(f"{result.problem}{rest if result.changes else ''}")

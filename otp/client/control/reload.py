@@ -18,6 +18,7 @@ from otp.client.control.diff import (
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.older_nodes import change_tree, declared_by, has_updates, unknown_fields
 from otp.client.control.run_options import RunOptions
+from otp.client.control.running_code import old_code_notes, releases_of, workers_at
 from otp.client.control.selection import declared_entries
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
@@ -28,6 +29,7 @@ from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reloaded
 from otp.core.tree import (
     WireChild,
     WireSupervisor,
+    walk,
 )
 from otp.spec import encode
 from otp.spec.diff import (
@@ -145,11 +147,29 @@ def reload(
     diff: Diff,
     seconds: float,
     on_cancel: Callable[[], None] = lambda: None,
+    *,
+    new_code: bool = False,
 ) -> Reloaded:
     """Applies the result of `compare`. A failed change is returned as `problem`, not raised."""
     # Also without changes: a file that was put right again ends the failure in `otp status`.
-    result = change_tree(control, diff.sent, diff.new, seconds, on_cancel)
+    result = change_tree(control, diff.sent, diff.new, seconds, on_cancel, new_code=new_code)
     return result if diff.changes else Reloaded(0, 0)
+
+
+def code_notes(control: ControlConnection, diff: Diff, *, new_code: bool) -> list[str]:
+    """Returns a note if the reload does not load the code that the user may expect."""
+    started = [line.path for line in diff.lines if line.change in ("add", "restart")]
+    below = tuple(f"{path}/" for path in started)
+    starts_workers = any(
+        isinstance(child, WireChild) and not child.command and f"{path}/".startswith(below)
+        for path, child, _ in walk(diff.new, f"{diff.new.id}/")
+    )
+    if new_code and not starts_workers:
+        return ["this reload starts no Python worker; `otp deploy` gives new code to all of them"]
+    if new_code or not starts_workers:
+        return []
+    workers = workers_at(control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX), started)
+    return old_code_notes(releases_of(control, compare=True), workers)
 
 
 def compare(

@@ -1,4 +1,4 @@
-"""Starts, follows and describes updates: the restarts and reloads that a node carries out."""
+"""Starts, follows and describes updates: the restarts, reloads and deploys of a node."""
 
 from __future__ import annotations
 
@@ -14,56 +14,88 @@ from otp.core.errors import Disconnected, OtpError, Undecodable
 from otp.core.requests import (
     CancelUpdate,
     ChildNews,
+    Deploy,
+    DeployStep,
     ListUpdates,
+    Rollback,
     Update,
+    UpdateCode,
     UpdateInfo,
     WatchUpdate,
 )
+from otp.telemetry.health import noun_for
 
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection
 
 OnNews = Callable[[ChildNews], None]
+OnProgress = Callable[[UpdateInfo], None]
 WATCH_SECONDS_MAX = 3600.0
 """Without a timeout, a command asks the node again after this time."""
 OLDER_NODE = "this node is older than the command; restart it"
+_STEPS: dict[DeployStep, str] = {
+    "saving": "saving the code",
+    "importing": "importing the code",
+    "migrating": "running migrations",
+    "adding": "starting new children",
+    "replacing": "replacing processes",
+    "trial": "the new processes are on trial",
+    "reloading": "applying the rest of the tree",
+    "undoing": "undoing the changes",
+}
+
+
+def new_id() -> str:
+    """Returns an id for an update."""
+    return os.urandom(8).hex()
 
 
 def new_update(**fields: Any) -> Update:
     """Returns a request with an id of its own."""
-    return Update(os.urandom(8).hex(), **fields)
+    return Update(new_id(), **fields)
 
 
 def carry_out(
     control: ControlConnection,
-    request: Update,
+    request: Update | UpdateCode | Deploy | Rollback,
     seconds: float,
     on_news: OnNews = lambda news: None,
     on_cancel: Callable[[], None] = lambda: None,
+    on_progress: OnProgress = lambda info: None,
 ) -> UpdateInfo:
     """Has the node carry out an update, and returns its end. Ctrl-C cancels it.
 
     `on_cancel` is called if the cancelled update still has to finish its current process.
-    Raises Undecodable if the node is too old for updates, and what `follow` raises.
+    Raises Undecodable if the node is too old for the request, and what `follow` raises.
     """
+    id = request.update.id if isinstance(request, UpdateCode) else request.id
     try:
         info = control.ask(request, timeout=ANSWER_SECONDS_MAX)
-        return follow(control, info, seconds, on_news)
+        return follow(control, info, seconds, on_news, on_progress)
+    except Undecodable:
+        if isinstance(request, UpdateCode):  # a fallback would restart the old code
+            raise OtpError(f"--new-code is not possible: {OLDER_NODE}") from None
+        raise
     except KeyboardInterrupt:
         with suppress(OtpError, OSError), closing(control.another()) as other:
-            if not other.ask(CancelUpdate(request.id), timeout=ANSWER_SECONDS_MAX).has_ended:
+            if not other.ask(CancelUpdate(id), timeout=ANSWER_SECONDS_MAX).has_ended:
                 on_cancel()
         raise
 
 
 def follow(
-    control: ControlConnection, info: UpdateInfo, seconds: float, on_news: OnNews
+    control: ControlConnection,
+    info: UpdateInfo,
+    seconds: float,
+    on_news: OnNews,
+    on_progress: OnProgress = lambda info: None,
 ) -> UpdateInfo:
     """Returns the end of an update. Raises OtpError after `seconds` plus trials and pauses."""
     from otp.client.control_connection import NoReplyInTime  # late: `--help` needs no client
 
     deadline = time.monotonic() + seconds
     seen = 0
+    on_progress(info)
     while not info.has_ended:
         left = max(deadline + info.waited - time.monotonic(), 0.001)
         try:
@@ -79,6 +111,7 @@ def follow(
         seen += len(info.news)
         for news in info.news:
             on_news(news)
+        on_progress(info)
     return info
 
 
@@ -101,17 +134,49 @@ def describe(info: UpdateInfo, now: float) -> str:
     """One line: `shop/worker: updating, 1 of 3; worker/0 is stopping (2m of 10m)`."""
     if info.state == "waiting":
         return f"{title(info)}: an update is waiting for an earlier one to finish"
-    if info.state != "running":
-        problem = view.one_line(info.problem, None)
-        text = {"done": "updated", "failed": f"update failed: {problem}"}.get(info.state)
-        return f"{title(info)}: {text or f'update {problem}'}"
-    text = f"{title(info)}: updating, {min(info.done + 1, info.changes)} of {info.changes}"
-    if not info.phase:
+    if info.state == "done":
+        return outcome(info)
+    if info.has_ended:
+        failed = "failed: " if info.state == "failed" else ""
+        return f"{title(info)}: {noun_for(info)} {failed}{view.one_line(info.problem, None)}"
+    text = f"{title(info)}: {_progress(info)}"
+    if not info.phase or not (info.child or info.phase == "pausing"):
         return text
     who = "" if info.phase == "pausing" else f"{info.child.partition('/')[2]} is "
     passed = now - info.since  # it includes the start before a trial
     limit = f" of {_span(info.seconds)}" if info.seconds >= max(passed, 1) else ""
     return f"{text}; {who}{info.phase} ({_span(passed)}{limit})"
+
+
+def activity(info: UpdateInfo) -> str:
+    """Describes an unfinished update without a clock, for a line that only changes with it."""
+    if info.state == "waiting":
+        return "waiting for an earlier update to finish"
+    if info.child and info.phase not in ("", "pausing"):
+        return f"{_progress(info)}; {info.child.partition('/')[2]} is {info.phase}"
+    return _progress(info)
+
+
+def outcome(info: UpdateInfo) -> str:
+    """Describes an update that has succeeded: `shop now runs 3fa2c1d0`."""
+    deploy = info.deploy
+    if deploy is None or noun_for(info) == "update":
+        return f"{title(info)}: updated"
+    root = title(info).partition("/")[0]
+    if deploy.is_unchanged:
+        return f"{root} already runs {deploy.release}"
+    if deploy.dry_run:
+        return f"{root} would run {deploy.release}; nothing was changed"
+    return f"{root} now runs {deploy.release}"
+
+
+def _progress(info: UpdateInfo) -> str:
+    count = f"{min(info.done + 1, info.changes)} of {info.changes}"
+    if info.deploy is None:
+        return f"updating, {count}"
+    release = f" to {info.deploy.release}" if info.deploy.release else ""
+    text = f"{noun_for(info)}{release}, {_STEPS.get(info.deploy.step, 'beginning')}"
+    return f"{text}, {count}" if info.deploy.step == "replacing" and info.changes else text
 
 
 def _span(seconds: float) -> str:

@@ -1,0 +1,122 @@
+"""Deploys and rollbacks, for the commands and for programs."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import time
+from collections.abc import Callable, Sequence
+
+import msgspec
+
+from otp.client.control.last_output import with_last_output
+from otp.client.control.lifecycle import problem_with
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.updates import OLDER_NODE, OnProgress, carry_out, new_id
+from otp.client.control_connection import ControlConnection
+from otp.core.errors import OtpError, Undecodable
+from otp.core.requests import (
+    Deploy,
+    DeployedChild,
+    DeployInfo,
+    GetReleases,
+    Rollback,
+    UpdateInfo,
+)
+
+
+class Deployed(msgspec.Struct, frozen=True):
+    """The result of `Node.deploy` or `Node.rollback`, or the plan of a dry run.
+
+    The node has changed from the `previous` release to `release`, unless it `is_unchanged`.
+    `children` lists what happened to each child. `notes` are the warnings that the command prints,
+    such as the programs that still need a restart.
+    """
+
+    release: str
+    previous: str
+    children: list[DeployedChild]
+    notes: list[str]
+    is_unchanged: bool
+
+
+class Deployment:
+    """One deploy or rollback. Nothing changes until `run`. Raises OtpError."""
+
+    def __init__(
+        self,
+        control: ControlConnection,
+        folder: str | os.PathLike[str] | None = None,
+        *,
+        is_rollback: bool = False,
+        dry_run: bool = False,
+        pause: float | None = None,
+    ) -> None:
+        if problem := problem_with((), rolling=True, pause=pause):
+            raise OtpError(problem)
+        if folder == "":  # probably an unset variable in a script
+            raise OtpError("the folder is empty text; leave it out to deploy the current files")
+        try:
+            control.ask(GetReleases(), timeout=ANSWER_SECONDS_MAX)
+        except Undecodable:
+            raise OtpError(f"deploys are not possible: {OLDER_NODE}") from None
+        self._control = control
+        self._notes: list[str] = []
+        self.request: Deploy | Rollback
+        if is_rollback:
+            self.request = Rollback(new_id(), dry_run, pause)
+            return
+        from otp.client.trees.release_tree import read_release_tree  # a rollback reads no tree
+
+        path = "" if folder is None else os.path.abspath(folder)
+        found = read_release_tree(control, path)
+        self._notes = found.notes
+        self.request = Deploy(new_id(), path, found.tree, dry_run, pause)
+
+    def run(
+        self,
+        seconds: float,
+        on_progress: OnProgress = lambda info: None,
+        on_cancel: Callable[[], None] = lambda: None,
+    ) -> UpdateInfo:
+        """Returns the end of the update, also after a failure. Ctrl-C cancels it."""
+        control = self._control
+        begun = time.time()
+        end = carry_out(
+            control, self.request, seconds, on_cancel=on_cancel, on_progress=on_progress
+        )
+        # A worker's exception is already in the message, but a program has only an exit code.
+        if end.state == "failed" and "exit code" in end.problem:
+            problem = with_last_output(end.problem, control.run_dir, end.child, begun)
+            return msgspec.structs.replace(end, problem=problem)
+        return end
+
+    def result(self, end: UpdateInfo, node_options: Sequence[str] = ()) -> Deployed:
+        """Sums up the update. `node_options` select the node in a suggested command."""
+        info = end.deploy or DeployInfo("deploy")
+        notes = [*self._notes, *info.warnings]
+        if info.committed or end.state == "done":
+            notes += programs_left(info, node_options)
+        return Deployed(info.release, info.previous, [*info.children], notes, info.is_unchanged)
+
+    def complete(self, seconds: float) -> Deployed:
+        """Runs the update and returns its result. Raises OtpError unless it succeeds."""
+        end = self.run(seconds)
+        result = self.result(end)
+        if end.state == "done":
+            return result
+        error = OtpError(end.problem)
+        for note in result.notes:
+            error.add_note(note)
+        raise error
+
+
+def programs_left(info: DeployInfo, node_options: Sequence[str] = ()) -> list[str]:
+    """Returns a note with the command that restarts the programs that were left alone, if any."""
+    paths = [child.path for child in info.children if child.why == "program"]
+    if not paths:
+        return []
+    command = shlex.join(["otp", "restart", "--rolling", *node_options, *paths])
+    first = "restore the files and " if info.kind == "rollback" else ""
+    why = "programs cannot be rolled back without release folders, so they are left alone"
+    return [f"{why}; to replace them, {first}run `{command}`"]
