@@ -144,6 +144,7 @@ def make_run_dir(
             reason = "a node is already running there; stop it, or use another run_dir"
             raise StartError(who=path, reason=reason)
         marker.remove_sockets(path)
+        marker.remove_code(path)
         mark = _new_marker(options, path, previous)
         mark = msgspec.structs.replace(mark, dashboard=dashboard, file=file, is_project=is_project)
         marker.write(path, mark)
