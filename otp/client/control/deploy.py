@@ -66,7 +66,7 @@ class Deployment:
         if is_rollback:
             self.request = Rollback(new_id(), dry_run, pause)
             return
-        from otp.client.trees.release_tree import read_release_tree  # a rollback reads no tree
+        from otp.client.control.trees.release_tree import read_release_tree
 
         path = "" if folder is None else os.path.abspath(folder)
         found = read_release_tree(control, path)

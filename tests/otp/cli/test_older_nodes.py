@@ -14,6 +14,7 @@ from otp.testing import eventually
 from tests.otp.programs import is_one_line, write
 
 NEWER = requests.Update, requests.StopChild, requests.ListUpdates, requests.KeepStopped
+NEWER += requests.GetReleases, requests.Deploy, requests.Rollback, requests.UpdateCode
 
 
 def without(value, *fields):
@@ -55,6 +56,11 @@ def test_a_restart_is_a_stop_and_a_start(otp_main, node):
     assert otp_main("stop", "web").stdout == "root/web: stopped\n"
     for words in (("stop", "--keep", "web"), ("wait",)):
         is_one_line(otp_main(*words), 1, "this node is older than the command; restart it")
+
+
+def test_new_code_is_refused_instead_of_restarting_the_old_code(otp_main, node):
+    for words in (("deploy",), ("rollback",), ("restart", "web", "--new-code")):
+        is_one_line(otp_main(*words), 1, "not possible: this node is older than the command")
 
 
 @pytest.mark.long

@@ -15,7 +15,7 @@ from otp.cli.call import parse_request
 from otp.core.requests import Deploy, Rollback, UpdateInfo, WatchUpdate
 from tests.system.help import PATIENCE_SECONDS, assert_gone, family
 
-APP = '''
+APP = """
 import os
 import time
 
@@ -49,7 +49,7 @@ class Carts(Plain):
 
 class Model(Plain):
     pass
-'''
+"""
 BROKEN_MODEL = """
 class Model(Plain):
     def __init__(self, key=None):
@@ -119,11 +119,13 @@ class Project:
             check=False,
         )
 
-    def run(self, *children: dict[str, Any], **fields: Any) -> otp.Node:
+    def run(
+        self, *children: dict[str, Any], options: tuple[str, ...] = (), **fields: Any
+    ) -> otp.Node:
         """Starts a node with `otp run`. Without children, it uses the existing tree file."""
         if children:
             self.tree(*children, **fields)
-        done = self.otp("run", "-d")
+        done = self.otp("run", "-d", *options)
         assert done.returncode == 0, done.stderr
         self._node = otp.connect(run_dir=self.run_dir)
         return self._node
