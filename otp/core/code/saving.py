@@ -33,9 +33,9 @@ def project_of(
     """
     target = os.path.realpath(link) if link else ""
     entries = [link] if link else []
-    for entry in path:
+    for given in path:
         try:
-            entry = os.path.abspath(entry)
+            entry = os.path.abspath(given)
         except FileNotFoundError:  # the current folder was deleted
             continue
         entries.append(entry if packages.is_library(entry) else moved(entry, target, link))
