@@ -44,6 +44,9 @@ class Actor:
     background task crashes the actor: the supervisor then starts a new one, which runs `__init__`
     again.
 
+    A class that defines both `on_hand_over(self)` and `on_take_over(self, state)` keeps its state
+    in a deploy: the second gets what the first has returned in the old process.
+
     Without a node, an actor is an ordinary object: `Counter().add(5)`.
     """
 

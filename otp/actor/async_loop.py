@@ -50,6 +50,8 @@ class AsyncActorLoop(ActorLoop):
         async def start() -> None:  # also `__init__` may need the running loop
             if inspect.isawaitable(result := self._create(args).on_start()):
                 await result
+            if inspect.isawaitable(result := self._take_state(self._server._otp_actor)):
+                await result
 
         self._loop = asyncio.SelectorEventLoop(_Selector(self._wait))
         asyncio.set_event_loop(self._loop)

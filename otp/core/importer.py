@@ -111,6 +111,15 @@ def is_durable(start: object) -> bool:
     return isinstance(start, type) and hasattr(start, "_otp_durable_problems")
 
 
+HAND_OVER_HOOKS = frozenset({"on_hand_over", "on_take_over"})
+
+
+def hands_over(start: object) -> bool:
+    """Returns whether a class has both hooks for a hand-over. One alone is an ordinary method."""
+    has_both = all(callable(getattr(start, hook, None)) for hook in HAND_OVER_HOOKS)
+    return has_both and not is_durable(start)
+
+
 def _as_colon(start: str) -> str:
     module, _, attribute = start.rpartition(".")
     likely = ":" not in start and is_dotted(start) and module

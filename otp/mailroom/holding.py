@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import math
+from collections.abc import Container
 from typing import NamedTuple
 
 from otp.core.codec import encode_frame
@@ -75,20 +76,26 @@ class HeldMessages:
             return
         for name in [name for name, one in self._messages.items() if one.deadline <= now]:
             self._count(self._messages.pop(name), -1)
-        self._expires = min((one.deadline for one in self._messages.values()), default=math.inf)
+        self._expires = self.first_deadline()
 
-    def release(self, now: float) -> list[HeldMessage]:
-        """Empties the queue. Returns the messages, each call with the rest of its timeout."""
+    def first_deadline(self) -> float:
+        """Returns when the next call times out."""
+        return min((one.deadline for one in self._messages.values()), default=math.inf)
+
+    def release(self, now: float, senders: Container[str] | None = None) -> list[HeldMessage]:
+        """Takes out all messages, or those of `senders`. Each call has the rest of its timeout."""
         self.remove_expired(now)
         released = []
-        for message in self._messages.values():
+        for name, message in list(self._messages.items()):
+            if senders is not None and message.envelope.frm not in senders:
+                continue
+            del self._messages[name]
             self._count(message, -1)
             envelope, frame, deadline = message
             if envelope.kind == CALL and envelope.ttl:
                 envelope.ttl = min(envelope.ttl, math.ceil((deadline - now) * 1000))
                 frame = encode_frame(envelope)
             released.append(HeldMessage(envelope, frame, deadline))
-        self._messages.clear()
         return released
 
     def _exceeded_limit(self, envelope: Envelope, frame: bytes) -> str:

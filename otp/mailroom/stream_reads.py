@@ -13,16 +13,22 @@ from collections.abc import Callable
 
 from otp.core.codec import encode
 from otp.core.frames import CAST, MSGPACK, SYSTEM, Envelope
-from otp.core.messages import NEXT
+from otp.core.messages import CLOSE, NEXT
 from otp.mailroom.endpoint import CallKey
 
 _READ = encode({"type": NEXT, "stream": 0})[:-1]
 """The body of a read, up to the number of its stream: see `otp.worker.streams.StreamStep`."""
+_CLOSE = encode({"type": CLOSE, "stream": 0})[:-1]
 
 
 def is_read(call: Envelope) -> bool:
     """Returns whether a call asks for the next item of a stream."""
     return call.codec == MSGPACK and type(call.body) is bytes and call.body.startswith(_READ)
+
+
+def is_stream_step(message: Envelope) -> bool:
+    """Returns whether a message reads or closes a stream, which only its own process can serve."""
+    return message.codec == MSGPACK and message.body.startswith((_READ, _CLOSE))
 
 
 class StreamReads:

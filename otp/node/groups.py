@@ -141,6 +141,10 @@ class GroupTable:
         nodes = [self._ours] if local else list(self._by_node.values())
         return [pid for members in nodes for pid in members.groups.get(group, ())]
 
+    def groups_of(self, pid: str) -> list[str]:
+        """The groups of a process of this node."""
+        return list(self._groups_of.get(pid, ()))
+
     def groups(self) -> list[str]:
         """All groups with a member."""
         names = (group for members in self._by_node.values() for group in members.groups)

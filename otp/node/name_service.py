@@ -34,6 +34,7 @@ from otp.node.connected_nodes import ConnectedNodes
 from otp.node.groups import Effect, GroupTable, GroupUpdate
 from otp.node.links import AddressTable
 from otp.node.registry import KeyRegistry
+from otp.node.successions import Entry, Successions
 from otp.worker.rights import NODE_RIGHTS, refusal
 
 WORD_BYTES_MAX = 512
@@ -77,6 +78,9 @@ class NameService:
         self._registries = KeyRegistry()
         self._groups = GroupTable(node)
         self.connects_to_all = False
+        self.successions = Successions(
+            self._entries_of, self._remove, lambda r, frm: self._table[type(r)](r, frm)
+        )
         self._table: dict[type, Callable[[Any, str], Any]] = {
             Nodes: lambda *_: sorted(nodes.names),
             RootId: lambda *_: root_id,
@@ -104,7 +108,7 @@ class NameService:
                 raise ValueError(codec.NO_PICKLE)
             if problem := refusal(NODE_RIGHTS, request, envelope):
                 raise ValueError(problem)
-            return self._table[type(request)](request, envelope.frm)
+            return self.successions.answer(request, envelope.frm)
         except (ValueError, RecursionError) as error:
             if type(error) is ValueError:
                 return codec.to_failure(error)
@@ -195,6 +199,16 @@ class NameService:
 
     def process_exited(self, pid: str) -> None:
         """Remove the keys and memberships of this process."""
+        self.successions.exited(pid)
+
+    def _entries_of(self, pid: str) -> set[Entry]:
+        groups = ((group,) for group in self._groups.groups_of(pid))
+        return {*groups, *self._registries.entries_of(pid)}
+
+    def _remove(self, pid: str) -> None:
+        if self._has_worker(pid):  # it has been replaced, and still has its keys as addresses
+            for registry, key in self._registries.entries_of(pid):
+                self._unregister(Unregister(registry, key), pid)
         self._registries.process_exited(pid)
         self._perform(self._groups.process_exited(pid))
 

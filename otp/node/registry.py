@@ -77,6 +77,10 @@ class KeyRegistry:
         entries = self._entries.items()
         return [(pid, key) for (name, key), pids in entries if name == registry for pid in pids]
 
+    def entries_of(self, pid: str) -> list[tuple[str, str]]:
+        """The registry and the key of each entry of a process."""
+        return list(self._keys_of.get(pid, ()))
+
     def keys(self, pid: str, registry: str) -> list[str]:
         """The keys of a process in a registry."""
         return [key for where, key in self._keys_of.get(pid, ()) if where == registry]

@@ -71,6 +71,8 @@ class ReplaceChild(msgspec.Struct, frozen=True):
     stable_for: float = 0.0
     if_failed: IfFailed = "fail"
     may_finish: bool = False
+    key: int = 0
+    """Names a dynamic child, whose `id` is only a label. Such a child cannot `start_first`."""
 
 
 class AwaitStop(msgspec.Struct, frozen=True):
@@ -185,6 +187,8 @@ class StartFailed(msgspec.Struct, frozen=True):
     reason: Reason
     error: str = ""
     no_resources: bool = False
+    counts: bool = True
+    """See `ProcessExited`."""
 
 
 class ProcessDelayed(msgspec.Struct, frozen=True):
@@ -204,6 +208,8 @@ class ProcessExited(msgspec.Struct, frozen=True):
     pid: str
     reason: Reason
     gave_up: bool = False
+    counts: bool = True
+    """False if an update is to blame. The restart then counts towards no limit or backoff."""
 
 
 class Call(msgspec.Struct, frozen=True):

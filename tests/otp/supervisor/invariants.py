@@ -33,7 +33,7 @@ def _assert_slot(slot: Slot, *, is_starting: bool) -> None:
     if slot.last_start_failed:
         assert slot.pid is None or slot.dynamic, "a failed start has a pid"
     if slot.dynamic:
-        assert slot.trial is None and slot.second is None, "an update of a dynamic child"
+        assert slot.second is None, "a dynamic child has two processes"
     if slot.second is not None:
         assert slot.second.first is slot, "the two slots are not linked"
         assert slot.first is None, "three processes"

@@ -1,0 +1,229 @@
+"""Moves the messages, names and state of a worker to its successor.
+
+An update decides when (`otp.supervisor.updates.swap`), and the mailroom keeps the messages
+(`otp.mailroom.held_workers`). Everything else is here, so that it survives the mailroom.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from otp.core.frames import (
+    STATE_BYTES_MAX,
+    Alias,
+    Control,
+    DrainWorker,
+    HoldMessages,
+    ReleaseMessages,
+    StateEnd,
+    StatePart,
+    WorkerDrained,
+)
+from otp.core.system.linux import is_confined
+from otp.core.transport import ProtocolError
+from otp.node.links import AddressTable
+from otp.node.name_service import NameService
+from otp.supervisor.replacement import Replacement
+from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
+
+
+class Replacements:
+    """The `Replacer` of a node.
+
+    `send` reaches the mailroom. `announce` tells it that a worker of a pool or a key takes calls.
+    `series_of` returns the path under which the calls to an address are counted.
+    """
+
+    def __init__(
+        self,
+        node: str,
+        spawner: Spawner,
+        addresses: AddressTable,
+        names: NameService,
+        *,
+        send: Callable[[Control], bool],
+        announce: Callable[[ChildProcess], None],
+        series_of: Callable[[str], str],
+    ) -> None:
+        self._node = node
+        self._spawner = spawner
+        self._addresses = addresses
+        self._names = names
+        self._send = send
+        self._announce = announce
+        self._series_of = series_of
+        self._current: list[Replacement] = []
+        self._unreleased: dict[Replacement, list[Callable[[], None]]] = {}
+        """With the actions that wait for the successor."""
+        self._holds: dict[Replacement, HoldMessages] = {}
+
+    # ------------------------------------------------------------ for the update
+
+    def begin(self, replacement: Replacement) -> None:
+        self._current.append(replacement)
+        self._unreleased[replacement] = []
+
+    def hold(self, replacement: Replacement) -> None:
+        old = replacement.old
+        names = self._addresses.addresses(old.pid)
+        addresses = [*names, *(f"{name}@{self._node}" for name in _own_names(old) if name in names)]
+        if replacement.is_seamless:
+            addresses.append(old.pid)
+            self._names.successions.begin(old.pid)
+        if old.key is not None:
+            child = old.address.rpartition("/")[0]
+            addresses += [f"via:{child}:{old.key}", f"via:{child}@{self._node}:{old.key}"]
+        series = self._series_of(old.address)
+        order = HoldMessages(old.pid, tuple(addresses), old.address, old.path, series)
+        self._holds[replacement] = order
+        self._send(order)
+
+    def drain(self, replacement: Replacement, goal: int) -> None:
+        replacement.goal = goal
+        replacement.stage = 0
+        self._send(DrainWorker(replacement.old.pid, goal))
+
+    def release(self, replacement: Replacement) -> None:
+        if (waiting := self._unreleased.pop(replacement, None)) is None:
+            return
+        old = replacement.old
+        new = replacement.new
+        replacement.goal = 0
+        if new is not None and (new.stopping or (new.starting and not replacement.has_exited)):
+            new = None
+        is_listed = self._names.successions.is_listed(old.pid)
+        if new is not None:
+            self._move_names(new)
+        self._names.successions.end(old.pid, is_replaced=new is not None)
+        hold = self._holds.pop(replacement, None)
+        serving = new or (old if hold is not None and not replacement.has_exited else None)
+        if serving is not None and serving.state is ProcessState.STARTED:
+            self._announce(serving)
+        if hold is not None:
+            self._send(self._release_order(hold, new, is_listed and replacement.is_seamless))
+        for action in waiting:
+            action()
+
+    def _release_order(
+        self, hold: HoldMessages, new: ChildProcess | None, forwards: bool
+    ) -> ReleaseMessages:
+        if new is None:
+            return ReleaseMessages(hold.process)
+        lost = {to for to in hold.addresses if self._addresses.whereis(to) in (None, hold.process)}
+        return ReleaseMessages(hold.process, new.pid, frozenset(lost), forwards)
+
+    def _move_names(self, new: ChildProcess) -> None:
+        """With `start_first`, an earlier process of the same child still has them."""
+        for name in _own_names(new):
+            holder = self._addresses.whereis(name)
+            if holder == new.pid:
+                continue
+            if holder is not None and self._is_leaving(holder):
+                self._addresses.drop(holder, name)
+            if self._addresses.register(new.pid, (name,)):
+                self._send(Alias(new.pid, name))
+                self._send(Alias(new.pid, f"{name}@{self._node}"))
+
+    def _is_leaving(self, pid: str) -> bool:
+        processes = self._spawner.processes.values()
+        return any(one.pid == pid and (one.stopping or one.defers_stop) for one in processes)
+
+    def end(self, replacement: Replacement) -> None:
+        self.release(replacement)
+        self._current.remove(replacement)
+
+    # ------------------------------------------------------------ news about processes
+
+    def spawned(self, process: ChildProcess) -> None:
+        """Notes a successor."""
+        for replacement in self._unreleased:
+            if replacement.is_successor(process):
+                replacement.new = process
+                if replacement.is_seamless:
+                    self._names.successions.begin(replacement.old.pid, process.pid)
+                replacement.changed()
+
+    def changed(self, process: ChildProcess, *, has_exited: bool = False) -> None:
+        """Notes that a process is ready, is being stopped, or has exited."""
+        for replacement in self._current:
+            if process is replacement.old:
+                replacement.has_exited |= has_exited
+            elif process is not replacement.new:
+                continue
+            elif has_exited:
+                replacement.new = None
+            replacement.changed()
+
+    def drained(self, news: WorkerDrained) -> None:
+        """Takes the mailroom's answer to `DrainWorker`."""
+        for replacement in self._current:
+            if replacement.old.pid == news.process and replacement.goal == news.goal:
+                replacement.goal = 0
+                replacement.stage = news.goal
+                if replacement in self._holds and not replacement.has_exited:
+                    self.hold(replacement)  # its last messages may have registered more keys
+                replacement.changed()
+
+    def mailroom_started(self) -> None:
+        """Repeats the orders that the previous mailroom had."""
+        for order in self._holds.values():
+            self._send(order)
+        for replacement in self._current:
+            if replacement.goal:
+                self._send(DrainWorker(replacement.old.pid, replacement.goal))
+
+    def is_withheld(self, process: ChildProcess) -> bool:
+        """Whether a worker must get no calls of its pool, and must not be stopped as idle."""
+        is_held = any(process is one.old for one in self._holds)
+        return is_held or any(process is one.new for one in self._unreleased)
+
+    def has_drained(self, process: ChildProcess) -> bool:
+        """Whether a worker has left its pool for good, and has had its time for the last calls."""
+        return any(process is one.old and one.is_seamless for one in self._holds)
+
+    def when_reachable(self, address: str, action: Callable[[], None]) -> None:
+        """Calls `action` now, or, if the address is between two processes, when it has one."""
+        for replacement, hold in self._holds.items():
+            if not replacement.goal and address in hold.addresses:
+                self._unreleased[replacement].append(action)
+                return
+        action()
+
+    # ------------------------------------------------------------ the state
+
+    def state_sent(self, process: ChildProcess, message: StatePart | StateEnd) -> None:
+        """Keeps what `on_hand_over` has returned. Raises ProtocolError if it is too much."""
+        replacement = next((one for one in self._current if one.old is process), None)
+        if replacement is None:
+            return
+        if isinstance(message, StateEnd):
+            replacement.has_state = not message.problem
+            replacement.state_problem = message.problem
+        elif sum(map(len, replacement.parts)) + len(message.data) > STATE_BYTES_MAX:
+            raise ProtocolError(f"a state of more than {STATE_BYTES_MAX} bytes")
+        else:
+            replacement.parts.append(message.data)
+
+    def state_wanted(self, process: ChildProcess) -> None:
+        """Answers a starting worker whose class has the hooks. It may ask only once."""
+        if process.has_hooks:
+            raise ProtocolError("it has already asked for a state")
+        process.has_hooks = True
+        replacement = next((one for one in self._current if one.new is process), None)
+        if replacement is not None and replacement.has_state:
+            if _other_user(replacement.old) in (None, _other_user(process)):
+                replacement.taken_by = process
+                for part in replacement.parts:
+                    self._spawner.send(process, StatePart(part))
+            else:  # unpickling would run the code of one user as another
+                replacement.state_problem = "the new process runs as another user"
+        self._spawner.send(process, StateEnd())
+
+
+def _own_names(process: ChildProcess) -> list[str]:
+    return [name for name in (process.address, process.spec.name) if name]
+
+
+def _other_user(process: ChildProcess) -> int | None:
+    limits = process.spec.limits
+    return limits.user.uid if limits and limits.user and is_confined(process.spec) else None
