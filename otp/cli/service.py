@@ -15,6 +15,7 @@ from otp.cli.run import file_arguments, file_words, node_name, tree_of
 from otp.client.control.variables import Variables
 from otp.client.systemd_unit import SYSTEM_PATH, Unit
 from otp.core.errors import OtpError
+from otp.core.system.typed_paths import absolute
 from otp.core.text import shown
 from otp.spec import environment
 from otp.spec.tree import ChildSpec, Supervisor, paths
@@ -48,7 +49,7 @@ def unit(arguments: argparse.Namespace, tree: Supervisor, name: str, path: str) 
         description=f"otp: {tree.id}",
         command=command,
         tree=tree,
-        folder=os.getcwd(),
+        folder=absolute(),
         path=path,
         system_user=user if arguments.system else "",
         env_file=arguments.env_file or "",
@@ -133,7 +134,7 @@ def _check_variables(arguments: argparse.Namespace, used: set[str]) -> str | Non
     file, given, variables = arguments.env_file, GIVEN, dict[str, str]()
     advice = "put them in a file of KEY=VALUE lines, and add --env-file FILE"
     if file is not None:
-        arguments.env_file, advice = os.path.abspath(file), f"add them to {file}"
+        arguments.env_file, advice = absolute(file), f"add them to {file}"
         try:
             variables = environment.read(file)
         except environment.EnvFileError as error:

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from otp.core.system.safe_paths import ROOT, open_regular
+from otp.core.system.typed_paths import absolute
 from otp.core.tree import EnvSource, UserIds, WireChild
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ def sources(env_file: Any) -> tuple[EnvSource, ...]:
     """Returns the files of a checked `env_file`, with absolute paths."""
     items = env_file if isinstance(env_file, list | tuple) else [env_file] if env_file else []
     given = (EnvSource(**item) if isinstance(item, Mapping) else EnvSource(item) for item in items)
-    return tuple(EnvSource(os.path.abspath(file.path), file.required) for file in given)
+    return tuple(EnvSource(absolute(file.path), file.required) for file in given)
 
 
 def read_all(files: Iterable[EnvSource], user: UserIds | None = None) -> dict[str, str]:

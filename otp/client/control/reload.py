@@ -20,6 +20,7 @@ from otp.client.control.older_nodes import change_tree, declared_by, has_updates
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import old_code_notes, releases_of, workers_at
 from otp.client.control.selection import declared_entries
+from otp.client.control.spelling import spelled_like
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
@@ -195,6 +196,7 @@ def compare(
     ]
     old = expanded(declared.tree)
     new = align(old, expanded(encode.tree(tree)))
+    new = spelled_like(old, new, declared.folder)
     if unknown := unknown_fields(new, sent):
         raise OtpError(f"the node would ignore {', '.join(unknown)}: {OLDER_NODE}")
     try:
