@@ -97,7 +97,7 @@ def missing_module(name: str) -> str | None:
     try:
         spec = importlib.util.find_spec(name)
     except (Exception, SystemExit) as error:
-        return _import_failure(name, error)
+        return import_failure(name, error)
     return None if spec else _no_module(name)
 
 
@@ -131,10 +131,11 @@ def import_module(name: str) -> Any:
     try:
         return importlib.import_module(name)
     except (Exception, SystemExit) as error:
-        raise LookupError(_import_failure(name, error)) from error
+        raise LookupError(import_failure(name, error)) from error
 
 
-def _import_failure(name: str, error: BaseException) -> str:
+def import_failure(name: str, error: BaseException) -> str:
+    """Describes the error of an import, with its file and line."""
     absent = error.name if isinstance(error, ModuleNotFoundError) else None
     if absent and f"{name}.".startswith(f"{absent}."):
         return _no_module(absent)

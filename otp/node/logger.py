@@ -175,7 +175,7 @@ class LoggerManager:
         Returns () if the output is not captured. Raises OSError.
         """
         wanted = self._captures_all or _needs_capture(process.spec)
-        if not wanted or process.spec.kind in ("logger", "probe"):
+        if not wanted or process.spec.kind in ("logger", "probe", "fork_server"):
             return ()
         if not self.capturing:
             field = "ready: {log: ..}" if _ready_pattern(process.spec) else "logs"

@@ -77,7 +77,7 @@ def _modules(tree: WireSupervisor) -> list[str]:
 
 def is_service(process: ChildProcess) -> bool:
     """Whether it is one of the node's own processes, which run until the user's tree is down."""
-    return process.spec.kind in ("mailroom", "logger", "metrics", "dashboard")
+    return process.spec.kind in ("mailroom", "logger", "metrics", "dashboard", "fork_server")
 
 
 def remove_metrics_file(metrics: MetricsConfig | None) -> None:

@@ -7,19 +7,25 @@ time. Each restart excludes one more module or package, so the restarts end.
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import inspect
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
-from otp.core.frames import PreloadFailed
-from otp.core.system.linux import create_memory_file
-from otp.zygote import libraries, variables
-from otp.zygote.descriptors import Baseline, LeftOpen
+from otp.core.frames import ImportFailed, PreloadFailed
+from otp.core.importer import import_failure
+from otp.core.system import stacks
+from otp.core.system.linux import create_memory_file, kill_all_below
+from otp.zygote import debugger, libraries, variables, worker_setup
+from otp.zygote.child import own_environ
+from otp.zygote.descriptors import Baseline, LeftOpen, open_files
 
+CLEANUP_SECONDS_MAX = 10.0
+"""The longest time for killing all descendants, before a restart or after the node exited."""
 EXCLUDED_VARIABLE = "OTP_ZYGOTE_EXCLUDED"
 """The environment variable with the descriptor from which a restarted zygote reads `Exclusions`."""
 
@@ -58,21 +64,54 @@ class Exclusions(msgspec.Struct):
 
 
 class Attempt:
-    """One pass over the modules. `common` are those of the option `preload`."""
+    """One pass over the modules, in the zygote or a fork server.
 
-    def __init__(self, excluded: Exclusions, common: Sequence[str]) -> None:
+    `common` are those of the option `preload`. `announce` gets each name before its import.
+    """
+
+    def __init__(
+        self,
+        excluded: Exclusions,
+        common: Sequence[str],
+        announce: Callable[[str], None] = lambda name: None,
+    ) -> None:
         self._excluded = excluded
         self._common = common
+        self._announce = announce
+        self._inherited = open_files()
         self._skipped: list[str] = []  # of `common`
         self.reports: list[PreloadFailed] = []
+        self.failures: list[ImportFailed] = []
 
     def run(self, modules: Sequence[str]) -> bool:
         """Returns whether this process can be forked. If not, there is a new exclusion."""
-        return (
-            all(map(self._import_module, modules))
-            and self._import_libraries()
-            and all(map(self._import_module, libraries.lazy_modules()))
+        with libraries.prepare_imports(), variables.note_reads():
+            return (
+                all(map(self._import_module, modules))
+                and self._import_libraries()
+                and all(map(self._import_module, libraries.lazy_modules()))
+            )
+
+    def prepare_exec(self) -> None:
+        """After a failed pass: ends the processes and files of its imports, for the next one."""
+        kill_all_below(CLEANUP_SECONDS_MAX)
+        for fd in open_files().keys() - self._inherited:
+            with contextlib.suppress(OSError):  # a thread has closed it
+                os.set_inheritable(fd, False)  # C libraries often leave that out
+        os.environ.update(own_environ)
+        self._excluded.prepare_exec()
+
+    def prepare_workers(self, setup: str) -> None:
+        """After a successful pass: leaves the excluded modules and `setup` to each fork."""
+        worker_setup.current = worker_setup.WorkerSetup(
+            tuple(self._common),
+            setup,
+            frozenset(self._excluded.reopened),
+            frozenset(self._excluded.variables),
+            os.fsencode(os.readlink("/proc/self/cwd")),  # `getcwd` fails in a removed folder
+            debugger.find_terminal(),
         )
+        stacks.install()  # after the imports, whose own handlers stay
 
     def _import_module(self, name: str) -> bool:
         if name in self._excluded.modules:
@@ -84,7 +123,8 @@ class Attempt:
             return True
         known = set(sys.modules)
         baseline = Baseline()
-        failure = _try_import(name)
+        self._announce(name)
+        failure = _try_import(name, self.failures)
         if libraries.threads_remain():
             self._exclude(name, "it starts threads when it is imported", known, reopened=False)
             return False
@@ -131,7 +171,7 @@ class Attempt:
             if name in sys.modules or _package(name) in self._excluded.unsafe_packages:
                 continue
             baseline = baseline or Baseline()
-            _try_import(name)  # some need the excluded module first, as Django's models do
+            _try_import(name, [])  # some need the excluded module first, as Django's models do
             if libraries.threads_remain() or baseline.left_open().unsafe:
                 self._excluded.unsafe_packages.add(_package(name))
                 return False
@@ -140,11 +180,13 @@ class Attempt:
         return True
 
 
-def _try_import(name: str) -> str:
+def _try_import(name: str, failures: list[ImportFailed]) -> str:
     """Imports a module. Returns why that failed, or an empty text."""
     try:
         importlib.import_module(name)
     except (Exception, SystemExit) as error:
+        text = _encodable(import_failure(name, error))
+        failures.append(ImportFailed(name, text, isinstance(error, SyntaxError)))
         return f"import failed: {type(error).__name__}: {error}"
     return ""
 

@@ -4,7 +4,7 @@ After a fork, the kernel copies each memory page at the first write to it, and P
 read an object (its reference count). A spare process that has once run a worker has copied the
 pages that a worker needs, and then starts its real worker faster.
 
-To remove this optimisation, delete this file and the two calls of `warm_up` in `zygote.py`.
+To remove this optimisation, delete this file and the calls of `warm_up` before and after a fork.
 """
 
 from __future__ import annotations

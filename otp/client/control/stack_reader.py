@@ -51,7 +51,7 @@ def read_stacks(control: ControlConnection, paths: Sequence[str]) -> list[Worker
     """Returns the stacks of all workers at and below the paths. Raises OtpError."""
     rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     workers = _workers(rows, paths)
-    pids = {row.type: row.pid for row in rows}
+    pids = {row.type: row.pid for row in reversed(rows)}  # fork servers follow the zygote
     if control.node_pid() != pids["node"]:
         raise OtpError("the node runs in another PID namespace; run this command in its container")
     with suppress(OSError), _stack_file(pids["zygote"]) as (name, _):

@@ -50,6 +50,9 @@ class FakeSpawner:
 
     zygote_pid = FakeProcess.pid
 
+    def __init__(self) -> None:
+        self.processes: dict[int, ChildProcess] = {}
+
 
 def run(unit: RunningSupervisor, id: str, serial: int, child: WireChild, *, began: bool) -> None:
     """The child has a process, which has said that it serves, or has not yet."""

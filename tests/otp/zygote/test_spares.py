@@ -13,7 +13,7 @@ from otp.core.frames import Spawn
 from otp.core.reactor import Reactor
 from otp.core.transport import receive_fds
 from otp.core.tree import WireChild
-from otp.zygote.zygote import JOB_BYTES_MAX, Spares
+from otp.zygote.spares import JOB_BYTES_MAX, OwnSpares
 
 JOB = Spawn(1, "<1.1@here>", "a", WireChild("a"))
 FRAME = encode(JOB)
@@ -26,7 +26,7 @@ class Zygote:
         self.reactor = Reactor()
         self.forked: dict[int, socket.socket] = {}
         self.room = True
-        self.spares = Spares(self.reactor, self._fork)
+        self.spares = OwnSpares(self.reactor, self._fork)
 
     def _fork(self, theirs: socket.socket, ours: socket.socket) -> int:
         if not self.room:
@@ -129,7 +129,7 @@ def test_a_spare_that_has_exited_gets_no_job(zygote: Zygote, fd: int) -> None:
 def test_a_spare_without_the_payload_gets_no_job_and_is_replaced(
     zygote: Zygote, fd: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("otp.zygote.zygote.REPLACE_SECONDS", 0)
+    monkeypatch.setattr("otp.zygote.spares.REPLACE_SECONDS", 0)
     old = zygote.one()
     zygote.spares.preloaded = 1
     assert give(zygote, fd, needs=1) == 0
