@@ -61,16 +61,15 @@ def _optional(supervisor: str, id: str, kind: ChildKind, config: msgspec.Struct)
     )
 
 
-def preloaded_modules(
-    services: WireSupervisor, tree: WireSupervisor, more: tuple[str, ...]
-) -> tuple[str, ...]:
-    """The modules that the zygote imports before its first fork; `more` are from the options."""
+def preloaded_modules(services: WireSupervisor, of_app: tuple[str, ...]) -> tuple[str, ...]:
+    """The modules that the zygote imports before its first fork."""
     own = (_MODULES.get(child.id, "") for child in services.children)
-    modules = dict.fromkeys(("otp.worker.gen_server", *own, *more, *_modules(tree)))
+    modules = dict.fromkeys(("otp.worker.gen_server", *own, *of_app))
     return tuple(name for name in modules if name)
 
 
-def _modules(tree: WireSupervisor) -> list[str]:
+def modules_of(tree: WireSupervisor) -> list[str]:
+    """The modules of all workers in a tree."""
     children = (spec for _, spec, _ in walk(tree) if isinstance(spec, WireChild))
     return [module for child in children for module in child.modules]
 

@@ -20,18 +20,13 @@ from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.replicas import COUNT, INDEX
 from otp.supervisor.releases.fork_servers import ForkServer
 from otp.supervisor.releases.placing import ReleaseLink
-from otp.supervisor.releases.table import Release, ReleaseTable
+from otp.supervisor.releases.table import Release, ReleaseTable, is_task
 from otp.supervisor.spawner import Spawner
 
 T = TypeVar("T")
 
 _OUTSIDE = (pickling.CLOUD, "otp.tasks.", "otp.durable.")
 """The first module of a class from a script, of an executor, and of a front or its records."""
-
-
-def is_task(spec: WireChild) -> bool:
-    """Whether this is the process of one `start_task`, which finds its function by name."""
-    return spec.modules[:1] == ("otp.tasks.runner",) and spec.restart == "temporary"
 
 
 def _leaves(tree: WireSupervisor) -> Iterator[WireChild]:
@@ -88,6 +83,13 @@ class Releases:
         if not self.includes(spec):
             return None
         return self._once.get(id(spec)) or self.table.at(address)
+
+    def is_placed(self, spec: WireChild, address: str) -> bool:
+        """Whether a program names the release's folder itself, as when a failed restart is undone."""
+        if not self.link or spec.kind != "program":
+            return False
+        folder = self.table.at(address).code.folder
+        return any(folder in text for text in (spec.cwd, *spec.command, *spec.env.values()))
 
     @contextlib.contextmanager
     def once(self, spec: WireChild, release: Release) -> Iterator[None]:

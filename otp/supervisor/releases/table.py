@@ -13,6 +13,11 @@ HISTORY_MAX = 5
 """How many deploys a node can roll back."""
 
 
+def is_task(spec: WireChild) -> bool:
+    """Whether this is the process of one `start_task`, which finds its function by name."""
+    return spec.modules[:1] == ("otp.tasks.runner",) and spec.restart == "temporary"
+
+
 class Release(msgspec.Struct, eq=False):
     """Saved code, with the options that import it. A node has one object for each name."""
 
