@@ -1,7 +1,7 @@
-"""The variables that a process was started with, and the folder that its `cwd` led to.
+"""The variables that a process was started with, and where the links in its paths led.
 
-An env file is read at each start, and `cwd` may be a link to the latest release. So two processes
-of one spec can differ.
+An env file is read at each start, and a path may lead through a link to the latest release. So two
+processes of one spec can differ.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from otp.core.tree import EnvFile, WireChild, WireSupervisor
 from otp.spec import environment
 from otp.spec.diff import is_job
 from otp.spec.replicas import COUNT, expanded, with_number
+from otp.supervisor.moved_links import pinned
+from otp.supervisor.node_folder import NodeFolder
 from otp.supervisor.release_folders import names_switched_link
 from otp.supervisor.spawner import ChildProcess
 
@@ -29,41 +31,49 @@ def real_folder(spec: WireChild) -> str:
     return spec.cwd and os.path.realpath(spec.cwd)
 
 
-def what_changed(
-    process: ChildProcess, spec: WireChild, node: str, *, after_signal: bool = False
-) -> str:
-    """Returns how a new process would differ from this one, in words, or "".
+def what_changed(process: ChildProcess, new: WireChild, *, after_signal: bool = False) -> str:
+    """Returns how a process with the completed spec `new` would differ, in words, or "".
 
     `after_signal`: once this one has reloaded itself, and followed the links in its arguments.
     """
-    new = for_start(spec, node)[0]
-    if (folder := real_folder(new)) != process.folder:
+    if new.cwd and (folder := real_folder(new)) != process.folder:
         arguments = process.spec.command[1:]
         if not (after_signal and names_switched_link(arguments, new.cwd, process.folder)):
             return f"its folder is now {folder}"
+    old = process.spec if after_signal else previous_version(process)
+    if (new.command, new.limits) != (old.command, old.limits):
+        return "a link in its command has moved"
     # `otp scale` restarts no replica that stays.
-    is_same = {**new.env, COUNT: ""} == {**process.spec.env, COUNT: ""}
+    is_same = {**new.env, COUNT: ""} == {**old.env, COUNT: ""}
     return "" if is_same else "its variables have changed"
 
 
 def previous_version(process: ChildProcess) -> WireChild:
     """Returns a spec that starts a process like this one, whatever files and links say now."""
-    spec = process.spec
+    spec = pinned(process.spec, process.folder, process.links)
     env_file = spec.env_file and EnvFile("", spec.env_file.values)
     return replace(spec, cwd=process.folder, env_file=env_file)
 
 
-def as_started(tree: WireSupervisor, processes: dict[str, ChildProcess]) -> WireSupervisor:
+def as_started(
+    tree: WireSupervisor, processes: dict[str, ChildProcess], folder: NodeFolder
+) -> WireSupervisor:
     """Returns the tree with the values of env files that these processes have, by their address.
 
-    Jobs keep theirs: each run reads the file, and a reload does not restart them.
+    In a node that was started inside a link, the tree file has moved with that link. Processes in
+    an earlier release then have its folder as their `cwd`, so that a reload replaces them.
+
+    Jobs keep their specs: each run reads the file, and a reload does not restart them.
     """
 
     def changed(spec: WireChild | WireSupervisor, address: str) -> WireChild | WireSupervisor:
         if isinstance(spec, WireSupervisor):
             return below(spec, f"{address}/")
-        read = processes[address].spec.env_file if address in processes else None
-        if read is None or spec.env_file is None or is_job(spec):
+        if (process := processes.get(address)) is None or is_job(spec):
+            return spec
+        if folder.has_left(spec, process.folder):
+            spec = replace(spec, cwd=process.folder)
+        if (read := process.spec.env_file) is None or spec.env_file is None:
             return spec
         return replace(spec, env_file=replace(spec.env_file, values=read.values))
 
