@@ -142,6 +142,10 @@ OTP: Final[Mapping[str, str]] = {
         messages waiting for another node to connect | {otp.mailroom.peers:BACKLOG_BYTES_MAX bytes}
         lanes of one process | {otp.worker.lanes:LANES_MAX}, each with up to
             {otp.worker.lanes:LANE_BYTES_MAX bytes} of unsent messages
+        a state that is handed over | {otp.core.frames:STATE_BYTES_MAX bytes}
+        keys that a deploy replaces at a time | {otp.supervisor.updates.swap:PARALLEL_MAX}
+        in a deploy, a start without `ready`, or draining with `shutdown: infinity`
+            | {otp.supervisor.updates.swap:WAIT_SECONDS_MAX} seconds
         postponed messages of a state machine | {otp.worker.state_machine:POSTPONED_MAX}
         handlers of an event manager | {otp.worker.event_manager:HANDLERS_MAX}
         a key of `per_key`, together with its path | {otp.worker.handles:VIA_BYTES_MAX} bytes

@@ -93,6 +93,10 @@ class StartFacts(Facts):
         return importer.is_durable(self._value)
 
     @cached_property
+    def hands_over(self) -> bool:
+        return importer.hands_over(self._value)
+
+    @cached_property
     def durable_problems(self) -> list[str]:
         return list(self._value._otp_durable_problems()) if self.is_durable else []
 
