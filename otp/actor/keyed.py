@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from otp.actor.scheduler import ActorJob, Scheduler
-from otp.core.frames import CALL, IDLE, LEAVE, PROBE, Envelope
+from otp.actor.scheduler import Scheduler
+from otp.core.frames import CALL, IDLE, PROBE, Envelope
 from otp.worker.process import Process
 
 Handler = Callable[[Envelope], None]
@@ -26,10 +26,4 @@ def key_handlers(
         seconds = 0.0 if scheduler.has_messages else time.monotonic() - scheduler.served_at
         process.post(IDLE, "", question.ref, b"", ttl=int(seconds * 1000))
 
-    def shut_down() -> None:
-        process.shutting_down = True
-
-    def leave(envelope: Envelope) -> None:
-        scheduler.add(ActorJob(shut_down))  # as a job, so that queued casts run first
-
-    return {CALL: call, IDLE: answer, LEAVE: leave}
+    return {CALL: call, IDLE: answer}

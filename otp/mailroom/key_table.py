@@ -27,7 +27,6 @@ import msgspec
 from otp.core.codec import encode
 from otp.core.frames import (
     IDLE,
-    LEAVE,
     Envelope,
     Failure,
     KeyChanged,
@@ -166,10 +165,8 @@ class KeyTable:
                 one.ask_at = now + self.options.idle
                 held = one.held.release(now)
                 return [Deliver(envelope, frame, one.process) for envelope, frame, _ in held]
-            case "stopping" | "draining":
+            case "stopping":
                 one.state = "stopping"
-                if news.state == "draining" and self._takes_messages(one.process):
-                    return [_signal(LEAVE, one.process)]
             case "exited":
                 one.held.remove_expired(now)
                 # After a failed start, the same messages must not start processes for ever.
@@ -189,6 +186,6 @@ class KeyTable:
         return [Refuse(one.envelope, failure) for one in self._keys.pop(key).held.release(now)]
 
 
-def _signal(kind: int, process: str, ref: int = 0) -> Deliver:
+def _signal(kind: int, process: str, ref: int) -> Deliver:
     envelope = Envelope(kind, process, "", ref)
     return Deliver(envelope, encode(envelope), process)

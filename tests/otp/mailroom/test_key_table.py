@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otp.core.frames import CAST, IDLE, LEAVE, Envelope, KeyChanged, OpenKeys, StartKey, StopKey
+from otp.core.frames import CAST, IDLE, Envelope, KeyChanged, OpenKeys, StartKey, StopKey
 from otp.mailroom.key_table import ASK_AGAIN_SECONDS, Deliver, KeyTable, Refuse
 
 OPTIONS = OpenKeys("rooms", idle=1.0, max=2)
@@ -90,11 +90,6 @@ class World:
                     if actor.pid == pid:
                         self.enter(key, "stopping")
 
-    def replace(self):
-        key = self.chance.choice("abc")
-        if key in self.actors and self.actors[key].state == "serving":
-            self.enter(key, "draining")
-
     def run_actor(self):
         key = self.chance.choice("abc")
         if (actor := self.actors.get(key)) is None:
@@ -105,8 +100,6 @@ class World:
             envelope = actor.inbox.popleft()
             if envelope.kind == IDLE:
                 self.answers.append((key, envelope.ref, self.chance.choice([0.0, 5.0, 5.0])))
-            elif envelope.kind == LEAVE:
-                self.enter(key, "exited")
             else:
                 self.handled[key].append(envelope.ref)
 
@@ -129,7 +122,7 @@ def test_each_message_is_handled_once_and_in_order_and_nothing_stays(seed, crash
         world.read_answer,
         *[world.run_actor] * 4,
     ]
-    busy = [*quiet, world.send] * 5 + [world.replace] + [world.crash_mailroom] * crashes
+    busy = [*quiet, world.send] * 5 + [world.crash_mailroom] * crashes
     for step in world.chance.choices(busy, k=600):
         step()
     for _ in range(100_000):
