@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import shlex
 import time
@@ -23,6 +24,7 @@ from otp.core.requests import (
     Rollback,
     UpdateInfo,
 )
+from otp.spec.tree import Supervisor
 
 
 class Deployed(msgspec.Struct, frozen=True):
@@ -48,9 +50,11 @@ class Deployment:
         control: ControlConnection,
         folder: str | os.PathLike[str] | None = None,
         *,
+        tree: Supervisor | None = None,
         is_rollback: bool = False,
         dry_run: bool = False,
         pause: float | None = None,
+        seconds: float = math.inf,
     ) -> None:
         if problem := problem_with((), rolling=True, pause=pause):
             raise OtpError(problem)
@@ -61,6 +65,7 @@ class Deployment:
         except Undecodable:
             raise OtpError(f"deploys are not possible: {OLDER_NODE}") from None
         self._control = control
+        self._seconds = seconds
         self._notes: list[str] = []
         self.request: Deploy | Rollback
         if is_rollback:
@@ -69,13 +74,15 @@ class Deployment:
         from otp.client.control.trees.release_tree import read_release_tree
 
         path = "" if folder is None else os.path.abspath(folder)
-        found = read_release_tree(control, path)
+        # With a timeout of 0, the caller wants to begin the deploy without waiting for its end.
+        found = read_release_tree(control, path, tree=tree, seconds=seconds or math.inf)
         self._notes = found.notes
-        self.request = Deploy(new_id(), path, found.tree, dry_run, pause)
+        self.request = Deploy(
+            new_id(), path, found.tree, dry_run, pause, found.preload, found.setup
+        )
 
     def run(
         self,
-        seconds: float,
         on_progress: OnProgress = lambda info: None,
         on_cancel: Callable[[], None] = lambda: None,
     ) -> UpdateInfo:
@@ -83,7 +90,7 @@ class Deployment:
         control = self._control
         begun = time.time()
         end = carry_out(
-            control, self.request, seconds, on_cancel=on_cancel, on_progress=on_progress
+            control, self.request, self._seconds, on_cancel=on_cancel, on_progress=on_progress
         )
         # A worker's exception is already in the message, but a program has only an exit code.
         if end.state == "failed" and "exit code" in end.problem:
@@ -99,9 +106,9 @@ class Deployment:
             notes += programs_left(info, node_options)
         return Deployed(info.release, info.previous, [*info.children], notes, info.is_unchanged)
 
-    def complete(self, seconds: float) -> Deployed:
+    def complete(self) -> Deployed:
         """Runs the update and returns its result. Raises OtpError unless it succeeds."""
-        end = self.run(seconds)
+        end = self.run()
         result = self.result(end)
         if end.state == "done":
             return result
