@@ -6,6 +6,7 @@ and the import hooks of libraries work as usual.
 
 from __future__ import annotations
 
+import contextlib
 import linecache
 import os
 import pkgutil
@@ -18,7 +19,7 @@ from types import CodeType, ModuleType
 from typing import Any
 
 from otp.core.code import bytecode
-from otp.core.code.release import Code
+from otp.core.code.release import Code, is_within
 from otp.core.code.store import Archive
 
 _LOADERS = (
@@ -61,6 +62,7 @@ class SavedSources:
             if all(barrier.admits(uid, groups) for barrier in entry.barriers)
         }
         self.files = readable
+        self.folders = _folders_of(readable)
         self.read = readable.__getitem__
         for path in self.imported.difference(readable):
             self.forget(path)
@@ -85,12 +87,15 @@ class SavedSources:
         return file in self.index.files or file in self.index.skipped
 
     def _finder_for(self, entry: str) -> FolderFinder:
-        folder = self.code.placed(os.path.abspath(entry))
-        if folder not in self.folders:
-            folder = os.path.realpath(folder)
-        if folder not in self.folders and folder not in self.code.roots:
-            raise ImportError("the release has no sources in this folder", path=entry)
-        return FolderFinder(folder, self)
+        with contextlib.suppress(FileNotFoundError):  # the current folder was deleted
+            given = os.path.abspath(entry)
+            placed = self.code.placed(given)
+            for folder in (placed, os.path.realpath(placed)):
+                if folder in self.folders or folder in self.code.roots:
+                    return FolderFinder(folder, self)
+            if placed != given and os.path.isdir(placed):  # the link may lead to another release
+                return FolderFinder(placed, self)
+        raise ImportError("the release has no sources in this folder", path=entry)
 
     def _lines(self, filename: str, module_globals: dict[str, Any] | None = None) -> list[str]:
         if filename not in self.imported:
@@ -157,7 +162,8 @@ class FolderFinder(FileFinder):
         is_module = found is not None and found.loader is not None
         if found is not None and is_module and not self._is_new(found.origin or ""):
             return found
-        if location in sources.folders:  # a namespace package, whatever it has become on disk
+        if location in sources.folders and not sources.existed(f"{location}/__init__.py"):
+            # It stays a namespace package, whatever it has become on disk.
             portion = ModuleSpec(fullname, None)
             portion.submodule_search_locations = [location]
             return portion
@@ -165,9 +171,7 @@ class FolderFinder(FileFinder):
 
     def _is_new(self, file: str) -> bool:
         """Whether this source was added to a folder after the release was saved."""
-        was_scanned = f"{self.path}/".startswith(
-            tuple(f"{one}/" for one in self._sources.code.roots)
-        )
+        was_scanned = any(is_within(file, root) for root in self._sources.code.roots)
         return file.endswith(".py") and was_scanned and not self._sources.existed(file)
 
     def _would_shadow(self, name: str) -> bool:

@@ -18,7 +18,7 @@ _sources: SavedSources | None = None
 
 def install(code: Code) -> None:
     """Sets the path of a release, and serves its sources to all later imports. Raises CodeError."""
-    global installed, _sources  # noqa: PLW0603
+    global installed, _sources  # noqa: PLW0603 - like its imports, they belong to the process
     if code.file:
         from otp.core.code.finders import SavedSources
 
