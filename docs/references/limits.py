@@ -169,6 +169,11 @@ OTP: Final[Mapping[str, str]] = {
         a YAML file | {otp.spec.yaml_nodes:FILE_BYTES_MAX bytes}
         included files | {otp.spec.loader:INCLUDES_MAX}, nested up to
             {otp.spec.loader:INCLUDE_DEPTH_MAX} deep
+        Python files in a release | {otp.core.code.scan:SOURCES_MAX}, with a total of
+            {otp.core.code.scan:SOURCE_BYTES_MAX bytes}
+        files of any kind in the [saved folders](how-it-works.md#saved-sources) of a release
+            | {otp.core.code.scan:ENTRIES_MAX}
+        attempts to save a release whose files keep changing | {otp.core.code.saving:SCANS_MAX}
         levels of supervisors | {otp.spec.rules:LEVELS_MAX}
         `replicas` of a child | {otp.spec.rules:REPLICAS_MAX}
         an id or a name | {otp.core.text:ID_CHARS_MAX} characters
