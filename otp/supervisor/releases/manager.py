@@ -85,7 +85,7 @@ class Releases:
         return self._once.get(id(spec)) or self.table.at(address)
 
     def is_placed(self, spec: WireChild, address: str) -> bool:
-        """Whether a program names the release's folder itself, as when a failed restart is undone."""
+        """Whether a program names the release's real folder, as after a failed restart."""
         if not self.link or spec.kind != "program":
             return False
         folder = self.table.at(address).code.folder
