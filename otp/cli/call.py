@@ -29,6 +29,7 @@ from otp.cli.command import (
 from otp.client.client import Client
 from otp.client.control import view
 from otp.client.control.durable import has_keys
+from otp.client.control.node_code import ReleaseModules
 from otp.client.control.selection import Selection, find
 from otp.client.control_connection import ControlConnection
 from otp.client.node import Node
@@ -119,6 +120,7 @@ def _call(arguments: argparse.Namespace) -> None:
     arguments.run_dir = run_dir(arguments)
     with (
         closing(Client(socket_in(arguments.run_dir, "mailroom.sock"))) as client,
+        closing(ReleaseModules(arguments.run_dir)),
         closing(_replies(client, arguments, request)) as replies,
     ):
         for reply in replies:
@@ -237,7 +239,7 @@ def _shell(arguments: argparse.Namespace) -> None:
         raise UsageError("--json requires -c EXPRESSION")
     if os.getcwd() not in sys.path:
         sys.path.insert(0, os.getcwd())
-    with closing(Node(run_dir(arguments))) as node:
+    with closing(Node(run_dir(arguments))) as node, closing(ReleaseModules(node.run_dir)):
         names: dict[str, Any] = {
             "otp": otp,
             "node": node,

@@ -22,7 +22,7 @@ def connect(arguments: argparse.Namespace) -> ControlConnection:
     if arguments.name is None and arguments.run_dir is None:
         # Only the node knows the variables of the file; its name has none, or this shell has them.
         with suppress(SpecError):
-            arguments.name = node_name(tree_of(arguments, AnyVariable(os.environ)))
+            arguments.name = node_name(tree_of(arguments, AnyVariable(os.environ), imports=False))
         # Two copies of a project have one name in their files, so --name has renamed one node.
         if arguments.name and is_project and (own := project.node_of(arguments.file)):
             arguments.name = own.name

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 import msgspec
 
+from otp.client.origin import Origin
 from otp.core.requests import Declared
+from otp.core.system.typed_paths import absolute
+from otp.spec.next_release import redirected
 from otp.spec.tree import LogOptions, NodeOptions
 
 _FIXED = (
@@ -46,8 +49,10 @@ def fixed_options(options: NodeOptions) -> dict[str, str]:
     return {**fixed, "logs": repr(options.logs or LogOptions())}
 
 
-def option_notes(declared: Declared, written: NodeOptions | None) -> list[str]:
-    """Changes in `node:` of the file; a reload cannot apply them."""
+def option_notes(
+    declared: Declared, written: NodeOptions | None, *, applied: Collection[str] = ()
+) -> list[str]:
+    """Changes in `node:` of the file, apart from those that the caller has `applied`."""
     options = written or NodeOptions()
     runs = {"listen": declared.listen, "peers": declared.peers, "preload": declared.preload}
     wanted = {"listen": options.listen, "peers": options.peers, "preload": tuple(options.preload)}
@@ -57,4 +62,26 @@ def option_notes(declared: Declared, written: NodeOptions | None) -> list[str]:
     fixed = [fixed_options(form) for form in forms]
     known = [field for field in fixed[0] if field in declared.fixed]  # an older node lacks some
     changed += [name for name in known if all(one[name] != declared.fixed[name] for one in fixed)]
-    return [f"node.{field} has changed; restart the node to apply it" for field in changed]
+    changed += _changed_places(Origin.of(declared.fixed), options)
+    remaining = (field for field in changed if field not in applied)
+    return [f"node.{field} has changed; restart the node to apply it" for field in remaining]
+
+
+def _changed_places(origin: Origin | None, options: NodeOptions) -> list[str]:
+    """Compares `release` and `python` by where they lead."""
+
+    def real(path: str | None) -> str:
+        return os.path.realpath(redirected(absolute(path))) if path else ""
+
+    release, python = (origin.release, origin.python) if origin else ("", "")
+    # The interpreters of all virtual environments are links to the same file.
+    pairs = {
+        "release": (release, options.release),
+        "python": (os.path.dirname(python), os.path.dirname(options.python or "")),
+    }
+    is_complete = bool(origin and origin.source)  # else `otp.start` may have had the options
+    return [
+        name
+        for name, (old, new) in pairs.items()
+        if (new or is_complete) and real(old) != real(new)
+    ]

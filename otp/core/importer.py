@@ -41,6 +41,14 @@ def with_python_path(environ: Mapping[str, str] | None = None) -> dict[str, str]
     return {**environ, "PYTHONPATH": path, USER_PYTHONPATH: python_path}
 
 
+def without_python_path(environ: Mapping[str, str]) -> dict[str, str]:
+    """Reverses `with_python_path`, for an interpreter that must find its own packages."""
+    restored = dict(environ)
+    if (given := restored.pop(USER_PYTHONPATH, None)) is not None:
+        restored.pop("PYTHONPATH", None)
+    return restored | ({"PYTHONPATH": given} if given else {})
+
+
 def restore_python_path() -> dict[str, str]:
     """Restores the user's PYTHONPATH in a process of the node, for its children and for trees.
 
@@ -143,11 +151,15 @@ def import_failure(name: str, error: BaseException) -> str:
     own = [f for f in frames if "importlib" not in f.filename and f.filename != __file__]
     place = f" ({own[-1].filename}, line {own[-1].lineno})" if own else ""
     text = " ".join(str(error).split())[:TEXT_CHARS_MAX]
-    return f"importing {shown(name)} failed: {type(error).__name__}: {text}{place}"
+    advice = ""
+    if absent and "." not in absent:
+        advice = f"; install it for {sys.executable}, or name another `python` under `node:`"
+    return f"importing {shown(name)} failed: {type(error).__name__}: {text}{place}{advice}"
 
 
 def _no_module(name: str) -> str:
-    return f"there is no module {shown(name)}; install it, or run from the folder that contains it"
+    advice = f"install it for {sys.executable}, or run from the folder that contains it"
+    return f"there is no module {shown(name)}; {advice}"
 
 
 def is_importable(cls: Any) -> bool:

@@ -23,6 +23,7 @@ import msgspec
 from otp.core.system.safe_paths import ROOT, open_regular
 from otp.core.system.typed_paths import absolute
 from otp.core.tree import EnvSource, UserIds, WireChild
+from otp.spec.next_release import redirected
 
 if TYPE_CHECKING:
     import pwd
@@ -65,7 +66,7 @@ def read(path: str, user: UserIds | None = None, *, required: bool = True) -> di
     it is `required`, it may be missing, but not unreadable or invalid.
     """
     try:
-        with open(open_regular(path, also=user.uid if user else ROOT), "rb") as stream:
+        with open(open_regular(redirected(path), also=user.uid if user else ROOT), "rb") as stream:
             data = stream.read(ENV_FILE_BYTES_MAX + 1)
         if len(data) > ENV_FILE_BYTES_MAX:
             raise ValueError(f"it is larger than {ENV_FILE_BYTES_MAX:,} bytes")

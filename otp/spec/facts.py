@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, Self, cast
 import msgspec
 
 from otp.core import codec, importer
+from otp.core.code.release import Code
 from otp.core.hints.reading import signature_of
 from otp.core.messages import Request
 from otp.core.text import did_you_mean, shown
@@ -214,6 +215,7 @@ class Question(NamedTuple):
 class _Remembered(NamedTuple):
     facts: Facts
     path: list[str]
+    code: Code | None
 
 
 _remembered: dict[tuple[type[Facts], str], _Remembered] = {}
@@ -221,15 +223,25 @@ _remembered: dict[tuple[type[Facts], str], _Remembered] = {}
 checking and encoding a tree need only one such process."""
 
 
-def remember(answers: Iterable[Facts]) -> None:
-    """Makes `Facts.of` return these."""
+def remember(answers: Iterable[Facts], code: Code | None = None) -> None:
+    """Makes `Facts.of` return these. `code` is the release that they are about."""
     for facts in answers:
-        _remembered[type(facts), facts.given] = _Remembered(facts, [*sys.path])
+        _remembered[type(facts), facts.given] = _Remembered(facts, [*sys.path], code)
 
 
-def forget_outdated(questions: Iterable[Question]) -> None:
+def are_known(questions: Iterable[Question]) -> bool:
+    """Whether `Facts.of` answers all these without an import."""
+    return all(question in _remembered for question in questions)
+
+
+def forget_all() -> None:
+    """Makes the next check ask again."""
+    _remembered.clear()
+
+
+def forget_outdated(questions: Iterable[Question], code: Code | None = None) -> None:
     """Forgets failures, which may be mended by now, and names that may mean another file now."""
     for question in questions:
         known = _remembered.get(question)
-        if known and (known.facts.problem or known.path != sys.path):
+        if known and (known.facts.problem or known.path != sys.path or known.code != code):
             _remembered.pop(question, None)

@@ -11,6 +11,8 @@ import msgspec
 
 from otp.client.control.diff import DiffLine
 from otp.client.control.lifecycle import Lifecycle
+from otp.client.control.node_code import usable_origin
+from otp.client.control.older_nodes import declared_by
 from otp.client.control.other_project import check_project
 from otp.client.control.reload import code_notes, compare, reload
 from otp.client.control_connection import ControlConnection
@@ -19,7 +21,7 @@ from otp.core import marker
 from otp.core.errors import OtpError
 from otp.core.requests import ChildNews, Declared
 from otp.core.tree import WireSupervisor
-from otp.spec.checks import check
+from otp.spec.checks import check, check_for_start
 from otp.spec.loader import load
 from otp.spec.tree import Supervisor
 
@@ -92,7 +94,12 @@ def reload_from(
             return load(source, tree=tree, environ=environ)
         if tree is not None:
             raise ValueError("`tree` only applies to YAML files; leave it out")
-        check(source)
+        origin = usable_origin(control, declared_by(control, as_started=False)[0])
+        if origin and (origin.release or origin.python):  # `otp.start` may have had the options
+            place = {"release": origin.release or None, "python": origin.python or None}
+            check_for_start(source, place, environ)
+        else:
+            check(source)
         return source
 
     with nullcontext() if isinstance(source, Supervisor) else _importing_beside(source):

@@ -16,6 +16,7 @@ from otp.client.control.diff import (
     lines,
 )
 from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.node_code import searching, usable_origin
 from otp.client.control.older_nodes import change_tree, declared_by, has_updates, unknown_fields
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import old_code_notes, releases_of, workers_at
@@ -33,6 +34,7 @@ from otp.core.tree import (
     walk,
 )
 from otp.spec import encode
+from otp.spec.code_path import worker_folders
 from otp.spec.diff import (
     Replace,
     is_restarted,
@@ -188,14 +190,15 @@ def compare(
     node, variables = rows[0], Variables(os.environ)
     with suppress(psutil.Error):  # this user may not read the environment of the node
         variables.update(psutil.Process(node.pid).environ())
-    tree = RunOptions.of(declared.fixed).applied_to(load(variables))
-    notes = [
-        f"{name} has a different value in this shell; the value in the node's environment is used"
-        for name in sorted(variables.used)
-        if variables[name] != os.environ.get(name, variables[name])
-    ]
+    origin = usable_origin(control, declared)
     old = expanded(declared.tree)
-    new = align(old, expanded(encode.tree(tree)))
+    with searching(origin.path if origin else ()):
+        tree = RunOptions.of(declared.fixed).applied_to(load(variables))
+        new = align(old, expanded(encode.tree(tree)))
+        if origin and (folders := worker_folders(tree, origin.release)):
+            text = f"the node does not look for modules in {folders[0]}"
+            raise SpecError([Problem(f"{text}; restart the node to add this folder")])
+    notes = variables.notes(os.environ)
     new = spelled_like(old, new, declared.folder)
     if unknown := unknown_fields(new, sent):
         raise OtpError(f"the node would ignore {', '.join(unknown)}: {OLDER_NODE}")

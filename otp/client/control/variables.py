@@ -17,3 +17,9 @@ class Variables(dict[str, str]):
         if name in self:
             self.used.add(name)
         return super().get(name, default)
+
+    def notes(self, shell: Mapping[str, str]) -> list[str]:
+        """Returns a note for each used variable that has another value in the user's shell."""
+        text = "has a different value in this shell; the value in the node's environment is used"
+        used = sorted(self.used)
+        return [f"{name} {text}" for name in used if self[name] != shell.get(name, self[name])]

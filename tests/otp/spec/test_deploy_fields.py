@@ -41,7 +41,6 @@ def problem(*children: str, above: str = "") -> tuple[str, str]:
         (f"{WORKER}, socket: a.sock", "a.sock", "only a program can have a `socket`"),
         (f"{WORKER}, {FIRST}, per_key: {{idle: 1}}", "start_first", "use stop_first"),
         (f"{WORKER}, {FIRST}, {TCP}", "start_first", "use stop_first"),
-        (f"{WORKER}, watch: [a]", "watch", "only a program can have `watch`"),
         (f"{PROGRAM}, watch: '*.py'", "'*.py'", "is not a list of patterns"),
         (f"{PROGRAM}, watch: ['']", "watch", "is not a list of patterns"),
         (f"{PROGRAM}, socket: a.sock, {TCP}", "'127", "with `socket`, `tcp` succeeds even if"),

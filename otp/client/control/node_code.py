@@ -1,0 +1,89 @@
+"""Lets a command find the modules of a running node, whichever shell it is typed in."""
+
+from __future__ import annotations
+
+import glob
+import os
+import site
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
+
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control_connection import ControlConnection
+from otp.client.origin import Origin
+from otp.core.code.release import CodeError
+from otp.core.errors import OtpError
+from otp.core.requests import Declared, GetDeclared
+
+
+def is_ours(control: ControlConnection) -> bool:
+    """Whether the node has our user. Any other user must not choose code for this process."""
+    try:
+        return os.stat(f"/proc/{control.node_pid()}").st_uid == os.geteuid()
+    except OSError:  # it is in another container
+        return False
+
+
+def node_environ(control: ControlConnection) -> dict[str, str]:
+    """Returns the variables that the node was started with. Raises CodeError."""
+    import psutil  # only here, since `otp call` must start fast
+
+    try:
+        return dict(psutil.Process(control.node_pid()).environ())
+    except psutil.Error as error:
+        text = f"cannot read the node's environment ({error}): use the node's user and group"
+        raise CodeError(text) from None
+
+
+def usable_origin(control: ControlConnection, declared: Declared) -> Origin | None:
+    """Returns the origin of a node whose modules this process can import."""
+    origin = Origin.of(declared.fixed)
+    python = f"Python {sys.version_info.major}.{sys.version_info.minor}"
+    return origin if origin and origin.version.endswith(python) and is_ours(control) else None
+
+
+@contextmanager
+def searching(path: Iterable[str]) -> Iterator[None]:
+    """Also finds modules in these folders, without a lasting change of `sys.path`."""
+    added = [folder for folder in dict.fromkeys(path) if folder not in sys.path]
+    sys.path += added
+    try:
+        yield
+    finally:
+        sys.path[:] = [folder for folder in sys.path if folder not in added]
+
+
+class ReleaseModules:
+    """While open, imports fall back on the node's release, as for a reply with a class of the app.
+
+    Most calls need none of them, so only the first missing module costs a request.
+    """
+
+    def __init__(self, run_dir: str) -> None:
+        self._run_dir = run_dir
+        self._has_asked = False
+        sys.meta_path.append(self)
+
+    def close(self) -> None:
+        sys.meta_path.remove(self)
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None = None, target: object = None
+    ) -> ModuleSpec | None:
+        if self._has_asked or path is not None:
+            return None
+        self._has_asked = True
+        origin = None
+        with suppress(OtpError), closing(ControlConnection.of(self._run_dir)) as control:
+            origin = usable_origin(control, control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX))
+        if origin is None or not (origin.release or origin.python):
+            return None
+        sys.path += [folder for folder in origin.path if folder not in sys.path]
+        if origin.python:
+            prefix = glob.escape(os.path.dirname(os.path.dirname(origin.python)))
+            for folder in glob.glob(f"{prefix}/lib/python*/site-packages"):
+                site.addsitedir(folder)
+        return find_spec(name)

@@ -1,0 +1,141 @@
+"""Gets the tree for a deploy from a process that is set up like a worker of the new release."""
+
+from __future__ import annotations
+
+import math
+import os
+import sys
+from collections.abc import Sequence
+from functools import partial
+
+from otp.client.control.node_code import is_ours, node_environ, searching
+from otp.client.control.older_nodes import declared_by
+from otp.client.control.reload import align
+from otp.client.control.run_options import RunOptions
+from otp.client.control.trees.reading import OF_RELEASE, Reading, ReleaseTree, read, verify
+from otp.client.control_connection import ControlConnection
+from otp.client.fixed_options import option_notes
+from otp.client.origin import Origin
+from otp.core import importer
+from otp.core.code.release import Code, CodeError, Project, moved
+from otp.core.code.saving import locate
+from otp.core.errors import OtpError, Problem, SpecError
+from otp.core.requests import Declared
+from otp.spec import check_process, encode, facts, import_order
+from otp.spec.check_process import NoAnswer, Setting
+from otp.spec.checks import check_for_start
+from otp.spec.code_path import own_version
+from otp.spec.diff import plan
+from otp.spec.replicas import expanded
+from otp.spec.tree import Supervisor
+
+PROBLEMS_SHOWN_MAX = 3
+
+
+def read_release_tree(
+    control: ControlConnection,
+    folder: str = "",
+    *,
+    tree: Supervisor | None = None,
+    seconds: float = math.inf,
+) -> ReleaseTree:
+    """Returns the checked tree of the release in `folder`, or of the files that are there.
+
+    `tree` replaces the node's FILE. Raises OtpError, but leaves it to the node to refuse a deploy
+    that it is not set up for.
+    """
+    declared, _ = declared_by(control, as_started=True)
+    origin = Origin.of(declared.fixed)
+    if origin is None or (folder and not origin.release):
+        return ReleaseTree()
+    try:
+        _require_peer(control, origin)
+        code = locate(Project(origin.path, (), origin.release, origin.python), folder)
+        setting = _setting(origin, code, origin.before_imports(node_environ(control)))
+        seconds = min(seconds, import_order.IMPORT_SECONDS_MAX)
+        if tree is None and origin.source:
+            result = _from_source(declared, origin, code, setting, seconds)
+        else:
+            result = ReleaseTree() if tree is None else _given(tree, declared, code, setting)
+            preload = declared.preload if result.preload is None else result.preload
+            job = partial(verify, result.tree or declared.tree, preload)
+            if problems := check_process.run(job, setting, seconds):
+                raise SpecError(problems)
+        _require_reachable(declared, result)
+    except SpecError as error:
+        raise OtpError(f"{summary(error.problems)}; nothing was changed") from None
+    except (CodeError, NoAnswer) as error:
+        raise OtpError(f"{error}; nothing was changed") from None
+    return result
+
+
+def _require_peer(control: ControlConnection, origin: Origin) -> None:
+    if not is_ours(control):
+        raise CodeError("only the node's user can deploy, and only from inside its container")
+    if origin.version.partition(" on ")[0] != own_version().partition(" on ")[0]:
+        text = f"the node runs {origin.version}, but this is {own_version()}"
+        raise CodeError(f"{text}: restart the node to upgrade it")
+
+
+def _setting(origin: Origin, code: Code, environ: dict[str, str]) -> Setting:
+    def placed(path: str) -> str:
+        return code.placed(moved(path, origin.first, origin.release))
+
+    for name in {"PATH", "PYTHONPATH", importer.USER_PYTHONPATH} & environ.keys():
+        environ[name] = os.pathsep.join(map(placed, environ[name].split(os.pathsep)))
+    python = code.python or ("" if getattr(sys, "frozen", False) else origin.executable)
+    if python != origin.executable or code.python:  # else it finds otp as the node does
+        environ = importer.without_python_path(environ)
+    cwd = placed(origin.cwd)
+    if not os.path.isdir(cwd):
+        if origin.source and not os.path.isabs(origin.source):
+            raise CodeError(f"there is no folder {cwd} to read {origin.source} from: create it")
+        cwd = os.sep
+    return Setting(code.path, environ | {"PWD": origin.cwd}, cwd, python, origin.version)
+
+
+def _from_source(
+    declared: Declared, origin: Origin, code: Code, setting: Setting, seconds: float
+) -> ReleaseTree:
+    folder = code.folder if os.path.islink(origin.release) else ""
+    job = partial(read, Reading(declared, origin, folder, code.links, dict(os.environ)))
+    result = check_process.run(job, setting, seconds)
+    if isinstance(result, list):
+        raise SpecError(result)
+    return result
+
+
+def _given(tree: Supervisor, declared: Declared, code: Code, setting: Setting) -> ReleaseTree:
+    """Encodes a tree of the caller. Another process imports the classes that it names as text."""
+    options = tree.node if isinstance(tree, Supervisor) else None
+    place = {"release": code.folder or setting.cwd, "python": code.python or None}
+    preload = tuple(options.preload) if options else None
+    environ = importer.without_python_path(setting.environ or {})
+    facts.forget_all()  # the files may have changed in place
+    with searching(code.path):
+        check_for_start(tree, {**place, "preload": None if options else declared.preload}, environ)
+        new = expanded(encode.tree(RunOptions.of(declared.fixed).applied_to(tree)))
+    new = align(expanded(declared.tree), new)
+    if options is None:  # `otp.start` may have had them
+        return ReleaseTree(new)
+    notes = option_notes(declared, options, applied=OF_RELEASE)
+    return ReleaseTree(new, notes, preload or None, options.setup)
+
+
+def _require_reachable(declared: Declared, result: ReleaseTree) -> None:
+    try:
+        if result.tree is not None:
+            plan(expanded(declared.tree), result.tree)
+    except ValueError as error:
+        raise CodeError(f"{error}; this release needs `otp stop` and `otp run`") from None
+
+
+def summary(problems: Sequence[Problem]) -> str:
+    """Returns one line. A broken module is one problem, however many children name it."""
+    first: dict[str, Problem] = {}
+    for problem in problems:
+        first.setdefault(problem.message, problem)
+    texts = [str(problem) for problem in first.values()]
+    if rest := texts[PROBLEMS_SHOWN_MAX:]:
+        texts[PROBLEMS_SHOWN_MAX:] = [f"and {len(rest)} more"]
+    return "; ".join(texts)

@@ -1,0 +1,239 @@
+"""Runs a check that imports the user's code in a short-lived process, and leaves nothing behind.
+
+The process is a new interpreter, since a fork would have all that the program has imported. It may
+be that of another virtual environment. Results must contain no object of the user's code.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from importlib import machinery
+from multiprocessing.connection import Connection, Pipe
+from typing import Any, NamedTuple, TypeVar, cast
+
+from otp.core import importer
+from otp.core.errors import StartError
+from otp.core.system import linux
+from otp.core.system.frozen import python_command
+from otp.core.text import shown
+from otp.spec.code_path import own_version
+
+EXIT_SECONDS_MAX = 2.0
+"""Timeout for the exit functions of the modules, and then for killing what they have started."""
+
+T = TypeVar("T")
+
+_BOOT = """\
+import sys
+sys.path[:] = [one for one in sys.path if one]
+found = "Python %d.%d" % sys.version_info[:2]
+try:
+    if sys.argv[2].endswith(found):
+        import otp
+        found = "otp %s on %s" % (otp.__version__, found)
+    if found == sys.argv[2]:
+        from otp.spec.check_process import main
+except Exception as error:
+    found = "no usable otp (%s)" % error
+if found == sys.argv[2]:
+    main()
+from multiprocessing.connection import Connection
+Connection(int(sys.argv[1])).send(("version", found))
+"""
+"""Starts another interpreter. It must work with any Python 3, and with any otp or none."""
+
+
+class NoAnswer(Exception):
+    """The process did not start, crashed or hung. The text names the import."""
+
+
+class WrongPython(NoAnswer):
+    """The interpreter cannot run workers for the node."""
+
+
+class Setting(NamedTuple):
+    """Describes the process. The defaults are those of this program."""
+
+    path: tuple[str, ...]
+    environ: Mapping[str, str] | None = None
+    cwd: str | None = None
+    python: str = ""
+    """It must find an otp of its own. Its libraries come after `path`."""
+    version: str = ""
+    """The versions that `python` must have, in the form of `own_version`."""
+
+
+def run(job: Callable[[], T], setting: Setting, seconds: float) -> T:
+    """Returns the result of `job`, which must be picklable. Raises NoAnswer."""
+    if os.name != "posix":
+        raise NoAnswer("this system cannot import the code as a node does: check the tree on Linux")
+    ours, theirs = Pipe()
+    with ours:
+        with theirs:
+            process = _start(setting, theirs.fileno())
+        try:
+            return _exchange(ours, job, setting, seconds)
+        finally:
+            ours.close()
+            _wait_or_kill(process)
+
+
+def _start(setting: Setting, fd: int) -> subprocess.Popen[bytes]:
+    try:
+        if setting.python:
+            command = [setting.python, "-c", _BOOT, str(fd), setting.version or own_version()]
+            environ = setting.environ
+        else:
+            command = python_command(__name__, str(fd))
+            environ = importer.with_python_path(setting.environ)
+        return subprocess.Popen(
+            command,
+            pass_fds=[fd],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,  # it would spoil the output of --json
+            env=environ,
+            cwd=setting.cwd,
+            start_new_session=True,
+        )
+    except (OSError, StartError) as error:
+        raise NoAnswer(f"cannot start a process to import the code: {error}") from error
+
+
+def _exchange(connection: Connection, job: Callable[[], T], setting: Setting, seconds: float) -> T:
+    deadline = time.monotonic() + seconds
+    module = "otp"
+    has_started = False
+    try:
+        while connection.poll(max(0, deadline - time.monotonic())):
+            match connection.recv():
+                case "version", found:
+                    needed = setting.version or own_version()
+                    text = f"{setting.python} has {found}, but the node needs {needed}"
+                    raise WrongPython(f"{text}: install the same versions in both environments")
+                case "ready", _:  # a large job would block the sender before
+                    has_started = True
+                    connection.send((setting.path, bool(setting.python), job))
+                case "importing", name:
+                    module = name
+                case "failed", text:
+                    raise NoAnswer(f"checking {shown(module)} failed: {text}")
+                case _, result:
+                    return cast(T, result)
+    except (EOFError, OSError):
+        if setting.python and not has_started:
+            text = f"{setting.python} is not a working Python"
+            raise WrongPython(f"{text}: create its virtual environment again") from None
+        text = f"Python crashed or exited while importing {shown(module)}"
+        raise NoAnswer(f"{text}: import it with `python -X faulthandler` to see where") from None
+    text = f"importing {shown(module)} did not finish within {seconds:.3g} s"
+    raise NoAnswer(f"{text}: move slow or blocking code into a function")
+
+
+def _wait_or_kill(process: subprocess.Popen[bytes]) -> None:
+    """The process cleans up by itself, unless it has crashed or is stuck in C code."""
+    try:
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(2 * EXIT_SECONDS_MAX)
+    finally:
+        if process.returncode is None and sys.platform == "linux":
+            linux.kill_trees(lambda: [process.pid], EXIT_SECONDS_MAX)
+        with suppress(OSError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+# ---------------------------------------------------------------- in the short-lived process
+
+_program: Connection | None = None
+
+
+def announce(name: str) -> None:
+    """Tells the program which "module:name" is to blame if this process crashes or hangs now."""
+    if _program is not None:
+        _program.send(("importing", name.partition(":")[0]))
+
+
+class _FreshLoader(machinery.SourceFileLoader):
+    """Ignores the project's `.pyc` files, which miss an edit of the same size within a second."""
+
+    def path_stats(self, path: str) -> Mapping[str, Any]:
+        if "-packages/" in path or path.startswith(_INSTALLED):
+            return super().path_stats(path)
+        raise OSError("bytecode is not used")
+
+
+_INSTALLED = (f"{os.path.dirname(os.__file__)}/", f"{os.path.dirname(os.path.dirname(__file__))}/")
+
+
+def ignore_bytecode() -> None:
+    """Makes imports see the sources that a release would save."""
+    hook = machinery.FileFinder.path_hook(
+        (machinery.ExtensionFileLoader, machinery.EXTENSION_SUFFIXES),
+        (_FreshLoader, machinery.SOURCE_SUFFIXES),
+        (machinery.SourcelessFileLoader, machinery.BYTECODE_SUFFIXES),
+    )
+    sys.path_hooks.insert(-1, hook)  # just before Python's own hook for folders
+    sys.path_importer_cache.clear()
+
+
+def _serve(connection: Connection) -> None:
+    global _program  # noqa: PLW0603 - it is a fact about this process
+    _program = connection
+    # A helper that kept the connection open would hide a crash of this process.
+    os.set_inheritable(connection.fileno(), False)
+    os.register_at_fork(after_in_child=connection.close)
+    if sys.platform == "linux":
+        with suppress(OSError):  # a sandbox may refuse it
+            linux.become_subreaper()
+    importer.restore_python_path()
+    importer.imports_children = True
+    connection.send(("ready", None))
+    path, keeps_own, job = connection.recv()
+    sys.path[:] = [*path, *sys.path] if keeps_own else path
+    has_answered = threading.Event()
+    threading.Thread(target=_watch, args=(connection, has_answered), daemon=True).start()
+    try:
+        answer = ("done", job())
+    except BaseException as error:  # user code may raise anything
+        answer = ("failed", f"{type(error).__name__}: {error}")
+    has_answered.set()
+    connection.send(answer)
+    atexit._run_exitfuncs()  # a module may have to remove its lock file
+
+
+def _watch(connection: Connection, has_answered: threading.Event) -> None:
+    """Ends this process when the program hangs up or is killed."""
+    connection.poll(None)
+    if has_answered.is_set():
+        time.sleep(EXIT_SECONDS_MAX)  # the main thread runs the exit functions
+    _end()
+
+
+def _end() -> None:
+    """Ends this process, with the threads and processes that modules have started."""
+    try:
+        if sys.platform == "linux":
+            linux.kill_all_below(EXIT_SECONDS_MAX)
+    finally:
+        os.killpg(os.getpgrp(), signal.SIGKILL)
+
+
+def main() -> None:
+    """Runs one job, and ends this process."""
+    try:
+        _serve(Connection(int(sys.argv[1])))
+    finally:
+        _end()
+
+
+if __name__ == "__main__":
+    # Jobs import this module by its name, and their `announce` needs the connection.
+    importer.import_module("otp.spec.check_process").main()
