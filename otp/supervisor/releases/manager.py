@@ -15,9 +15,9 @@ from otp.core.code.release import Code, CodeError, moved
 from otp.core.frames import ImportFailed, NodeConfig
 from otp.core.reactor import Descriptor, Reactor
 from otp.core.system import forked_programs
-from otp.core.system.typed_paths import absolute
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.replicas import COUNT, INDEX
+from otp.supervisor.node_folder import NodeFolder
 from otp.supervisor.releases.fork_servers import ForkServer
 from otp.supervisor.releases.placing import ReleaseLink
 from otp.supervisor.releases.table import Release, ReleaseTable, is_task
@@ -50,7 +50,7 @@ class Releases:
         self._is_declared = is_declared
         self._cwd = ""
         with contextlib.suppress(FileNotFoundError):  # the folder was deleted
-            self._cwd = absolute()
+            self._cwd = NodeFolder.of(config).typed or os.getcwd()
         self.link = config.release if os.path.islink(config.release) else ""
         """Empty if `release` is a plain folder, in which programs cannot be rolled back."""
         self._link = None

@@ -87,9 +87,10 @@ class ReleaseTable:
 
     def commit(self, release: Release, *, back: bool = False) -> None:
         """Makes a release that of all children. With `back`, it is the last one in the history."""
-        if release is not self.current:
-            self.history = self.history[:-1] if back else [*self.history, self.current]
-            del self.history[:-HISTORY_MAX]
+        if not back:  # even for the same release, since a deploy may change only specs
+            self.history = [*self.history, self.current][-HISTORY_MAX:]
+        elif self.history[-1:] == [release]:
+            self.history.pop()
         self.current = release
         self.pins = {}
 
