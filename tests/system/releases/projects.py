@@ -77,7 +77,7 @@ class Project:
 
     def __init__(self, folder: Path, runs: str) -> None:
         self.folder = folder
-        self.run_dir = os.path.join(runs, "shop")
+        self.run_dir = ""
         self.env = {**os.environ, "OTP_RUNS_DIR": runs}
         self._node: otp.Node | None = None
 
@@ -127,6 +127,8 @@ class Project:
             self.tree(*children, **fields)
         done = self.otp("run", "-d", *options)
         assert done.returncode == 0, done.stderr
+        sockets = Path(self.env["OTP_RUNS_DIR"]).rglob("control.sock")
+        self.run_dir = str(max(sockets, key=os.path.getmtime).parent)
         self._node = otp.connect(run_dir=self.run_dir)
         return self._node
 
