@@ -32,6 +32,11 @@ def are_releases(folder: str, other: str) -> bool:
     return paths[0].parent == paths[1].parent and all(_RELEASE.fullmatch(p.name) for p in paths)
 
 
+def looks_like_release(folder: str) -> bool:
+    """Whether the whole name of a folder is a version or a timestamp."""
+    return bool(_RELEASE.fullmatch(os.path.basename(folder)))
+
+
 def names_switched_link(arguments: Sequence[str], cwd: str, before: str) -> bool:
     """Whether `cwd` has left the folder `before` through a link that one of the arguments names.
 

@@ -11,20 +11,24 @@ from posixpath import commonpath
 
 import msgspec
 
-from otp.core.requests import CallFigures, Metric, ProcessInfo, UpdateInfo
+from otp.core.requests import CallFigures, Metric, ProcessInfo, ReleaseInfo, UpdateInfo
 from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop
 from otp.core.text import one_line
 
 STUCK_SECONDS = 10.0
 """A stalled worker becomes a warning when it has not finished a call for this long."""
+COMPARE_SECONDS = 30.0
+"""How often `otp top`, the dashboard and the metrics have the node read the project's files."""
+MIXED_NAMES_MAX = 3
+"""How many children a warning about mixed releases names."""
 
 
 class NodeWarning(msgspec.Struct, frozen=True):
     """A problem that needs attention, even if every process is running.
 
     `path` is the full path of the child. `kind` is a word such as "crash_loop"; later versions may
-    add kinds. `since` is when the problem began, in seconds since the epoch, or 0 if the node is
-    too old to know. `text` says what is wrong and what to do next.
+    add kinds. `since` is when the problem began, in seconds since the epoch, or 0 if the node does
+    not know. `text` says what is wrong and what to do next.
     """
 
     path: str
@@ -46,6 +50,31 @@ class Facts(msgspec.Struct, frozen=True):
     metrics: Sequence[Metric] = ()
     store_errors: Mapping[str, str] = {}
     calls: Sequence[CallFigures] = ()
+    releases: ReleaseInfo = ReleaseInfo()
+
+
+class LastComparison:
+    """Remembers which release the files on disk are, since reading them often would be costly."""
+
+    def __init__(self) -> None:
+        self._compared = ReleaseInfo()
+        self._next_at = 0.0
+
+    def take_turn(self, now: float) -> bool:
+        """Returns whether the caller should ask for a comparison now."""
+        if now < self._next_at:
+            return False
+        self._next_at = now + COMPARE_SECONDS
+        return True
+
+    def completed(self, releases: ReleaseInfo) -> ReleaseInfo:
+        """Takes any answer of the node, and adds the last comparison unless that is outdated."""
+        if releases.on_disk:
+            self._compared = releases
+        elif msgspec.structs.replace(releases, on_disk=self._compared.on_disk) != self._compared:
+            self._compared = releases
+            self._next_at = 0.0
+        return self._compared
 
 
 Findings = Iterator[tuple[str, float, str]]
@@ -127,11 +156,62 @@ def _failed_updates(facts: Facts) -> Findings:
     for info in facts.updates:
         # A reload may have failed to add its child. Older nodes do not say what an update was.
         is_obsolete = info.is_reload is False and paths.isdisjoint(info.paths)
-        noun = noun_for(info)
-        if info.state == "failed" and not is_obsolete and noun != "dry run":
+        if info.state == "failed" and not is_obsolete:
+            noun = noun_for(info)
             path = commonpath(info.paths) if info.paths else facts.rows[0].path
             text = f"{noun} failed: {info.problem}; fix the cause and repeat the {noun}"
             yield path, info.ended or info.since, text
+
+
+def _mixed_releases(facts: Facts) -> Findings:
+    releases = facts.releases
+    if not releases.mixed:
+        return
+    named = [f"{path} runs {name}" for path, name in releases.mixed.items()]
+    if more := named[MIXED_NAMES_MAX:]:
+        named[MIXED_NAMES_MAX:] = [f"and {len(more)} more"]
+    text = f"mixed releases: the node runs {releases.current}, but {', '.join(named)}"
+    since = min((row.started for row in facts.rows if row.path in releases.mixed), default=0.0)
+    yield commonpath([*releases.mixed]), since, f"{text}; use `otp deploy` or `otp rollback`"
+
+
+def has_release(rows: Sequence[ProcessInfo]) -> bool:
+    """Whether any child runs a release. In a tree of plain programs, the sources do not matter."""
+    return any(_members(rows))
+
+
+def _members(rows: Sequence[ProcessInfo]) -> Iterator[ProcessInfo]:
+    return (row for row in rows if row.release and row.type != "zygote")
+
+
+def _undeployed_code(facts: Facts) -> Findings:
+    releases = facts.releases
+    if releases.is_deploying or not releases.current:
+        return
+    if releases.link and releases.link_target != releases.folder:
+        cause = f"{releases.link} leads to {releases.link_target or 'nothing'}"
+        remedy = "restore the link"
+    elif releases.on_disk not in ("", releases.current):
+        cause = "the files have changed"
+        remedy = "restore them"
+    else:
+        return
+    if member := next(_members(facts.rows), None):
+        text = f"a reboot would start other code than {releases.current}: {cause}"
+        yield member.path.partition("/")[0], 0.0, f"{text}; {remedy}, or use `otp deploy`"
+
+
+def _moved_links(facts: Facts) -> Findings:
+    updating = tuple(f"{path}/" for one in facts.updates if not one.has_ended for path in one.paths)
+    moved = {
+        row.path.rpartition("/")[0] if row.dynamic else row.path: row
+        for row in facts.rows
+        if row.next_folder and not f"{row.path}/".startswith(updating)
+    }
+    for path, row in moved.items():
+        command = "otp deploy" if row.release else f"otp restart {path}"
+        text = f"runs from {row.release_folder}, but its link now leads to {row.next_folder}"
+        yield path, 0.0, f"{text}; restore the link, or use `{command}`"
 
 
 def _overdue_calls(facts: Facts) -> Findings:
@@ -166,4 +246,7 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "overdue_call": _overdue_calls,
     "failed_job": _failed_jobs,
     "failed_update": _failed_updates,
+    "mixed_releases": _mixed_releases,
+    "undeployed_code": _undeployed_code,
+    "moved_link": _moved_links,
 }

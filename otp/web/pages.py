@@ -15,7 +15,16 @@ from otp.client.control.selection import find, root_of
 from otp.client.control.snapshot import NodeSnapshot, ShownCalls, summary
 from otp.client.control.status import concerning
 from otp.client.control.updates import including, title
-from otp.client.control.view import Branch, as_tree, failing, one_line, span, state_text, uptime
+from otp.client.control.view import (
+    Branch,
+    as_tree,
+    failing,
+    one_line,
+    release_text,
+    span,
+    state_text,
+    uptime,
+)
 from otp.core.requests import ProcessInfo
 from otp.core.states import state_of
 from otp.core.text import short_size
@@ -60,6 +69,8 @@ class ProcessRow(msgspec.Struct, frozen=True):
     cpu: str
     memory: str
     calls: ShownCalls
+    release: str
+    other_release: str
     last_exit: str
     started: int
     next_start: int
@@ -141,6 +152,7 @@ def render(
         more_failures=max(0, len(failed) - FAILING_MAX),
         groups=[[row for row in rows if not row.own], [row for row in rows if row.own]],
         has_calls=bool(snapshot.calls),
+        has_releases=any(row.release and not row.own for row in rows),
         selected=selected,
         info=info,
         row=row_of.get(info.path) if info else None,
@@ -197,6 +209,8 @@ def _row(branch: Branch, indent: int, root: str, snapshot: NodeSnapshot, now: fl
         cpu=f"{usage.cpu:.1f}" if usage else "",
         memory=short_size(usage.memory) if usage else "",
         calls=snapshot.calls_of(info),
+        release=release_text(info),
+        other_release=snapshot.other_release(info),
         last_exit=one_line(info.last_exit),
         started=int(info.started),
         next_start=int(info.next_start),

@@ -122,8 +122,7 @@ class Monitor:
         try:
             with closing(ControlConnection.of(self._config.run_dir)) as control:
                 lifecycle = Lifecycle(control, CHANGE_SECONDS_MAX)
-                lifecycle.change(name, lifecycle.find(path))
-            result = "done"
+                result = lifecycle.change(name, lifecycle.find(path))
         except (OtpError, OSError, EOFError) as error:
             result = str(error) or "the node has exited"
         except BaseException as error:  # or the page would say "not finished yet" for ever

@@ -24,6 +24,7 @@ from otp.client.control.view import (
     as_tree,
     key_text,
     one_line,
+    release_text,
     span,
     state_text,
     uptime,
@@ -178,6 +179,9 @@ WIDTHS = (10, 7, 6, 4, 5, 6)
 CALL_HEADINGS = ("CALLS/S", "WAITING", "OLDEST")
 CALL_COLUMNS_MIN = 100
 """In a narrower terminal, the figures of calls share the last column."""
+RELEASE_COLUMNS_MIN = 120
+"""In a narrower terminal, the last column names a release that differs from the one in the title."""
+RELEASE_CHARS_MAX = 24
 NAME_CHARS_MIN, LAST_CHARS_MIN = 14, 8
 NAME_CHARS_MAX = 60
 LINES_MIN, COLUMNS_MIN = 6, 40
@@ -262,21 +266,32 @@ def _log_pane(state: State, columns: int, lines: int) -> list[Line]:
 def _body(state: State, columns: int, height: int, now: float) -> list[Line]:
     rows = state.rows()
     of_calls = _call_headings(state, columns)
-    name, last = _widths(rows, columns - sum(len(title) + 1 for title in of_calls))
+    release = _release_width(state, columns)
+    optional = [*of_calls, *([_fit("RELEASE", release)] if release else [])]
+    name, last = _widths(rows, columns - sum(len(title) + 1 for title in optional))
     head = [_fit(" PROCESS", name)]
     for title, width in zip(HEADINGS, WIDTHS, strict=True):
         head.append(_fit(title, width, right=title != "STATE"))
     is_shared = state.snapshot.calls and not of_calls
-    head += [*of_calls, _fit("CALLS, LAST EXIT" if is_shared else "LAST EXIT", last)]
+    head += [*optional, _fit("CALLS, LAST EXIT" if is_shared else "LAST EXIT", last)]
     lines: list[Line] = [[(_fit(" ".join(head), columns), "head")]]
     first = max(0, min(state.position - (height - 2) // 2, len(rows) - (height - 1)))
     for row in rows[first : first + height - 1]:
-        lines.append(_row(state, row, (name, last), columns, now))
+        lines.append(_row(state, row, (name, release, last), columns, now))
     return [*lines, *([("", "plain")] for _ in range(height - len(lines)))]
 
 
 def _call_headings(state: State, columns: int) -> tuple[str, ...]:
     return CALL_HEADINGS if state.snapshot.calls and columns >= CALL_COLUMNS_MIN else ()
+
+
+def _release_width(state: State, columns: int) -> int:
+    """The width of the column of releases, or 0 if there is none."""
+    children = (row for row in state.snapshot.rows if row.type != "zygote")
+    longest = max((len(release_text(row)) for row in children), default=0)
+    if not longest or columns < RELEASE_COLUMNS_MIN:
+        return 0
+    return max(len("RELEASE"), min(longest, RELEASE_CHARS_MAX))
 
 
 def _widths(rows: list[Row], columns: int) -> tuple[int, int]:
@@ -288,8 +303,8 @@ def _widths(rows: list[Row], columns: int) -> tuple[int, int]:
     return name, max(0, remaining - name)
 
 
-def _row(state: State, row: Row, widths: tuple[int, int], columns: int, now: float) -> Line:
-    name, last = widths
+def _row(state: State, row: Row, widths: tuple[int, int, int], columns: int, now: float) -> Line:
+    name, release, last = widths
     info = row.info
     usage = state.snapshot.usage_of(info)
     label = _fit(f" {row.stem}{row.label}", name)
@@ -314,6 +329,10 @@ def _row(state: State, row: Row, widths: tuple[int, int], columns: int, now: flo
             rest += f" {_fit(figure, len(title), right=True)}"
     else:
         notes.insert(0, calls.in_brief())
+    if release:
+        rest += f" {_fit(release_text(info), release)}"
+    elif other := state.snapshot.other_release(info):
+        notes.insert(0, f"[{other}]")
     last_exit = _fit(one_line(" ".join(filter(None, notes))), last)
     if info.path == state.selected:
         return [(_fit(" ".join((label, status, rest, last_exit)), columns), "mark")]

@@ -141,8 +141,8 @@ class Top:
                     pid = control.ask(request, timeout=ANSWER_SECONDS_MAX)
                     message = f"killed {action.path}, pid {pid}"
                 else:
-                    lifecycle.change(action.name, target)
-                    message = f"{action.name} {action.path}: done"
+                    result = lifecycle.change(action.name, target)
+                    message = f"{action.name} {action.path}: {result}"
         except (OtpError, EOFError, OSError) as error:
             message = str(error) or NODE_EXITED
         except Exception as error:  # otherwise the screen would show it as running for ever

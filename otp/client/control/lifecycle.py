@@ -152,11 +152,13 @@ class Lifecycle:
         rows = (row for row in self.rows() if row.path in paths)
         return [row.path for row in rows if state_name(row) not in ("running", "finished")]
 
-    def change(self, name: str, target: Selection) -> None:
-        """Carries out "restart", "stop" or "start". Raises OtpError."""
+    def change(self, name: str, target: Selection) -> str:
+        """Carries out "restart", "stop" or "start". Returns the result as text. Raises OtpError."""
+        notes = self._code_notes(self.rows(), [target]) if name == "restart" else []
         changes: dict[str, Callable[[Selection], None]]
         changes = {"restart": self.restart, "stop": self.stop, "start": self.start}
         changes[name](target)
+        return "; ".join(("done", *notes))
 
     def restart_paths(
         self,
@@ -180,7 +182,7 @@ class Lifecycle:
         else:
             for row in filter(_is_stopped_for_now, left_out):
                 on_note(f"{row.path} stays stopped; `otp start` starts it")
-        for note in self.code_notes(rows, [one for one in targets if _is_taken(rows, one)]):
+        for note in self._code_notes(rows, [one for one in targets if _is_taken(rows, one)]):
             on_note(note)
         if rolling:
             self.rolling_restart(targets, pause)
@@ -188,7 +190,7 @@ class Lifecycle:
             self.restart(*targets)
         return targets
 
-    def code_notes(self, rows: Sequence[ProcessInfo], targets: Sequence[Selection]) -> list[str]:
+    def _code_notes(self, rows: Sequence[ProcessInfo], targets: Sequence[Selection]) -> list[str]:
         """Returns a note if a restart of these children may not load the code on disk."""
         workers = workers_at(rows, [target.row.path for target in targets])
         if self._new_code or not workers:
@@ -236,7 +238,10 @@ class Lifecycle:
         chosen: list[Selection] = []
         for target in targets:
             if target.row.type == "supervisor" and target.row.state == "running":
-                chosen += (child for child in children_of(rows, target) if _runs(rows, child))
+                children = children_of(rows, target)
+                chosen += (child for child in children if _runs(rows, child))
+                if self._new_code and not children and target.supervisor is not None:
+                    chosen.append(target)  # for the keys or replicas that start later
             elif _is_taken(rows, target):
                 chosen.append(target)
         self._update([[child] for child in chosen], rolling=True, pause=pause)

@@ -50,5 +50,5 @@ def old_code_notes(releases: ReleaseInfo, workers: Sequence[ProcessInfo]) -> lis
     old = ", ".join(sorted(running - {releases.on_disk}))
     if not (old and releases.on_disk):
         return []
-    remedy = "to load them, use `otp deploy` or add --new-code"
+    remedy = "to load them, use `otp deploy` or --new-code"
     return [f"Python workers keep running {old}, although the files have changed; {remedy}"]

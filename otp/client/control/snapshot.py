@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from otp.client.control.view import span, uptime
-from otp.core.requests import CallFigures, Metric, ProcessInfo, UpdateInfo
+from otp.client.control.view import release_text, span, uptime
+from otp.core.requests import CallFigures, Metric, ProcessInfo, ReleaseInfo, UpdateInfo
 from otp.core.states import is_down, pids_of
 from otp.core.text import short_size
-from otp.telemetry.health import Facts, NodeWarning, judge
+from otp.telemetry.health import Facts, NodeWarning, has_release, judge
 
 LOG_LINES = 200
 """Lines of a log that are read for the log pane."""
@@ -60,11 +60,23 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     updates: tuple[ShownUpdate, ...] = ()
     metrics: tuple[Metric, ...] = ()
     calls: dict[str, CallFigures] = {}
+    releases: ReleaseInfo = ReleaseInfo()
 
     def warnings(self) -> list[NodeWarning]:
         """The warnings that `otp status` would show."""
         updates = [one.info for one in self.updates]
-        return judge(Facts(self.at, self.rows, updates, self.metrics, calls=[*self.calls.values()]))
+        calls = [*self.calls.values()]
+        return judge(Facts(self.at, self.rows, updates, self.metrics, {}, calls, self.releases))
+
+    @property
+    def release(self) -> str:
+        """The node's current release, if any child runs a release."""
+        return self.releases.current if has_release(self.rows) else ""
+
+    def other_release(self, row: ProcessInfo) -> str:
+        """The release of a child, unless the summary already names it."""
+        name = release_text(row)
+        return "" if name == self.releases.current or row.type == "zygote" else name
 
     def calls_of(self, row: ProcessInfo) -> ShownCalls:
         """The figures of a child's calls. Those of a pool are in the row of its supervisor."""
@@ -88,7 +100,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
 
 
 def summary(snapshot: NodeSnapshot, now: float) -> list[str]:
-    """The facts about the whole node: its name, uptime, processes, CPU and memory."""
+    """The facts about the whole node: its name, uptime, processes, CPU, memory and release."""
     node = snapshot.rows[0]
     processes = [row for row in snapshot.rows if row.type != "supervisor"]
     down = sum(is_down(row) for row in processes)
@@ -103,4 +115,5 @@ def summary(snapshot: NodeSnapshot, now: float) -> list[str]:
         *([f"{warnings} warning{'s' * (warnings > 1)}"] if warnings else []),
         f"cpu {cpu:.1f}%",
         f"mem {short_size(memory)}",
+        *([f"release {snapshot.release}"] if snapshot.release else []),
     ]

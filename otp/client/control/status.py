@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.running_code import releases_of
 from otp.client.control.selection import Selection, find_all
 from otp.client.control.updates import including, list_updates
 from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import CallFigures, GetCallFigures, Metric, NodeInfo, ProcessInfo, UpdateInfo
 from otp.core.states import has_failed_run, is_down
 from otp.core.tree import FRONT
-from otp.telemetry.health import Facts, judge
+from otp.telemetry.health import Facts, has_release, judge
 from otp.telemetry.health import NodeWarning as NodeWarning  # noqa: PLC0414 (public with Status)
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     """Judges these children, or all. With `jobs`, a failed job is not ok. Raises OtpError."""
     everything = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     rows, named = selected_rows(paths, everything)
+    releases = releases_of(control, compare=has_release(everything))
     calls = call_figures(control)
     now = time.time()
     durable = []
@@ -71,7 +73,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     failed_jobs = [*filter(has_failed_run, rows)]
     infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
-    warnings = judge(Facts(now, everything, updates, metrics, store_errors, calls))
+    warnings = judge(Facts(now, everything, updates, metrics, store_errors, calls, releases))
     warnings = concerning(warnings, [row.path for row in named])
     is_ok = has_all_shards and not (down or (jobs and failed_jobs))
     return Status(is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards, warnings)

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import closing
 
+from otp.client.control.running_code import releases_of
 from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, ShownUpdate, Usage
 from otp.client.control.status import call_figures
 from otp.client.control.updates import describe, list_updates
@@ -16,6 +17,7 @@ from otp.core.requests import GetMetrics, Metric, NodeInfo, RecentReports
 from otp.core.states import pids_of
 from otp.core.system import linux
 from otp.telemetry import log_files
+from otp.telemetry.health import LastComparison, has_release
 from otp.telemetry.log_format import format_report
 
 ANSWER_SECONDS_MAX = 5.0
@@ -36,6 +38,7 @@ class Sampler:
         self._clock = clock
         self._at = 0.0
         self._seconds: dict[int, float] = {}
+        self.comparison = LastComparison()
 
     def sample(self, pids: Collection[int], zygote: int = 0) -> dict[int, Usage]:
         """The usage of each process and its descendants, except those that are in `pids` too.
@@ -81,8 +84,16 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
     metrics = _metrics(control)
     paths = {row.path for row in rows}
     calls = {one.path: one for one in call_figures(control) if one.path in paths}
+    compare = has_release(rows) and sampler.comparison.take_turn(time.monotonic())
+    releases = sampler.comparison.completed(releases_of(control, compare=compare))
     return NodeSnapshot(
-        time.time(), tuple(rows), usage, updates=_updates(control), metrics=metrics, calls=calls
+        time.time(),
+        tuple(rows),
+        usage,
+        updates=_updates(control),
+        metrics=metrics,
+        calls=calls,
+        releases=releases,
     )
 
 

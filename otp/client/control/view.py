@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -19,6 +20,8 @@ STYLES = {"good": "32", "busy": "33", "bad": "31", "faint": "2", "bold": "1"}
 HEADINGS: tuple[str, ...] = ("PATH", "TYPE", "STATE", "PID", "UP", "RESTARTS", "LAST EXIT")
 _STATE = HEADINGS.index("STATE")
 _RIGHT = tuple(map(HEADINGS.index, ("PID", "UP", "RESTARTS")))
+LAST_EXIT_CHARS = 30
+"""A longer last exit moves only the release in its own line, so that the others do not wrap."""
 UNICODE_LINES = ("├─ ", "└─ ", "│  ", "   ")
 ASCII_LINES = ("|- ", "`- ", "|  ", "   ")
 
@@ -106,7 +109,7 @@ def _tree_line(stem: str, branch: Branch, width: int, now: float, paint: Paint) 
 def table(rows: Sequence[ProcessInfo], now: float, paint: Paint = plain) -> list[str]:
     """The lines of `otp ps`: headings, then one line per child.
 
-    A second process or a key comes at the end of the line, since scripts read columns by position.
+    A second process, a key and the release come last, since scripts read columns by position.
     """
     cells = [HEADINGS]
     for row in rows:
@@ -114,6 +117,11 @@ def table(rows: Sequence[ProcessInfo], now: float, paint: Paint = plain) -> list
         state, rest = state_text(row, now), f"{one_line(row.last_exit)} {second_text(row)}".strip()
         rest = f"{rest} {key_text(row)}".strip()
         cells.append((row.path, row.type, state, pid, up, str(row.restarts), rest))
+    if any(release_text(row) for row in rows if row.type != "zygote"):
+        width = min(max(len(line[-1]) for line in cells), LAST_EXIT_CHARS)
+        for index, release in enumerate(("RELEASE", *map(release_text, rows))):
+            *first, last = cells[index]
+            cells[index] = (*first, f"{last.ljust(width)}  {release}")
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
     styles = ["bold"] + [state_of(row).style for row in rows]
     return [
@@ -142,6 +150,11 @@ def state_text(row: ProcessInfo, now: float) -> str:
     if row.next_start and state is STATES["restarting"]:
         return f"{state.text} in {max(0.0, row.next_start - now):.1f} s"
     return state.text
+
+
+def release_text(row: ProcessInfo) -> str:
+    """Names the release of a process, or else its release folder; "" if it has neither."""
+    return one_line(row.release or os.path.basename(row.release_folder))
 
 
 def key_text(row: ProcessInfo) -> str:
