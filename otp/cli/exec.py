@@ -115,7 +115,7 @@ def _like_running(folder: str) -> _Node:
     os.environ.clear()
     os.environ.update(variables)
     restore_python_path()
-    return _Node(row.path, declared.tree, cwd, rows)
+    return _Node(row.path, declared.tree, declared.cwd or cwd, rows)
 
 
 def _child(tree: WireSupervisor, path: str, rows: Sequence[ProcessInfo]) -> WireChild:
