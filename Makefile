@@ -33,6 +33,7 @@ SOAK_MINUTES ?= 5
 # How many random votes `make soak` compares with the rules of the manual.
 SOAK_VOTES ?= 100000
 # How many random classes `make soak` calls both directly and through a handle.
+SOAK_DEPLOYS ?= 150
 SOAK_CLASSES ?= 2000
 # Containers often set it. Without compiled files, each process of a test would compile all modules
 # again: that takes twice as long.
@@ -150,6 +151,8 @@ soak: $(READY)
 		|| failed="$$failed votes"; \
 	$(BIN)/python -m tests.differential --seed $$seed --classes $(SOAK_CLASSES) \
 		|| failed="$$failed classes"; \
+	$(BIN)/python -m tests.system.releases.random_deploys --seed $$seed --steps $(SOAK_DEPLOYS) \
+		|| failed="$$failed deploys"; \
 	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
 	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
 		|| failed="$$failed fuzzer"; \
