@@ -203,7 +203,7 @@ class Releases:
             else:
                 then(self.table.add(code, new.modules, new.preload, new.setup))
 
-        self._in_thread(lambda: saving.save(project, self._config.run_dir, folder), saved)
+        self.in_thread(lambda: saving.save(project, self._config.run_dir, folder), saved)
 
     def name_on_disk(self, then: Callable[[str], None]) -> None:
         """Finds the name of the release that a reboot would start. It is empty after an error."""
@@ -215,10 +215,10 @@ class Releases:
             name = "" if isinstance(names, str) else names[0]
             then(current.name if name == current.code.name else name)
 
-        self._in_thread(lambda: [saving.name_on_disk(current.code)], found)
+        self.in_thread(lambda: [saving.name_on_disk(current.code)], found)
 
-    def _in_thread(self, work: Callable[[], T], then: Callable[[T | str], None]) -> None:
-        """Reads or writes sources outside the event loop. Meanwhile, no file is deleted."""
+    def in_thread(self, work: Callable[[], T], then: Callable[[T | str], None]) -> None:
+        """Works on files outside the event loop. Meanwhile, no saved sources are deleted."""
         result: T | str = "the node could not read the sources; see its output"
 
         def run() -> None:
