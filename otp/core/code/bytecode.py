@@ -37,7 +37,8 @@ def load(source: bytes, path: str, folder: str, *, use_pycache: bool = False) ->
 
 def _unmarshal(data: bytes, path: str) -> CodeType:
     code: CodeType = marshal.loads(data)
-    _imp._fix_co_filename(code, path)  # the same source may have been compiled in another folder
+    # The same source may have been compiled in another folder.
+    _imp._fix_co_filename(code, path)  # type: ignore[attr-defined]
     return code
 
 

@@ -13,15 +13,13 @@ class Project(msgspec.Struct, frozen=True):
     """The places that all releases of a node come from, with their links unresolved.
 
     `path` is the module search path, and `modules` are those that the tree names. `link` and
-    `python` are the node's options `release` and `python`. `startup` has the options `preload` and
-    `setup`, since changing them makes another release.
+    `python` are the node's options `release` and `python`.
     """
 
     path: tuple[str, ...]
     modules: tuple[str, ...] = ()
     link: str = ""
     python: str = ""
-    startup: tuple[str, ...] = ()
 
 
 class Code(msgspec.Struct, frozen=True):

@@ -175,7 +175,7 @@ def _stamp(located: Code, scan: Scan, installed: packages.Installed) -> str:
 
 
 def _named(code: Code, contents: str) -> Code:
-    hash = store.digest(repr((code.path, code.python, code.project.startup, contents)).encode())
+    hash = store.digest(repr((code.path, code.python, contents)).encode())
     has_link = code.folder != code.project.link
     prefix = f"{os.path.basename(code.folder)}@" if has_link else ""
     return replace(code, name=prefix + hash[:NAME_DIGITS], hash=hash)
