@@ -248,9 +248,7 @@ class Releases:
         else:
             self._reactor.read(Descriptor(done), finish)
 
-    def prepare(
-        self, release: Release, then: Callable[[str], None], tree: WireSupervisor | None = None
-    ) -> None:
+    def prepare(self, release: Release, then: Callable[[str], None], tree: WireSupervisor) -> None:
         """Imports a release for this tree. `then` gets the problem, or an empty text."""
         folder = release.code.folder
         if folder and not os.path.isdir(folder):
@@ -263,7 +261,7 @@ class Releases:
             then("the zygote is restarting; try again")
             return
         server = self._server(release)
-        specs = list(_leaves(tree or release.tree or self._config.root))
+        specs = list(_leaves(tree))
 
         def imported(problem: str) -> None:
             if not problem and release is not self.table.current:

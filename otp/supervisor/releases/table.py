@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from otp.core.code.release import Code
-from otp.core.tree import WireChild, WireSupervisor
+from otp.core.tree import WireChild
 
 HISTORY_MAX = 5
 """How many deploys a node can roll back."""
@@ -27,8 +27,6 @@ class Release(msgspec.Struct, eq=False):
     """The modules of its workers."""
     preload: tuple[str, ...] = ()
     setup: str = ""
-    tree: WireSupervisor | None = None
-    """The tree that a rollback to this release restores."""
     specs: dict[str, WireChild] = {}
     """Specs that a deploy has not declared yet, by address. Each start with this release uses them,
     so that new arguments only meet the new class. A template has the address of its supervisor."""
