@@ -175,30 +175,21 @@ def _mixed_releases(facts: Facts) -> Findings:
     yield commonpath([*releases.mixed]), since, f"{text}; use `otp deploy` or `otp rollback`"
 
 
-def has_release(rows: Sequence[ProcessInfo]) -> bool:
-    """Whether any child runs a release. In a tree of plain programs, the sources do not matter."""
-    return any(_members(rows))
-
-
-def _members(rows: Sequence[ProcessInfo]) -> Iterator[ProcessInfo]:
-    return (row for row in rows if row.release and row.type != "zygote")
-
-
 def _undeployed_code(facts: Facts) -> Findings:
     releases = facts.releases
-    if releases.is_deploying or not releases.current:
+    if releases.is_deploying or not releases.running:
         return
     if releases.link and releases.link_target != releases.folder:
         cause = f"{releases.link} leads to {releases.link_target or 'nothing'}"
         remedy = "restore the link"
-    elif releases.on_disk not in ("", releases.current):
+    elif releases.on_disk not in ("", releases.running):
         cause = "the files have changed"
         remedy = "restore them"
     else:
         return
-    if member := next(_members(facts.rows), None):
-        text = f"a reboot would start other code than {releases.current}: {cause}"
-        yield member.path.partition("/")[0], 0.0, f"{text}; {remedy}, or use `otp deploy`"
+    root = next((row for row in reversed(facts.rows) if row.type == "supervisor"), facts.rows[0])
+    text = f"a reboot would start other code than {releases.running}: {cause}"
+    yield root.path.partition("/")[0], 0.0, f"{text}; {remedy}, or use `otp deploy`"
 
 
 def _moved_links(facts: Facts) -> Findings:

@@ -180,7 +180,7 @@ CALL_HEADINGS = ("CALLS/S", "WAITING", "OLDEST")
 CALL_COLUMNS_MIN = 100
 """In a narrower terminal, the figures of calls share the last column."""
 RELEASE_COLUMNS_MIN = 120
-"""In a narrower terminal, the last column names a release that differs from the one in the title."""
+"""In a narrower terminal, the last column names a release that differs from the title's."""
 RELEASE_CHARS_MAX = 24
 NAME_CHARS_MIN, LAST_CHARS_MIN = 14, 8
 NAME_CHARS_MAX = 60

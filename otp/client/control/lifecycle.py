@@ -21,7 +21,7 @@ from otp.client.control.limits import (
     STABLE_SECONDS,
 )
 from otp.client.control.older_nodes import stop_and_start
-from otp.client.control.running_code import old_code_notes, releases_of, workers_at
+from otp.client.control.running_code import notes_for_start
 from otp.client.control.selection import Selection, children_of, find, find_all, root_of
 from otp.client.control.updates import OLDER_NODE, OnNews, carry_out, new_update
 from otp.client.control_connection import ControlConnection
@@ -170,7 +170,7 @@ class Lifecycle:
     ) -> list[Selection]:
         """Restarts what these PATHs select, and returns the selection. Raises OtpError.
 
-        `on_note` is told beforehand about matching children that stay stopped, and about old code.
+        `on_note` is told about matching children that stay stopped, and about old code.
         """
         if problem := problem_with(paths, rolling=rolling, pause=pause):
             raise OtpError(problem)
@@ -182,20 +182,22 @@ class Lifecycle:
         else:
             for row in filter(_is_stopped_for_now, left_out):
                 on_note(f"{row.path} stays stopped; `otp start` starts it")
-        for note in self._code_notes(rows, [one for one in targets if _is_taken(rows, one)]):
-            on_note(note)
+        notes = self._code_notes(rows, [one for one in targets if _is_taken(rows, one)])
         if rolling:
             self.rolling_restart(targets, pause)
         else:
             self.restart(*targets)
+        for note in notes:  # only now, so that a failure stays one line
+            on_note(note)
         return targets
 
     def _code_notes(self, rows: Sequence[ProcessInfo], targets: Sequence[Selection]) -> list[str]:
         """Returns a note if a restart of these children may not load the code on disk."""
-        workers = workers_at(rows, [target.row.path for target in targets])
-        if self._new_code or not workers:
+        paths = [one.row.path for one in targets if one.row.type in ("worker", "supervisor")]
+        if self._new_code or not paths:
             return []
-        return old_code_notes(releases_of(self._control, compare=True), workers)
+        tree = self._control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).tree
+        return notes_for_start(self._control, tree, rows, paths)
 
     def restart(self, *targets: Selection) -> None:
         """Restarts children, each with all below it. Raises OtpError.

@@ -19,7 +19,7 @@ from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.node_code import searching, usable_origin
 from otp.client.control.older_nodes import change_tree, declared_by, has_updates, unknown_fields
 from otp.client.control.run_options import RunOptions
-from otp.client.control.running_code import old_code_notes, releases_of, workers_at
+from otp.client.control.running_code import has_workers, notes_for_start
 from otp.client.control.selection import declared_entries
 from otp.client.control.spelling import spelled_like
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
@@ -31,7 +31,6 @@ from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reloaded
 from otp.core.tree import (
     WireChild,
     WireSupervisor,
-    walk,
 )
 from otp.spec import encode
 from otp.spec.code_path import worker_folders
@@ -162,17 +161,13 @@ def reload(
 def code_notes(control: ControlConnection, diff: Diff, *, new_code: bool) -> list[str]:
     """Returns a note if the reload does not load the code that the user may expect."""
     started = [line.path for line in diff.lines if line.change in ("add", "restart")]
-    below = tuple(f"{path}/" for path in started)
-    starts_workers = any(
-        isinstance(child, WireChild) and not child.command and f"{path}/".startswith(below)
-        for path, child, _ in walk(diff.new, f"{diff.new.id}/")
-    )
+    starts_workers = has_workers(diff.new, started)
     if new_code and not starts_workers:
         return ["this reload starts no Python worker; `otp deploy` gives new code to all of them"]
     if new_code or not starts_workers:
         return []
-    workers = workers_at(control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX), started)
-    return old_code_notes(releases_of(control, compare=True), workers)
+    rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+    return notes_for_start(control, diff.new, rows, started)
 
 
 def compare(

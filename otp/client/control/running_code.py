@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.core.errors import Undecodable
 from otp.core.requests import GetReleases, ProcessInfo, ReleaseInfo
+from otp.core.tree import WireChild, WireSupervisor, walk
 
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection
@@ -32,22 +33,38 @@ def releases_of(control: ControlConnection, *, compare: bool) -> ReleaseInfo:
     return info
 
 
-def workers_at(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> list[ProcessInfo]:
-    """Returns the Python workers at or below these full paths."""
+def notes_for_start(
+    control: ControlConnection,
+    tree: WireSupervisor,
+    rows: Sequence[ProcessInfo],
+    paths: Sequence[str],
+) -> list[str]:
+    """Returns a note if the workers at or below these full paths do not get the code on disk."""
     below = tuple(f"{path}/" for path in paths)
-    return [row for row in rows if row.type == "worker" and f"{row.path}/".startswith(below)]
+    workers = [row for row in rows if row.type == "worker" and f"{row.path}/".startswith(below)]
+    if not (workers or has_workers(tree, paths)):
+        return []
+    return old_code_notes(releases_of(control, compare=True), workers, paths)
 
 
-def old_code_notes(releases: ReleaseInfo, workers: Sequence[ProcessInfo]) -> list[str]:
-    """Returns a note if a plain restart may not give these workers the code on disk.
+def has_workers(tree: WireSupervisor, paths: Sequence[str]) -> bool:
+    """Whether the tree declares Python workers at or below these full paths."""
+    below = tuple(f"{path}/" for path in paths)
+    return any(
+        isinstance(child, WireChild) and child.kind != "program" and f"{path}/".startswith(below)
+        for path, child, _ in walk(tree, f"{tree.id}/")
+    )
 
-    Without any `workers`, the note is about a worker that has yet to be added.
-    """
+
+def old_code_notes(
+    releases: ReleaseInfo, workers: Sequence[ProcessInfo], paths: Sequence[str] = ()
+) -> list[str]:
+    """Compares the releases of `workers` with the files, or those of `paths` if none is running."""
     if not releases.current:
-        why = releases.problem or "no sources were saved for `otp deploy`"
-        return [f"Python workers keep the code that the node has loaded: {why}"]
-    running = {row.release for row in workers if row.release} or {releases.current}
-    old = ", ".join(sorted(running - {releases.on_disk}))
+        return [f"Python workers keep their code: {releases.problem or 'no sources were saved'}"]
+    names = {row.release for row in workers if row.release}
+    names = names or {releases.mixed.get(path, releases.running) for path in paths}
+    old = ", ".join(sorted(names - {releases.on_disk}))
     if not (old and releases.on_disk):
         return []
     remedy = "to load them, use `otp deploy` or --new-code"

@@ -10,7 +10,7 @@ from otp.client.control.view import release_text, span, uptime
 from otp.core.requests import CallFigures, Metric, ProcessInfo, ReleaseInfo, UpdateInfo
 from otp.core.states import is_down, pids_of
 from otp.core.text import short_size
-from otp.telemetry.health import Facts, NodeWarning, has_release, judge
+from otp.telemetry.health import Facts, NodeWarning, judge
 
 LOG_LINES = 200
 """Lines of a log that are read for the log pane."""
@@ -68,15 +68,10 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
         calls = [*self.calls.values()]
         return judge(Facts(self.at, self.rows, updates, self.metrics, {}, calls, self.releases))
 
-    @property
-    def release(self) -> str:
-        """The node's current release, if any child runs a release."""
-        return self.releases.current if has_release(self.rows) else ""
-
     def other_release(self, row: ProcessInfo) -> str:
         """The release of a child, unless the summary already names it."""
         name = release_text(row)
-        return "" if name == self.releases.current or row.type == "zygote" else name
+        return "" if name == self.releases.running or row.type == "zygote" else name
 
     def calls_of(self, row: ProcessInfo) -> ShownCalls:
         """The figures of a child's calls. Those of a pool are in the row of its supervisor."""
@@ -115,5 +110,5 @@ def summary(snapshot: NodeSnapshot, now: float) -> list[str]:
         *([f"{warnings} warning{'s' * (warnings > 1)}"] if warnings else []),
         f"cpu {cpu:.1f}%",
         f"mem {short_size(memory)}",
-        *([f"release {snapshot.release}"] if snapshot.release else []),
+        *([f"release {snapshot.releases.running}"] if snapshot.releases.running else []),
     ]

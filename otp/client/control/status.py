@@ -16,7 +16,7 @@ from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import CallFigures, GetCallFigures, Metric, NodeInfo, ProcessInfo, UpdateInfo
 from otp.core.states import has_failed_run, is_down
 from otp.core.tree import FRONT
-from otp.telemetry.health import Facts, has_release, judge
+from otp.telemetry.health import Facts, judge
 from otp.telemetry.health import NodeWarning as NodeWarning  # noqa: PLC0414 (public with Status)
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     """Judges these children, or all. With `jobs`, a failed job is not ok. Raises OtpError."""
     everything = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     rows, named = selected_rows(paths, everything)
-    releases = releases_of(control, compare=has_release(everything))
+    releases = releases_of(control, compare=True)
     calls = call_figures(control)
     now = time.time()
     durable = []

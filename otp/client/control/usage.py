@@ -17,7 +17,7 @@ from otp.core.requests import GetMetrics, Metric, NodeInfo, RecentReports
 from otp.core.states import pids_of
 from otp.core.system import linux
 from otp.telemetry import log_files
-from otp.telemetry.health import LastComparison, has_release
+from otp.telemetry.health import LastComparison
 from otp.telemetry.log_format import format_report
 
 ANSWER_SECONDS_MAX = 5.0
@@ -84,7 +84,7 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
     metrics = _metrics(control)
     paths = {row.path for row in rows}
     calls = {one.path: one for one in call_figures(control) if one.path in paths}
-    compare = has_release(rows) and sampler.comparison.take_turn(time.monotonic())
+    compare = sampler.comparison.take_turn(time.monotonic())
     releases = sampler.comparison.completed(releases_of(control, compare=compare))
     return NodeSnapshot(
         time.time(),

@@ -37,7 +37,9 @@ ROWS = (row("local", "node"), row("shop", "supervisor"), CARTS, MODEL)
     ],
 )
 def test_mixed_releases_and_other_code_on_disk_are_warnings(fields, kinds):
-    assert [one.kind for one in judge(Facts(9, ROWS, releases=ReleaseInfo(OLD, **fields)))] == kinds
+    assert [
+        one.kind for one in judge(Facts(9, ROWS, releases=ReleaseInfo(OLD, running=OLD, **fields)))
+    ] == kinds
 
 
 def test_changed_files_do_not_concern_a_tree_of_programs():
@@ -66,7 +68,7 @@ def test_ps_top_and_the_dashboard_show_releases():
     head, *_, carts, model = view.table(ROWS, 9)
     assert head.index("RELEASE") == carts.index(NEW) == model.index(OLD)
     assert model.split()[6] == "killed"
-    snapshot = NodeSnapshot(9, ROWS, releases=ReleaseInfo(OLD))
+    snapshot = NodeSnapshot(9, ROWS, releases=ReleaseInfo(OLD, running=OLD))
     for columns in (80, 130):
         screen = layout.render(layout.State(view.ASCII_LINES, snapshot), columns, 12, 9)
         lines = ["".join(text for text, _ in line) for line in screen]
