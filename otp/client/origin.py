@@ -8,9 +8,11 @@ from collections.abc import Mapping
 
 import msgspec
 
+from otp import __version__
 from otp.core.code.release import Code
 from otp.core.system.typed_paths import absolute
 
+PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 _KEY = "origin"
 """The entry of `NodeConfig.fixed` with the origin."""
 
@@ -19,14 +21,15 @@ class Origin(msgspec.Struct, frozen=True):
     """All paths keep their links, except `first`, which is the folder of the first release.
 
     `source` is FILE of `otp run` as seen from `cwd`, and `tree` is --tree. A node of `otp.start`
-    has neither. `path` is the module search path. `executable` and `version` describe the node's
-    own interpreter. The other fields are those of `NodeConfig`.
+    has neither. `path` is the module search path. `executable` and the versions describe the
+    node's own interpreter. The other fields are those of `NodeConfig`.
     """
 
     cwd: str
     path: tuple[str, ...]
     executable: str
-    version: str
+    python_version: str
+    otp_version: str
     source: str = ""
     is_python: bool = False
     tree: str | None = None
@@ -38,8 +41,6 @@ class Origin(msgspec.Struct, frozen=True):
     @classmethod
     def here(cls, code: Code) -> Origin:
         """Returns the origin of a node that this process starts with this first release."""
-        from otp.spec.code_path import own_version  # only here, since `otp call` must start fast
-
         try:
             cwd = absolute()
         except FileNotFoundError:  # this folder was deleted
@@ -49,7 +50,8 @@ class Origin(msgspec.Struct, frozen=True):
             cwd,
             project.path,
             sys.executable,
-            own_version(),
+            PYTHON_VERSION,
+            __version__,
             release=project.link,
             first=code.folder,
             python=project.python,

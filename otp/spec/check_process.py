@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import os
+import pickle
 import signal
 import subprocess
 import sys
@@ -21,34 +22,13 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from otp.core import importer
 from otp.core.errors import StartError
-from otp.core.system import linux
-from otp.core.system.frozen import python_command
+from otp.core.system import interpreter_check, linux
 from otp.core.text import shown
-from otp.spec.code_path import own_version
 
 EXIT_SECONDS_MAX = 2.0
 """Timeout for the exit functions of the modules, and then for killing what they have started."""
 
 T = TypeVar("T")
-
-_BOOT = """\
-import sys
-sys.path[:] = [one for one in sys.path if one]
-found = "Python %d.%d" % sys.version_info[:2]
-try:
-    if sys.argv[2].endswith(found):
-        import otp
-        found = "otp %s on %s" % (otp.__version__, found)
-    if found == sys.argv[2]:
-        from otp.spec.check_process import main
-except Exception as error:
-    found = "no usable otp (%s)" % error
-if found == sys.argv[2]:
-    main()
-from multiprocessing.connection import Connection
-Connection(int(sys.argv[1])).send(("version", found))
-"""
-"""Starts another interpreter. It must work with any Python 3, and with any otp or none."""
 
 
 class NoAnswer(Exception):
@@ -67,8 +47,8 @@ class Setting(NamedTuple):
     cwd: str | None = None
     python: str = ""
     """It must find an otp of its own. Its libraries come after `path`."""
-    version: str = ""
-    """The versions that `python` must have, in the form of `own_version`."""
+    python_version: str = ""
+    """The version of the node's Python, such as "3.11"."""
 
 
 def run(job: Callable[[], T], setting: Setting, seconds: float) -> T:
@@ -88,14 +68,10 @@ def run(job: Callable[[], T], setting: Setting, seconds: float) -> T:
 
 def _start(setting: Setting, fd: int) -> subprocess.Popen[bytes]:
     try:
-        if setting.python:
-            command = [setting.python, "-c", _BOOT, str(fd), setting.version or own_version()]
-            environ = setting.environ
-        else:
-            command = python_command(__name__, str(fd))
-            environ = importer.with_python_path(setting.environ)
+        command = interpreter_check.command(setting.python, __name__, setting.python_version)
+        environ = setting.environ if setting.python else importer.with_python_path(setting.environ)
         return subprocess.Popen(
-            command,
+            [*command, str(fd)],
             pass_fds=[fd],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,  # it would spoil the output of --json
@@ -113,18 +89,17 @@ def _exchange(connection: Connection, job: Callable[[], T], setting: Setting, se
     has_started = False
     try:
         while connection.poll(max(0, deadline - time.monotonic())):
-            match connection.recv():
-                case "version", found:
-                    needed = setting.version or own_version()
-                    text = f"{setting.python} has {found}, but the node needs {needed}"
-                    raise WrongPython(f"{text}: install the same versions in both environments")
-                case "ready", _:  # a large job would block the sender before
+            frame = connection.recv_bytes()
+            if frame.startswith(interpreter_check.REFUSAL):
+                raise WrongPython(os.fsdecode(frame.removeprefix(interpreter_check.REFUSAL)))
+            match pickle.loads(frame):
+                case "ready", _:  # until now, a large job could block us beyond the deadline
                     has_started = True
                     connection.send((setting.path, bool(setting.python), job))
                 case "importing", name:
                     module = name
                 case "failed", text:
-                    raise NoAnswer(f"checking {shown(module)} failed: {text}")
+                    raise NoAnswer(f"checking {shown(module)} failed: {' '.join(text.split())}")
                 case _, result:
                     return cast(T, result)
     except (EOFError, OSError):
@@ -226,14 +201,9 @@ def _end() -> None:
         os.killpg(os.getpgrp(), signal.SIGKILL)
 
 
-def main() -> None:
+def main(fd: int) -> None:
     """Runs one job, and ends this process."""
     try:
-        _serve(Connection(int(sys.argv[1])))
+        _serve(Connection(fd))
     finally:
         _end()
-
-
-if __name__ == "__main__":
-    # Jobs import this module by its name, and their `announce` needs the connection.
-    importer.import_module("otp.spec.check_process").main()

@@ -13,12 +13,6 @@ from otp.core.text import is_import_path, shown
 from otp.spec.tree import ChildSpec, Supervisor, inherited, paths
 
 
-def own_version() -> str:
-    """Returns the versions that a node and all its releases must share."""
-    version = sys.modules["otp"].__version__
-    return f"otp {version} on Python {sys.version_info.major}.{sys.version_info.minor}"
-
-
 def is_on_path(start: str) -> bool:
     """Whether this process can find the top package of "module:name". Imports nothing."""
     top, dot, _ = start.partition(":")[0].partition(".")

@@ -13,7 +13,7 @@ from importlib.util import find_spec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control_connection import ControlConnection
-from otp.client.origin import Origin
+from otp.client.origin import PYTHON_VERSION, Origin
 from otp.core.code.release import CodeError
 from otp.core.errors import OtpError
 from otp.core.requests import Declared, GetDeclared
@@ -41,8 +41,8 @@ def node_environ(control: ControlConnection) -> dict[str, str]:
 def usable_origin(control: ControlConnection, declared: Declared) -> Origin | None:
     """Returns the origin of a node whose modules this process can import."""
     origin = Origin.of(declared.fixed)
-    python = f"Python {sys.version_info.major}.{sys.version_info.minor}"
-    return origin if origin and origin.version.endswith(python) and is_ours(control) else None
+    is_usable = origin and origin.python_version == PYTHON_VERSION and is_ours(control)
+    return origin if is_usable else None
 
 
 @contextmanager

@@ -22,15 +22,16 @@ def _otp_version() -> str:
     return str(importlib.import_module("otp").__version__)
 
 
-def command(python: str, module: str) -> tuple[str, ...]:
+def command(python: str, module: str, python_version: str = "") -> tuple[str, ...]:
     """Returns the command that calls `main` of a module. Append the control socket's descriptor.
 
     Without `python`, it uses this interpreter, whose otp may have been upgraded on disk.
+    `python_version` is that of the node, if the caller may have another.
     """
     from otp.core.system.frozen import python_command
 
     start = [python, os.path.abspath(__file__)] if python else python_command(__name__)
-    return (*start, _python_version(), _otp_version(), module)
+    return (*start, python_version or _python_version(), _otp_version(), module)
 
 
 def _problem(python: str, otp: str, module: str) -> str:
@@ -52,7 +53,7 @@ def _problem(python: str, otp: str, module: str) -> str:
 
 
 def main() -> None:
-    """`PYTHON_VERSION OTP_VERSION MODULE CONTROL_FD [FD..]`; only zygotes run it."""
+    """`PYTHON_VERSION OTP_VERSION MODULE CONTROL_FD [FD..]`; only zygotes and checks run it."""
     if sys.path[0] == os.path.dirname(os.path.realpath(__file__)):
         del sys.path[0]  # the files next to this one must not hide other modules
     python, otp, module, *fds = sys.argv[1:]

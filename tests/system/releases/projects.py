@@ -127,6 +127,10 @@ class Project:
             self.tree(*children, **fields)
         done = self.otp("run", "-d", *options)
         assert done.returncode == 0, done.stderr
+        return self.connect()
+
+    def connect(self) -> otp.Node:
+        """Takes over the node that was started last."""
         sockets = Path(self.env["OTP_RUNS_DIR"]).rglob("control.sock")
         self.run_dir = str(max(sockets, key=os.path.getmtime).parent)
         self._node = otp.connect(run_dir=self.run_dir)

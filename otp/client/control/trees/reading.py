@@ -15,7 +15,7 @@ from otp.client.control.variables import Variables
 from otp.client.fixed_options import option_notes
 from otp.client.origin import Origin
 from otp.core import importer, pickling
-from otp.core.code.release import is_within, moved
+from otp.core.code.release import Code, is_within, moved
 from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.requests import Declared
 from otp.core.tree import WireChild, WireSupervisor, walk
@@ -40,23 +40,23 @@ class ReleaseTree(msgspec.Struct, frozen=True):
 
 
 class Reading(NamedTuple):
-    """`folder` is where the node's link will lead, if it has one. `shell` is the caller's."""
+    """`code` is the new release. `environ` is the node's environment, `shell` the caller's."""
 
     declared: Declared
     origin: Origin
-    folder: str
-    links: Mapping[str, str]
+    code: Code
+    environ: Mapping[str, str]
     shell: Mapping[str, str]
 
 
 def read(reading: Reading) -> ReleaseTree | list[Problem]:
     """Reads the node's FILE again, and checks it against the code of this process."""
-    declared, origin, folder, links, shell = reading
+    declared, origin, code, environ, shell = reading
+    folder = code.folder if os.path.islink(origin.release) else ""
     check_process.ignore_bytecode()
     if folder:
         next_release.links[origin.release] = folder
-    variables = Variables({**shell, **os.environ})
-    # A file that was named without the link has the new folder in its paths, as has `__file__`.
+    variables = Variables({**shell, **environ})
     file = os.path.normpath(os.path.join(origin.cwd, origin.source))
     bypasses_link = bool(folder) and is_within(file, origin.first)
     try:
@@ -71,13 +71,13 @@ def read(reading: Reading) -> ReleaseTree | list[Problem]:
         return [_in_folder(problem) for problem in error.problems]
     except OtpError as error:
         return [Problem(str(error))]
+    # The paths of such trees have the new folder itself, in Python by way of `__file__`.
     if bypasses_link or origin.is_python:
-        for link, target in links.items():
+        for link, target in code.links.items():
             new = through_link(new, target, link)
     options = tree.node or NodeOptions()
     notes = variables.notes(shell) + option_notes(declared, options, applied=OF_RELEASE)
-    old = expanded(declared.tree)
-    new = align(old, new)
+    new = align(expanded(declared.tree), new)
     return ReleaseTree(new, notes, tuple(options.preload), options.setup or "")
 
 

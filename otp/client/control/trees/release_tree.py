@@ -8,6 +8,7 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 
+from otp import __version__
 from otp.client.control.node_code import is_ours, node_environ, searching
 from otp.client.control.older_nodes import declared_by
 from otp.client.control.reload import align
@@ -24,7 +25,6 @@ from otp.core.requests import Declared
 from otp.spec import check_process, encode, facts, import_order
 from otp.spec.check_process import NoAnswer, Setting
 from otp.spec.checks import check_for_start
-from otp.spec.code_path import own_version
 from otp.spec.diff import plan
 from otp.spec.replicas import expanded
 from otp.spec.tree import Supervisor
@@ -51,10 +51,15 @@ def read_release_tree(
     try:
         _require_peer(control, origin)
         code = locate(Project(origin.path, (), origin.release, origin.python), folder)
-        setting = _setting(origin, code, origin.before_imports(node_environ(control)))
+        environ = origin.before_imports(node_environ(control))
+        setting = _setting(origin, code, environ)
         seconds = min(seconds, import_order.IMPORT_SECONDS_MAX)
         if tree is None and origin.source:
-            result = _from_source(declared, origin, code, setting, seconds)
+            variables = importer.without_python_path(environ)
+            reading = Reading(declared, origin, code, variables, dict(os.environ))
+            result = check_process.run(partial(read, reading), setting, seconds)
+            if isinstance(result, list):
+                raise SpecError(result)
         else:
             result = ReleaseTree() if tree is None else _given(tree, declared, code, setting)
             preload = declared.preload if result.preload is None else result.preload
@@ -72,8 +77,8 @@ def read_release_tree(
 def _require_peer(control: ControlConnection, origin: Origin) -> None:
     if not is_ours(control):
         raise CodeError("only the node's user can deploy, and only from inside its container")
-    if origin.version.partition(" on ")[0] != own_version().partition(" on ")[0]:
-        text = f"the node runs {origin.version}, but this is {own_version()}"
+    if origin.otp_version != __version__:
+        text = f"the node runs otp {origin.otp_version}, but this is otp {__version__}"
         raise CodeError(f"{text}: restart the node to upgrade it")
 
 
@@ -81,28 +86,16 @@ def _setting(origin: Origin, code: Code, environ: dict[str, str]) -> Setting:
     def placed(path: str) -> str:
         return code.placed(moved(path, origin.first, origin.release))
 
-    for name in {"PATH", "PYTHONPATH", importer.USER_PYTHONPATH} & environ.keys():
-        environ[name] = os.pathsep.join(map(placed, environ[name].split(os.pathsep)))
+    environ = {name: ":".join(map(placed, value.split(":"))) for name, value in environ.items()}
     python = code.python or ("" if getattr(sys, "frozen", False) else origin.executable)
-    if python != origin.executable or code.python:  # else it finds otp as the node does
+    if code.python or not python:  # otherwise it finds otp as the node does
         environ = importer.without_python_path(environ)
     cwd = placed(origin.cwd)
     if not os.path.isdir(cwd):
         if origin.source and not os.path.isabs(origin.source):
             raise CodeError(f"there is no folder {cwd} to read {origin.source} from: create it")
         cwd = os.sep
-    return Setting(code.path, environ | {"PWD": origin.cwd}, cwd, python, origin.version)
-
-
-def _from_source(
-    declared: Declared, origin: Origin, code: Code, setting: Setting, seconds: float
-) -> ReleaseTree:
-    folder = code.folder if os.path.islink(origin.release) else ""
-    job = partial(read, Reading(declared, origin, folder, code.links, dict(os.environ)))
-    result = check_process.run(job, setting, seconds)
-    if isinstance(result, list):
-        raise SpecError(result)
-    return result
+    return Setting(code.path, environ | {"PWD": origin.cwd}, cwd, python, origin.python_version)
 
 
 def _given(tree: Supervisor, declared: Declared, code: Code, setting: Setting) -> ReleaseTree:
