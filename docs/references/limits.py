@@ -174,6 +174,11 @@ OTP: Final[Mapping[str, str]] = {
         files of any kind in the [saved folders](how-it-works.md#saved-sources) of a release
             | {otp.core.code.scan:ENTRIES_MAX}
         attempts to save a release whose files keep changing | {otp.core.code.saving:SCANS_MAX}
+        the imports of a fork server
+            | {otp.supervisor.releases.fork_servers:IMPORT_SECONDS_MAX} seconds; killed ones are
+            repeated {otp.supervisor.releases.fork_servers:KILLS_MAX} times
+        a fork server's time to deliver a process | {otp.zygote.adoption:ORDER_SECONDS_MAX} seconds
+        deploys that can be rolled back | {otp.supervisor.releases.table:HISTORY_MAX}
         levels of supervisors | {otp.spec.rules:LEVELS_MAX}
         `replicas` of a child | {otp.spec.rules:REPLICAS_MAX}
         an id or a name | {otp.core.text:ID_CHARS_MAX} characters
