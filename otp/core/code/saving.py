@@ -87,7 +87,7 @@ def save(project: Project, run_dir: str, folder: str = "") -> Code:
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
         advice = "free some space there" if is_full else f"check {error.filename or run_dir}"
         raise CodeError(
-            f"cannot save the sources in {run_dir}: {error.strerror}; {advice}, and try again"
+            f"cannot save the sources in {run_dir}: {error.strerror}; {advice}"
         ) from None
     return replace(code, file=file)
 
@@ -100,7 +100,8 @@ def save_first(project: Project, run_dir: str) -> Code:
     try:
         return replace(save(project, run_dir), rereads=not project.link)
     except CodeError as error:
-        code = replace(locate(project), problem=str(error))
+        # Removing the cause is not enough: a deploy would have no sources to go back to.
+        code = replace(locate(project), problem=f"{error}, then restart the node")
     return code if project.link or project.python else replace(code, path=project.path, links={})
 
 
@@ -146,7 +147,7 @@ def _read(code: Code) -> tuple[Code, Scan, packages.Installed]:
         named = _named(code, repr((digests, installed.versions)))
         return replace(named, roots=tuple(scan.roots), stamp=stamp), scan, installed
     raise CodeError(
-        f"the files in {', '.join(scan.roots)} keep changing; try again when they are complete"
+        f"the files in {', '.join(scan.roots)} keep changing; wait until they are complete"
     )
 
 
