@@ -31,8 +31,15 @@ from otp.supervisor.updates.deploy_plan import (
     stable_seconds,
 )
 from otp.supervisor.updates.rollout import Rollout
-from otp.supervisor.updates.swap import NewCode, Swapped, SwapUpdate
-from otp.supervisor.updates.update import STABLE_SECONDS, Ended, Steps, options_of, start_error
+from otp.supervisor.updates.swap import NewCode, Swapped, SwapUpdate, start_problem
+from otp.supervisor.updates.update import (
+    LOOK_SECONDS,
+    STABLE_SECONDS,
+    TURN_SECONDS_MAX,
+    Ended,
+    Steps,
+    options_of,
+)
 
 LOAD_SECONDS_MAX = 600.0
 """How long an update waits until a release is saved. Imports have a shorter limit of their own."""
@@ -59,10 +66,17 @@ class Member(msgspec.Struct, frozen=True):
 
     @property
     def is_failing(self) -> bool:
-        """Whether it waits for its next attempt, which an update can bring forward."""
+        """Whether it now waits for its next attempt, or is a program that is not ready.
+
+        Either may last for ever, and neither has work or state that an update must wait for.
+        """
         machine = self.supervisor.machine
-        is_down = self.process is None and self.entry.state == "restarting"
-        return is_down and not is_dynamic(machine.spec) and not machine.must_wait(self.entry.id)
+        entry = machine.entry(self.entry.id)
+        if entry is None or machine.must_wait(entry.id):
+            return False
+        if (process := self.supervisor.processes.get(entry.key)) is None:
+            return entry.state == "restarting"
+        return process.starting and self.spec.kind == "program"
 
 
 def members(supervisor: RunningSupervisor | None, shown: str = "") -> Iterator[Member]:
@@ -164,8 +178,9 @@ class CodeUpdate(SwapUpdate):
                 return
             has_failed = reason.kind not in ("normal", "shutdown")
             is_job = runs_once(process.declared, above.spec)
+            may_finish = is_job or process.spec.id in above.recurring
             if is_within(process.address, filter(None, [self._rebuilding])):
-                if has_failed or not is_job:  # the old spec starts next, and needs the old code
+                if has_failed or not may_finish:  # the old spec starts next, with the old code
                     rollout.withdraw(self._rebuilding)
                     has_failed = True
             elif is_job:
@@ -208,6 +223,7 @@ class CodeUpdate(SwapUpdate):
 
     def _shared_trial(self, rollout: Rollout, tree: WireSupervisor) -> Steps[None]:
         """Watches all new processes for the longest `stable_for` among them."""
+        yield from self._await_starts(rollout)
         seconds = max(
             (
                 stable_seconds(tree, one.address, one.process.declared, STABLE_SECONDS)
@@ -220,6 +236,18 @@ class CodeUpdate(SwapUpdate):
         self._enter((), "on trial", seconds, waits=True)
         yield from self._until(lambda: bool(self._crash or self._cancelled), seconds)
         self._check_trial()
+
+    def _await_starts(self, rollout: Rollout) -> Steps[None]:
+        """Supervisors may have started new code by themselves. It too has to become ready."""
+        deadline = self._reactor.now() + TURN_SECONDS_MAX
+        for one in list(self._swappable(rollout)):
+            if (process := one.process) is None or not self._is_on_trial(rollout, process):
+                continue
+            while process.starting and self._supervisors.place_of(process):
+                self._check_trial()
+                if self._reactor.now() > deadline:
+                    raise Ended(f"{process.path} is not ready after {TURN_SECONDS_MAX:g} s")
+                yield from self._sleep(LOOK_SECONDS)
 
     # ------------------------------------------------------------ forwards
 
@@ -272,9 +300,11 @@ class CodeUpdate(SwapUpdate):
                 if swapped.new.key is not None:  # the swap has announced all others
                     self._tell(path_of(swapped.new.address), "started", swapped.new.os_pid)
 
-        if first.process is None:
+        if first.is_failing:
             yield from self._start_failing(rollout, first)
             return
+        if first.process is None:
+            return  # it has started since, and the next pass finds its process
         code = NewCode(
             switch=lambda old: rollout.advance(old.address),
             revert=lambda old: rollout.retreat(old.address),
@@ -297,9 +327,6 @@ class CodeUpdate(SwapUpdate):
     def _start_failing(self, rollout: Rollout, member: Member) -> Steps[None]:
         """The new code is probably the fix for a child in a crash loop, so it is tried at once."""
         path = path_of(member.address)
-        entry = member.supervisor.machine.entry(path[-1])
-        if entry is None or entry.state != "restarting" or self._process(path) is not None:
-            return  # the next pass finds its process
         switch = rollout.switch_at(member.address)
         rollout.advance(member.address)
         self._enter(path, "starting")
@@ -307,8 +334,8 @@ class CodeUpdate(SwapUpdate):
         answer = yield from self._try(path, request)
         if isinstance(answer, Failure):
             shown = self._shown(path)
-            hint = f"it was already failing, so run `otp stop {shown}` to leave it out"
-            raise Ended(f"{shown} did not start: {start_error(answer)}; {hint}")
+            hint = f"it was not running before either; use `otp stop {shown}` to leave it out"
+            raise Ended(f"{shown} did not start: {start_problem(answer)}; {hint}")
         self._count(member.shown, "replace")
 
     def _introduce(self, rollout: Rollout, change: AnyChange, steps: Steps[None]) -> Steps[None]:
@@ -340,8 +367,12 @@ class CodeUpdate(SwapUpdate):
 
         for _ in range(PASSES_MAX):
             for batch in _batches(remaining()[::-1]):
+                path = path_of(batch[0].address)
                 try:
-                    yield from self._swap_batch(batch, code, lambda one: self._warn(one.warning))
+                    if batch[0].is_failing:
+                        yield from self._try(path, e.ReplaceChild(path[-1], if_failed="resume"))
+                    else:
+                        yield from self._swap_batch(batch, code, lambda it: self._warn(it.warning))
                 except Ended as ended:
                     if ended.state == "failed":
                         problems.append(str(ended))

@@ -13,7 +13,13 @@ from otp.spec.diff import Add, AnyChange, Path, Replace, Template
 from otp.spec.replicas import expanded
 from otp.supervisor.releases.table import Release
 from otp.supervisor.updates.code_update import CodeUpdate, members
-from otp.supervisor.updates.deploy_plan import TreeHistory, is_one_child, is_within, leaves
+from otp.supervisor.updates.deploy_plan import (
+    TreeHistory,
+    address_of,
+    is_one_child,
+    is_within,
+    leaves,
+)
 from otp.supervisor.updates.reload import ReloadUpdate
 from otp.supervisor.updates.restart import RestartUpdate
 from otp.supervisor.updates.rollout import Rollout
@@ -95,7 +101,7 @@ class CodeReloadUpdate(CodeUpdate, ReloadUpdate):
         with self._watching(rollout):
             try:
                 yield from self._introduce(rollout, change, super()._apply(change))
-            except Ended:
-                if self._supervisors.tree == before:  # the code must stay with its spec
-                    rollout.withdraw_all()
-                raise
+            finally:  # however the change has ended, the code must stay with its spec
+                rollout.withdraw_all()
+                if self._supervisors.tree != before:
+                    self._releases.table.pin(address_of(change), self._new)

@@ -211,7 +211,7 @@ class SwapUpdate(Update):
             return
         code.revert(old)
         whose = "" if old.key is None else f" the key {self._supervisors.key_at(old.path)!r}"
-        problem = f"{old.path} did not start{whose}: {start_error(failure)}"
+        problem = f"{old.path} did not start{whose}: {start_problem(failure)}"
         if not request.start_first:
             self._enter(path, "rolling back")
             problem += yield from self._restore(one, request, code)
@@ -226,11 +226,11 @@ class SwapUpdate(Update):
             if (failure := (yield from self._start(one, request))) is None:
                 return ""
             one.has_state = False  # running without it is better than not running
-            one.state_problem = f"the old code did not take it back: {start_error(failure)}"
+            one.state_problem = f"the old code did not take it back: {start_problem(failure)}"
         elif one.old.key is not None:
             return ""  # its next message starts it
         if failure := (yield from self._start(one, replace(request, if_failed="resume"))):
-            return f"; its previous version did not start either: {start_error(failure)}"
+            return f"; its previous version did not start either: {start_problem(failure)}"
         warning = _warning(one, code, in_time=True)
         return warning and f"; {warning}"
 
@@ -389,6 +389,10 @@ def _run_together(courses: list[Steps[None]], done: Respond) -> None:
 
     for course in courses:
         resume(course, None)
+
+
+def start_problem(failure: Failure) -> str:
+    return start_error(failure).removeprefix("crash: ")
 
 
 def _path(process: ChildProcess) -> Path:
