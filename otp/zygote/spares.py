@@ -33,6 +33,7 @@ REFILL_SECONDS = 0.01
 """The time from a start to the fork of the next spare: the new process needs the CPU first."""
 REPLACE_SECONDS = 0.25
 """The time from the last start to the replacement of a spare that lacks a new payload."""
+_PEEK = int(socket.MSG_PEEK)
 _IN_FILE = b"file"
 """Stands for a job that is in the last of its descriptors."""
 
@@ -191,6 +192,9 @@ def run_spare(sock: socket.socket) -> tuple[Spawn, list[int]]:
     """Prepares a spare, then waits for its job. Exits if the zygote closes the socket."""
     warm_up()
     with sock, contextlib.suppress(OSError):
+        # A spare that is killed while it waits would still consume a job that arrives before the
+        # kernel runs it again. This way the job stays unread, and another process gets it.
+        sock.recv(1, _PEEK)
         frame, fds = receive_fds(sock, JOB_BYTES_MAX)
         if frame == _IN_FILE:
             with os.fdopen(fds.pop(), "rb") as file:
