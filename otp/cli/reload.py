@@ -33,6 +33,7 @@ from otp.client.control.diff import (
     DiffLine,
     Kind,
 )
+from otp.client.control.node_code import as_node_names
 from otp.client.control.reload import Diff, code_notes, compare, reload, scale
 from otp.client.control.view import Paint, one_line, plain
 from otp.client.control_connection import ControlConnection
@@ -117,6 +118,7 @@ def _scale(arguments: argparse.Namespace) -> int:
 
 def _compare(arguments: argparse.Namespace, control: ControlConnection) -> Diff:
     """Compares the file with the tree of the node. Prints the differences, unless with --json."""
+    arguments.file = as_node_names(control, arguments.file)
     diff = compare(control, partial(tree_of, arguments), partial(check_folder, arguments))
     diff.notes += option_notes(diff.declared, diff.options)
     if arguments.command == "reload":

@@ -22,8 +22,6 @@ _FIXED = (
     "metrics",
     "network_timeout",
     "on_give_up",
-    "python",
-    "release",
     "setup",
     "tls",
     "web",
@@ -33,9 +31,7 @@ _FIXED_PATHS = {"tls": ("cert", "key", "ca"), "logs": ("dir",), "metrics": ("tex
 
 def with_paths(options: NodeOptions, convert: Callable[[str], str]) -> NodeOptions:
     """Returns the options with converted paths. As loaded, they depend on the current folder."""
-    changed = {
-        one: convert(path) for one in ("python", "release") if (path := getattr(options, one))
-    }
+    changed = {}
     for name, fields in _FIXED_PATHS.items():
         if (option := getattr(options, name)) is not None:
             new = {field: convert(path) for field in fields if (path := getattr(option, field))}

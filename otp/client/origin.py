@@ -10,6 +10,7 @@ import msgspec
 
 from otp import __version__
 from otp.core.code.release import Code
+from otp.core.importer import USER_PYTHONPATH
 from otp.core.system.typed_paths import absolute
 
 PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
@@ -72,7 +73,10 @@ class Origin(msgspec.Struct, frozen=True):
 
     def before_imports(self, environ: Mapping[str, str]) -> dict[str, str]:
         """Returns the node's environment without what the imports of `otp run` have changed."""
-        earlier = {**environ, **self.set_by_imports}
+        changed = dict(self.set_by_imports)
+        if "PYTHONPATH" in changed:  # the node keeps the user's value under another name
+            changed[USER_PYTHONPATH] = changed.pop("PYTHONPATH") or ""
+        earlier = {**environ, **changed}
         return {name: value for name, value in earlier.items() if value is not None}
 
 

@@ -11,12 +11,15 @@ from contextlib import closing, contextmanager, suppress
 from importlib.machinery import ModuleSpec
 from importlib.util import find_spec
 
+from otp.client import project
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control_connection import ControlConnection
 from otp.client.origin import PYTHON_VERSION, Origin
-from otp.core.code.release import CodeError
+from otp.core import marker
+from otp.core.code.release import CodeError, is_within
 from otp.core.errors import OtpError
 from otp.core.requests import Declared, GetDeclared
+from otp.core.system.typed_paths import absolute
 
 
 def is_ours(control: ControlConnection) -> bool:
@@ -43,6 +46,20 @@ def usable_origin(control: ControlConnection, declared: Declared) -> Origin | No
     origin = Origin.of(declared.fixed)
     is_usable = origin and origin.python_version == PYTHON_VERSION and is_ours(control)
     return origin if is_usable else None
+
+
+def as_node_names(control: ControlConnection, file: str) -> str:
+    """Returns the node's own name for its tree file, if that is in a release. Others stay.
+
+    Without the link in its name, `../data` in the file would be another folder.
+    """
+    mark = marker.read(control.run_dir)
+    if mark is None or not os.path.exists(file):
+        return file
+    if absolute(file) == mark.file or not project.is_same(file, mark.file):
+        return file
+    origin = Origin.of(control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).fixed)
+    return mark.file if origin and is_within(mark.file, origin.release) else file
 
 
 @contextmanager

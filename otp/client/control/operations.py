@@ -11,7 +11,7 @@ import msgspec
 
 from otp.client.control.diff import DiffLine
 from otp.client.control.lifecycle import Lifecycle
-from otp.client.control.node_code import usable_origin
+from otp.client.control.node_code import as_node_names, usable_origin
 from otp.client.control.older_nodes import declared_by
 from otp.client.control.other_project import check_project
 from otp.client.control.reload import code_notes, compare, reload
@@ -21,6 +21,7 @@ from otp.core import marker
 from otp.core.errors import OtpError
 from otp.core.requests import ChildNews, Declared
 from otp.core.tree import WireSupervisor
+from otp.spec import facts
 from otp.spec.checks import check, check_for_start
 from otp.spec.loader import load
 from otp.spec.tree import Supervisor
@@ -91,7 +92,7 @@ def reload_from(
 
     def build(environ: Mapping[str, str]) -> Supervisor:
         if not isinstance(source, Supervisor):
-            return load(source, tree=tree, environ=environ)
+            return load(as_node_names(control, os.fspath(source)), tree=tree, environ=environ)
         if tree is not None:
             raise ValueError("`tree` only applies to YAML files; leave it out")
         origin = usable_origin(control, declared_by(control, as_started=False)[0])
@@ -102,6 +103,8 @@ def reload_from(
             check(source)
         return source
 
+    if new_code:
+        facts.forget_all()
     with nullcontext() if isinstance(source, Supervisor) else _importing_beside(source):
         diff = compare(control, build, check_folder)
     if diff.options or not isinstance(source, Supervisor):  # `otp.start` may have had the options

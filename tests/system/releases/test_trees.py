@@ -124,6 +124,7 @@ def test_a_tree_inside_the_release_is_read_as_if_the_link_had_moved(project):
         (folder / "model.yaml").write_text(json.dumps(model))
         (folder / f"{version}.env").write_text(f"B={version}")
     otp_in(project, project.folder / "current", "run", "-d", "--only", "model", UNIT="kg")
+    assert "0 to restart" in otp_in(project, project.folder / "releases/1", "diff")
     result = read(project, folder)
     (change,) = plan(project.ask(GetDeclared()).tree, result.tree)
     assert pickling.loads(change.spec.payload)[1] == {"size": "kg2"}
@@ -136,6 +137,7 @@ def test_a_tree_inside_the_release_is_read_as_if_the_link_had_moved(project):
 
 TREE = """
 os.environ.setdefault("SHOP_COLOUR", f"colour {VERSION}")
+os.environ["PYTHONPATH"] = "plugins"
 class Model(Plain):
     def colour(self):
         return os.environ["SHOP_COLOUR"]
@@ -182,6 +184,14 @@ def test_a_worker_finds_its_module_in_its_own_folder(project):
     (project.code(1, folder="other") / "till.py").write_text("def run(): ...")
     project.tree(MODEL, {"id": "till", "start": "till:run", "cwd": "other"}, cwd="app")
     assert "restart the node to add this folder" in project.otp("reload").stderr
+
+
+def test_an_editable_install_follows_the_link(project):
+    project.code(1, folder="releases/1/src")
+    (project.folder / "current").symlink_to("releases/1")
+    (make_venv(project.folder) / "shop.pth").write_text(f"{project.folder}/current/src")
+    node = project.run(MODEL, node={"python": ".venv/bin/python"})
+    assert "'size'" in refusal(node, project.code(2, SIZED, "releases/2/src").parent)
 
 
 def test_diff_uses_the_path_of_the_node(project):

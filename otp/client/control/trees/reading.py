@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -53,7 +54,7 @@ def read(reading: Reading) -> ReleaseTree | list[Problem]:
     """Reads the node's FILE again, and checks it against the code of this process."""
     declared, origin, code, environ, shell = reading
     folder = code.folder if os.path.islink(origin.release) else ""
-    check_process.ignore_bytecode()
+    _enter(code)
     if folder:
         next_release.links[origin.release] = folder
     variables = Variables({**shell, **environ})
@@ -79,6 +80,12 @@ def read(reading: Reading) -> ReleaseTree | list[Problem]:
     notes = variables.notes(shell) + option_notes(declared, options, applied=OF_RELEASE)
     new = align(expanded(declared.tree), new)
     return ReleaseTree(new, notes, tuple(options.preload), options.setup or "")
+
+
+def _enter(code: Code) -> None:
+    # In an environment that all releases share, an editable install leads through the link.
+    sys.path[:] = map(code.placed, sys.path)
+    check_process.ignore_bytecode()
 
 
 def _from_python(name: str) -> Supervisor:
@@ -117,9 +124,9 @@ def through_link(value: Any, folder: str, link: str) -> Any:
     return value
 
 
-def verify(tree: WireSupervisor, preload: tuple[str, ...]) -> list[Problem]:
+def verify(tree: WireSupervisor, preload: tuple[str, ...], code: Code) -> list[Problem]:
     """Checks a tree that has no file against the code of this process."""
-    check_process.ignore_bytecode()
+    _enter(code)
     workers = [
         (path, spec, above)
         for path, spec, above in walk(tree, f"{tree.id}/")

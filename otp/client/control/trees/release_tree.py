@@ -63,7 +63,7 @@ def read_release_tree(
         else:
             result = ReleaseTree() if tree is None else _given(tree, declared, code, setting)
             preload = declared.preload if result.preload is None else result.preload
-            job = partial(verify, result.tree or declared.tree, preload)
+            job = partial(verify, result.tree or declared.tree, preload, code)
             if problems := check_process.run(job, setting, seconds):
                 raise SpecError(problems)
         _require_reachable(declared, result)
