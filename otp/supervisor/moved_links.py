@@ -51,8 +51,9 @@ def pinned(spec: WireChild, folder: str, links: Mapping[str, str]) -> WireChild:
     moved = {
         link: target
         for link, target in links.items()
+        if os.path.lexists(link) and os.path.realpath(link) != target
         # A rotated log or certificate is no release: once the old file is gone, the new one counts.
-        if os.path.realpath(link) != target and (os.path.exists(target) or not os.path.isfile(link))
+        if os.path.exists(target) or not os.path.isfile(link)
     }
 
     def pin(before: str, text: str) -> str:

@@ -38,6 +38,8 @@ while :; do sleep 1000 & wait; done
 """It finishes its job for as long as the file `job` exists."""
 LONG_TRIAL = {"stable_for": "10m"}
 """Ends only with an exit or a stop, however busy the machine is."""
+GOOD_KEY = {"exec": ["sh", "-c", '[ "$KEY" != bad ]']}
+"""Fails a bad version without a trial, which its rollback would have to wait for."""
 
 
 class Site:
@@ -364,7 +366,7 @@ def test_the_line_of_a_running_update():
 def test_a_bad_env_file_is_rolled_back_at_the_first_replica(site):
     env = site.folder / "app.env"
     env.write_text("KEY=good\n")
-    worker = site.child("worker", replicas=3, env_file="app.env", update=LONG_TRIAL)
+    worker = site.child("worker", replicas=3, env_file="app.env", ready=GOOD_KEY)
     site.start(worker, max_restarts=0)  # a crash would stop the tree
     others = [site.row(f"worker/{n}").pid for n in (1, 2)]
     env.write_text("KEY=bad\n")
@@ -382,11 +384,11 @@ def test_a_bad_env_file_is_rolled_back_at_the_first_replica(site):
 
 
 def test_a_failed_reload_is_shown_until_the_file_is_right_again(site):
-    site.start(site.child("web", update=LONG_TRIAL))
+    site.start(site.child("web"))
     site.write(site.child("web", update=LONG_TRIAL, env={"KEY": "bad"}))
     fails(site.otp("reload", "tree.yaml"), "0 of 1 changes applied")
     assert "shop/web: update failed" in site.otp("status", "web").stdout
-    site.start(site.child("web", update=LONG_TRIAL))
+    site.start(site.child("web"))
     assert site.otp("status").stdout == "all is well\n"
 
 

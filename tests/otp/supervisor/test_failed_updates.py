@@ -12,7 +12,6 @@ from tests.otp.cli.test_updates import LONG_TRIAL, fails, releases
 node = test_updates.node
 site = test_updates.site
 pytestmark = pytest.mark.long
-GOOD = "echo up; exec sleep 1000"
 
 
 def install(site, release, script):
@@ -29,12 +28,14 @@ def starts(site):
 def start_and_switch(site, script, *, nested=False, **fields):
     """Runs the first release in a tree that one crash would stop, and links to this script."""
     switch = releases(site)
-    install(site, "v1", GOOD)
+    install(site, "v1", f"touch {site.folder}/v1/up; exec sleep 1000")
     install(site, "v2", script)
     command = [f"{site.folder}/current/worker"]
-    child = {"id": "worker", "command": command, "ready": {"log": "up"}, **fields}
+    ready = {"exec": ["rm", f"{site.folder}/current/up"]}
+    child = {"id": "worker", "command": command, "ready": ready, **fields}
     site.write({"id": "group", "children": [child]} if nested else child, max_restarts=0)
     assert site.otp("reload", "tree.yaml").returncode == 0
+    eventually((site.folder / "starts").exists)  # the shell has opened its script
     switch()
 
 
@@ -49,7 +50,6 @@ def test_each_rollback_returns_to_the_command_of_the_old_release(site):
 
 def test_a_previous_version_that_fails_its_trial_is_retried_and_the_tree_stays(site):
     start_and_switch(site, "exit 1", update=LONG_TRIAL, ready=None)
-    eventually(lambda: (site.folder / "starts").exists())
     install(site, "v1", "exit 1")
     fails(site.otp("restart", "worker", "--rolling"), "did not start either")
     eventually(lambda: len(starts(site)) >= 5)
@@ -62,11 +62,12 @@ def test_a_broken_program_in_a_nested_supervisor_does_not_stop_the_tree(site):
         site.begin("group", rolling=True)
 
 
+@pytest.mark.parametrize("ready", [None, "notify"])
 @pytest.mark.parametrize(("id", "outcome"), [("new", "it was removed"), ("web", "running again")])
-def test_a_reload_with_broken_replicas_fails_although_the_supervisor_would_retry(site, id, outcome):
+def test_a_reload_with_broken_replicas_fails_under_give_up_wait(site, id, outcome, ready):
     web = site.child("web")
     site.start(web, give_up="wait 1m")
-    broken = {"id": id, "command": ["no-such-program"], "replicas": 2}
+    broken = {"id": id, "command": ["no-such-program"], "replicas": 2, "ready": ready}
     site.write(*{"web": web, id: broken}.values(), give_up="wait 1m")
     fails(site.otp("reload", "tree.yaml"), outcome)
     site.await_programs()
