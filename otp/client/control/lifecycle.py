@@ -183,11 +183,16 @@ class Lifecycle:
             for row in filter(_is_stopped_for_now, left_out):
                 on_note(f"{row.path} stays stopped; `otp start` starts it")
         notes = self._code_notes(rows, [one for one in targets if _is_taken(rows, one)])
-        if rolling:
-            self.rolling_restart(targets, pause)
-        else:
-            self.restart(*targets)
-        for note in notes:  # only now, so that a failure stays one line
+        try:
+            if rolling:
+                self.rolling_restart(targets, pause)
+            else:
+                self.restart(*targets)
+        except OtpError as error:
+            if notes and "did not start" in str(error):  # the fix may already be on disk
+                raise OtpError("; ".join((str(error), *notes))) from error
+            raise
+        for note in notes:
             on_note(note)
         return targets
 

@@ -139,22 +139,24 @@ def describe(info: UpdateInfo, now: float) -> str:
     if info.has_ended:
         failed = "failed: " if info.state == "failed" else ""
         return f"{title(info)}: {noun_for(info)} {failed}{view.one_line(info.problem, None)}"
-    text = f"{title(info)}: {_progress(info)}"
-    if not info.phase or not (info.child or info.phase == "pausing"):
+    text = f"{title(info)}: {activity(info)}"
+    if not info.phase:
         return text
-    who = "" if info.phase == "pausing" else f"{info.child.partition('/')[2]} is "
     passed = now - info.since  # it includes the start before a trial
     limit = f" of {_span(info.seconds)}" if info.seconds >= max(passed, 1) else ""
-    return f"{text}; {who}{info.phase} ({_span(passed)}{limit})"
+    return f"{text} ({_span(passed)}{limit})"
 
 
 def activity(info: UpdateInfo) -> str:
     """Describes an unfinished update without a clock, for a line that only changes with it."""
     if info.state == "waiting":
-        return "waiting for an earlier update to finish"
-    if info.child and info.phase not in ("", "pausing"):
-        return f"{_progress(info)}; {info.child.partition('/')[2]} is {info.phase}"
-    return _progress(info)
+        return "waiting for its turn"
+    if info.phase == "pausing":
+        return f"{_progress(info)}; pausing"
+    child = info.child.partition("/")[2]  # the shared trial of a deploy has only the root
+    return (
+        f"{_progress(info)}; {child} is {info.phase}" if child and info.phase else _progress(info)
+    )
 
 
 def outcome(info: UpdateInfo) -> str:

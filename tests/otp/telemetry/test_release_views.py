@@ -10,6 +10,7 @@ from otp.cli.top import layout
 from otp.client.control import view
 from otp.client.control.running_code import old_code_notes
 from otp.client.control.snapshot import NodeSnapshot
+from otp.client.control.updates import describe
 from otp.core.requests import DeployedChild, DeployInfo, ProcessInfo, ReleaseInfo, UpdateInfo
 from otp.telemetry.health import COMPARE_SECONDS, Facts, LastComparison, judge
 from otp.web import pages
@@ -74,6 +75,12 @@ def test_ps_top_and_the_dashboard_show_releases():
         lines = ["".join(text for text, _ in line) for line in screen]
         assert OLD in lines[0] and NEW in lines[4]
     assert f">{NEW}</td>" in pages.render(snapshot, None, 9)
+
+
+def test_the_shared_trial_names_no_child():
+    deploy = DeployInfo("deploy", release=NEW, step="trial")
+    info = UpdateInfo("", ("shop",), "running", 2, 2, "shop", "on trial", 7, 5, deploy=deploy)
+    assert describe(info, 9) == f"shop: deploy to {NEW}, the new processes are on trial (2s of 5s)"
 
 
 def test_progress_prints_each_child_once_when_it_has_finished(capsys):
