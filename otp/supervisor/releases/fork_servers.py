@@ -24,7 +24,7 @@ from otp.core.reactor import Reactor, Timer
 from otp.core.system import interpreter_check
 from otp.core.tree import WireChild
 from otp.supervisor.children import RestartLog
-from otp.supervisor.releases.table import Release
+from otp.supervisor.known_release import Release
 from otp.supervisor.spawner import ChildProcess, Spawner, preload_text
 
 IMPORT_SECONDS_MAX = 120.0

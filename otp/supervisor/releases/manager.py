@@ -17,10 +17,11 @@ from otp.core.reactor import Descriptor, Reactor
 from otp.core.system import forked_programs
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.replicas import COUNT, INDEX
+from otp.supervisor.known_release import Release
 from otp.supervisor.node_folder import NodeFolder
 from otp.supervisor.releases.fork_servers import ForkServer
 from otp.supervisor.releases.placing import ReleaseLink
-from otp.supervisor.releases.table import Release, ReleaseTable, is_task
+from otp.supervisor.releases.table import ReleaseTable, is_task
 from otp.supervisor.spawner import Spawner
 
 T = TypeVar("T")

@@ -16,8 +16,8 @@ from otp.core.requests import DeployAction, DeployedChild, DeployInfo, WhyLeft
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import AnyChange, Replace
 from otp.supervisor import events as e
+from otp.supervisor.known_release import Release
 from otp.supervisor.releases.manager import Releases
-from otp.supervisor.releases.table import Release
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.supervisor import Respond, RunningSupervisor
 from otp.supervisor.updates.deploy_plan import (

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from otp.core.tree import FRONT, RECORDS, WireSupervisor
 from otp.spec.diff import Add, AnyChange, Path, Replace, Template
 from otp.spec.replicas import expanded
-from otp.supervisor.releases.table import Release
+from otp.supervisor.known_release import Release
 from otp.supervisor.updates.code_update import CodeUpdate, members
 from otp.supervisor.updates.deploy_plan import (
     TreeHistory,

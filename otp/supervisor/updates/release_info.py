@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from otp.core.requests import ReleaseInfo
+from otp.supervisor.known_release import Release
 from otp.supervisor.releases.manager import Releases
-from otp.supervisor.releases.table import Release
 from otp.supervisor.supervisor import Respond, RunningSupervisor
 from otp.supervisor.updates.code_update import members
 from otp.supervisor.updates.deploy_plan import is_dynamic, leaves, runs_once

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from otp.core.tree import WireChild
-from otp.supervisor.releases.table import Release, ReleaseTable
+from otp.supervisor.known_release import Release
+from otp.supervisor.releases.table import ReleaseTable
 from otp.supervisor.updates.deploy_plan import SpecSwitch, is_within, nearest
 
 

@@ -9,8 +9,9 @@ import pytest
 
 from otp.core.code.release import Code, Project
 from otp.core.tree import EnvFile, HealthConfig, WireChild, WireProbe
+from otp.supervisor.known_release import Release
 from otp.supervisor.releases.placing import ReleaseLink
-from otp.supervisor.releases.table import HISTORY_MAX, Release, ReleaseTable
+from otp.supervisor.releases.table import HISTORY_MAX, ReleaseTable
 
 LINK = ReleaseLink("/shop/current", "/shop", "/shop/current/bin:/bin")
 

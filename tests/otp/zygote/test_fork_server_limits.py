@@ -15,8 +15,8 @@ from otp.core.frames import ImportBegan, Preload
 from otp.core.messages import Reason
 from otp.core.reactor import Reactor
 from otp.core.tree import WireChild
+from otp.supervisor.known_release import Release
 from otp.supervisor.releases import fork_servers
-from otp.supervisor.releases.table import Release
 from otp.supervisor.spawner import ChildProcess, Spawner, exit_reason
 
 
