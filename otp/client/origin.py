@@ -8,11 +8,11 @@ from collections.abc import Mapping
 
 import msgspec
 
-from otp import __version__
 from otp.core.code.release import Code
 from otp.core.importer import USER_PYTHONPATH
 from otp.core.system.typed_paths import absolute
 
+OTP_VERSION: str = sys.modules["otp"].__version__  # an import would reach the layers above
 PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 _KEY = "origin"
 """The entry of `NodeConfig.fixed` with the origin."""
@@ -52,7 +52,7 @@ class Origin(msgspec.Struct, frozen=True):
             project.path,
             sys.executable,
             PYTHON_VERSION,
-            __version__,
+            OTP_VERSION,
             release=project.link,
             first=code.folder,
             python=project.python,

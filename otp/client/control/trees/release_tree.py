@@ -8,7 +8,6 @@ import sys
 from collections.abc import Sequence
 from functools import partial
 
-from otp import __version__
 from otp.client.control.node_code import is_ours, node_environ, searching
 from otp.client.control.older_nodes import declared_by
 from otp.client.control.reload import align
@@ -16,7 +15,7 @@ from otp.client.control.run_options import RunOptions
 from otp.client.control.trees.reading import OF_RELEASE, Reading, ReleaseTree, read, verify
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import option_notes
-from otp.client.origin import Origin
+from otp.client.origin import OTP_VERSION, Origin
 from otp.core import importer
 from otp.core.code.release import Code, CodeError, Project, moved
 from otp.core.code.saving import locate
@@ -77,8 +76,8 @@ def read_release_tree(
 def _require_peer(control: ControlConnection, origin: Origin) -> None:
     if not is_ours(control):
         raise CodeError("only the node's user can deploy, and only from inside its container")
-    if origin.otp_version != __version__:
-        text = f"the node runs otp {origin.otp_version}, but this is otp {__version__}"
+    if origin.otp_version != OTP_VERSION:
+        text = f"the node runs otp {origin.otp_version}, but this is otp {OTP_VERSION}"
         raise CodeError(f"{text}: restart the node to upgrade it")
 
 
