@@ -143,6 +143,8 @@ OTP: Final[Mapping[str, str]] = {
         lanes of one process | {otp.worker.lanes:LANES_MAX}, each with up to
             {otp.worker.lanes:LANE_BYTES_MAX bytes} of unsent messages
         a state that is handed over | {otp.core.frames:STATE_BYTES_MAX bytes}
+        saving a release | {otp.supervisor.updates.code_update:LOAD_SECONDS_MAX} seconds
+        warnings of one deploy | {otp.supervisor.updates.code_update:WARNINGS_MAX}
         keys that a deploy replaces at a time | {otp.supervisor.updates.swap:PARALLEL_MAX}
         in a deploy, a start without `ready`, or draining with `shutdown: infinity`
             | {otp.supervisor.updates.swap:WAIT_SECONDS_MAX} seconds

@@ -29,6 +29,7 @@ from otp.spec.diff import (
     spec_at,
 )
 from otp.spec.replicas import is_replica_group
+from otp.supervisor.children import check_supervisor
 
 T = TypeVar("T")
 Includes = Callable[[WireChild], bool]
@@ -63,7 +64,11 @@ class DeployPlan(msgspec.Struct, frozen=True):
 
 
 def plan_deploy(old: WireSupervisor, new: WireSupervisor, includes: Includes) -> DeployPlan:
-    """Raises ValueError if only a new node can run the new tree."""
+    """Raises ValueError if the new tree is invalid, or if only a new node can run it."""
+    for spec in (new, *(spec for _, spec, _ in walk(new))):
+        # The supervisor itself would only refuse it after the commit.
+        if isinstance(spec, WireSupervisor) and (words := check_supervisor(spec)):
+            raise ValueError(f"the supervisor {spec.id!r} is invalid: {words[0]}; see `otp check`")
     result = DeployPlan()
     for change in plan(old, new):
         if isinstance(change, Add):
