@@ -133,6 +133,24 @@ class FrameSocket:
         """Whether data was read that `receive` has not returned. epoll does not report it."""
         return bool(self._in)
 
+    def accept_fds(self) -> None:
+        """Keeps the descriptors that arrive from now on, as with `fds`."""
+        self._fds_expected = True
+
+    @property
+    def is_within_large(self) -> bool:
+        """Whether a large message has partly arrived, so that no other reader could continue."""
+        return bool(self.fds) or self._fds_expected
+
+    @property
+    def unread(self) -> bytes:
+        """The beginning of an incomplete frame, which the next reader of the socket needs."""
+        return bytes(self._in)
+
+    @unread.setter
+    def unread(self, data: bytes) -> None:
+        self._in = bytearray(data)
+
     def _split(self, most: int | None) -> list[bytes]:
         frames: list[bytes] = []
         buffer, offset, end = self._in, 0, len(self._in)

@@ -81,6 +81,7 @@ class LaneBroker:
             return _CONFINED
         if target.control is None or target.control.waiting > UNREAD_BYTES_MAX:
             return Failure("overloaded", "the process does not read its control messages")
+        target.has_lanes = True
         return target
 
     def _dial(self, process: ChildProcess, ref: int, to: str) -> None:

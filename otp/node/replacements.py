@@ -6,6 +6,8 @@ An update decides when (`otp.supervisor.updates.swap`), and the mailroom keeps t
 
 from __future__ import annotations
 
+import contextlib
+import os
 from collections.abc import Callable
 
 from otp.core.frames import (
@@ -14,10 +16,12 @@ from otp.core.frames import (
     Control,
     DrainWorker,
     HoldMessages,
+    LaneOffered,
     ReleaseMessages,
     StateEnd,
     StatePart,
     WorkerDrained,
+    YieldLanes,
 )
 from otp.core.system.linux import is_confined
 from otp.core.transport import ProtocolError
@@ -69,6 +73,7 @@ class Replacements:
         addresses = [*names, *(f"{name}@{self._node}" for name in _own_names(old) if name in names)]
         if replacement.is_seamless:
             addresses.append(old.pid)
+            old.is_draining = True
             self._names.successions.begin(old.pid)
         if old.key is not None:
             child = old.address.rpartition("/")[0]
@@ -83,20 +88,30 @@ class Replacements:
         replacement.stage = 0
         self._send(DrainWorker(replacement.old.pid, goal))
 
+    def take_lanes(self, replacement: Replacement) -> None:
+        old = replacement.old
+        if old.control is not None and not replacement.has_exited:
+            old.control.accept_fds()
+            self._spawner.send(old, YieldLanes())
+
     def release(self, replacement: Replacement) -> None:
         if (waiting := self._unreleased.pop(replacement, None)) is None:
             return
         old = replacement.old
         new = replacement.new
         replacement.goal = 0
-        if new is not None and (new.stopping or (new.starting and not replacement.has_exited)):
+        is_leaving = replacement.has_exited or old.is_stop_due
+        if new is not None and (new.stopping or (new.starting and not is_leaving)):
             new = None
+        if old.is_stop_due:  # even without a successor, since the next start needs free names
+            for name in _own_names(old):
+                self._addresses.drop(old.pid, name)
         is_listed = self._names.successions.is_listed(old.pid)
         if new is not None:
             self._move_names(new)
         self._names.successions.end(old.pid, is_replaced=new is not None)
         hold = self._holds.pop(replacement, None)
-        serving = new or (old if hold is not None and not replacement.has_exited else None)
+        serving = new or (old if hold is not None and not is_leaving else None)
         if serving is not None and serving.state is ProcessState.STARTED:
             self._announce(serving)
         if hold is not None:
@@ -113,24 +128,25 @@ class Replacements:
         return ReleaseMessages(hold.process, new.pid, frozenset(lost), forwards)
 
     def _move_names(self, new: ChildProcess) -> None:
-        """With `start_first`, an earlier process of the same child still has them."""
+        """With `start_first`, a restart of the old process may have taken them."""
         for name in _own_names(new):
             holder = self._addresses.whereis(name)
             if holder == new.pid:
                 continue
-            if holder is not None and self._is_leaving(holder):
+            if holder is not None and self._is_stopping(holder):
                 self._addresses.drop(holder, name)
             if self._addresses.register(new.pid, (name,)):
                 self._send(Alias(new.pid, name))
                 self._send(Alias(new.pid, f"{name}@{self._node}"))
 
-    def _is_leaving(self, pid: str) -> bool:
+    def _is_stopping(self, pid: str) -> bool:
         processes = self._spawner.processes.values()
-        return any(one.pid == pid and (one.stopping or one.defers_stop) for one in processes)
+        return any(one.pid == pid and one.stopping for one in processes)
 
     def end(self, replacement: Replacement) -> None:
         self.release(replacement)
         self._current.remove(replacement)
+        replacement.old.is_draining = False
 
     # ------------------------------------------------------------ news about processes
 
@@ -188,6 +204,26 @@ class Replacements:
                 self._unreleased[replacement].append(action)
                 return
         action()
+
+    def lane_returned(self, process: ChildProcess, lane: LaneOffered) -> None:
+        """Keeps a lane for the successor. Without one, the lane closes."""
+        if process.control is None or not process.control.fds:
+            raise ProtocolError("a lane without a socket")
+        fd = process.control.fds.popleft()
+        replacement = next((one for one in self._current if one.old is process), None)
+
+        def offer() -> None:
+            new = replacement and replacement.new
+            if new and new.spec.kind == "server" and not is_confined(new.spec):
+                new.has_lanes = True
+                with contextlib.suppress(OSError):  # too many open files
+                    self._spawner.send(new, lane, (fd,))
+            os.close(fd)
+
+        if replacement in self._unreleased:
+            self._unreleased[replacement].append(offer)
+        else:
+            offer()
 
     # ------------------------------------------------------------ the state
 

@@ -46,6 +46,9 @@ class Replacer(Protocol):
     def drain(self, replacement: Replacement, goal: int) -> None:
         """Sets `stage` as soon as the old process has reached this one."""
 
+    def take_lanes(self, replacement: Replacement) -> None:
+        """Makes the old process give up its lanes during the next drain, for the successor."""
+
     def release(self, replacement: Replacement) -> None:
         """Gives the names and the held messages to the successor, or back to the old process."""
 

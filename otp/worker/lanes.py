@@ -4,6 +4,9 @@ A lane is for two processes that exchange many messages. A call over a lane take
 time of a call over the mailroom. Lanes do not wait for each other, and survive a restart of the
 mailroom. A lane leads to one process: it has no name, and closes when either process exits.
 Messages over one lane arrive in order. There is no order between a lane and the mailroom.
+
+Only in a deploy does a lane outlive the process that it leads to: its socket moves to the
+successor, and messages wait in it meanwhile. The other end notices nothing.
 """
 
 from __future__ import annotations
@@ -35,6 +38,7 @@ from otp.core.frames import (
     LaneOpened,
     LaneRefused,
     OpenLane,
+    YieldLanes,
 )
 from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeFrame
 from otp.core.messages import Pid, wire_address
@@ -114,7 +118,7 @@ class LaneOwner(Protocol):
     def refs(self) -> Iterator[int]: ...
     def in_main_thread(self) -> bool: ...
     def wait_for(self, call: PendingCall) -> Any: ...
-    def report(self, message: Control) -> None: ...
+    def report(self, message: Control, fds: tuple[int, ...] = ()) -> None: ...
     def receive(self, envelope: Envelope) -> None: ...
 
 
@@ -129,6 +133,8 @@ class Lanes:
     ) -> None:
         self.process, self._poller, self.sending = process, poller, sending
         self._lanes: dict[int, Lane] = {}
+        self._offered: set[Lane] = set()  # those that other processes have opened
+        self.is_yielding = False
         self.unwritten: dict[Lane, None] = {}
         """Lanes with queued frames, in order."""
         self.unanswered: dict[tuple[str, int], Lane] = {}
@@ -157,9 +163,16 @@ class Lanes:
     def handle(self, message: Control, fds: deque[int]) -> None:
         """Handles a message of the node about a lane. The lane's socket is the first of `fds`."""
         match message:
-            case LaneOffered(pid, remote):
+            case YieldLanes():
+                self.is_yielding = True
+                for lane in self._offered:
+                    self._watch(lane)
+            case LaneOffered(pid, remote, unread):
                 if len(self._lanes) < LANES_MAX:
-                    self._add(fds.popleft(), pid, pid, remote=remote)
+                    lane = self._add(fds.popleft(), pid, pid, remote=remote)
+                    lane._sock.unread = unread
+                    self._offered.add(lane)
+                    self._watch(lane)
                 else:  # the process that opened it gets Disconnected
                     socket.close(fds.popleft())
             case LaneOpened(ref, pid, remote):
@@ -182,6 +195,22 @@ class Lanes:
         self._poller.register(fd, select.POLLIN)
         return lane
 
+    def _watch(self, lane: Lane) -> None:
+        is_paused = self.is_yielding and lane in self._offered and not lane._sock.is_within_large
+        events = (0 if is_paused else select.POLLIN) | (select.POLLOUT if lane._blocked else 0)
+        self._poller.modify(lane.fileno(), events)
+
+    def give_back(self) -> bool:
+        """Returns the offered lanes to the node. False while one of them still owes a reply."""
+        self.sending(self.write)
+        for lane in self._offered - set(self.unanswered.values()):
+            sock = lane._sock
+            if not (sock.waiting or sock.is_within_large):
+                offer = LaneOffered(lane.pid, lane.remote, sock.unread)
+                self.process.report(offer, (lane.fileno(),))
+                self.sending(self._remove, lane)
+        return not self._offered
+
     def close(self, lane: Lane) -> None:
         """Closes a lane as soon as everything is written."""
         if lane.open:
@@ -200,6 +229,7 @@ class Lanes:
         if self._lanes.pop(lane.fileno(), None) is None:
             return
         self._poller.unregister(lane.fileno())
+        self._offered.discard(lane)
         lane.open = False
         lane._sock.close()
         self.unwritten.pop(lane, None)
@@ -301,8 +331,7 @@ class Lanes:
             if blocked != lane._blocked:
                 lane._blocked = blocked
                 is_new |= blocked
-                events = select.POLLIN | select.POLLOUT if blocked else select.POLLIN
-                self._poller.modify(lane.fileno(), events)
+                self._watch(lane)
             if not lane.open and not blocked:
                 self._remove(lane)
         return is_new
@@ -335,6 +364,8 @@ class Lanes:
             return
         if events & ~select.POLLOUT:
             self._read(lane)
+            if self.is_yielding and fd in self._lanes:
+                self._watch(lane)
         if events & select.POLLOUT and fd in self._lanes:
             self.unwritten[lane] = None
 

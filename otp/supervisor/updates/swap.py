@@ -134,13 +134,13 @@ class SwapUpdate(Update):
         old = one.old
         path = _path(old)
         seconds = _drain_seconds(old)
+        deadline = self._reactor.now() + seconds
         self._enter(path, "stopping", seconds)
         self._supervisors.replacer.hold(one)
         in_time = yield from self._drain(one, STREAMS_DONE, seconds, code)
         if self._gives_up(code):
             self._check_cancelled()
-        if not in_time:
-            yield from self._drain(one, MAILBOX_READ, BRIEF_SECONDS)
+        in_time = yield from self._finish_drain(one, STREAMS_DONE, deadline, in_time=in_time)
         self._check_wanted(path)
         if not serves(old):  # it has crashed, or somebody else is stopping it
             yield from self._until(lambda: one.has_exited, WAIT_SECONDS_MAX)
@@ -159,8 +159,8 @@ class SwapUpdate(Update):
         deadline = self._reactor.now() + seconds
         self._enter(_path(old), "stopping the old one", seconds)
         self._supervisors.replacer.hold(one)
-        if not (yield from self._drain(one, CALLS_DONE, seconds, code)):
-            yield from self._drain(one, MAILBOX_READ, BRIEF_SECONDS)
+        in_time = yield from self._drain(one, CALLS_DONE, seconds, code)
+        yield from self._finish_drain(one, CALLS_DONE, deadline, in_time=in_time)
         self._supervisors.replacer.release(one)
         rest = max(deadline - self._reactor.now(), BRIEF_SECONDS)
         return (yield from self._drain(one, STREAMS_DONE, rest, code))
@@ -180,6 +180,18 @@ class SwapUpdate(Update):
         self._supervisors.replacer.drain(one, goal)
         yield from self._until(is_over, seconds)
         return is_done()
+
+    def _finish_drain(
+        self, one: Replacement, goal: int, deadline: float, *, in_time: bool
+    ) -> Steps[bool]:
+        """Drains the lanes, which stay open until now for callbacks. Then nothing gets through."""
+        if one.old.has_lanes:
+            self._supervisors.replacer.take_lanes(one)
+            rest = max(deadline - self._reactor.now(), BRIEF_SECONDS)
+            in_time = yield from self._drain(one, goal, rest)
+        if not in_time:
+            yield from self._drain(one, MAILBOX_READ, BRIEF_SECONDS)
+        return in_time
 
     def _comes_back(self, old: ChildProcess, request: e.ReplaceChild) -> bool:
         """Whether the supervisor restarts a child whose process has exited by itself."""
