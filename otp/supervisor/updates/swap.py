@@ -159,11 +159,11 @@ class SwapUpdate(Update):
         deadline = self._reactor.now() + seconds
         self._enter(_path(old), "stopping the old one", seconds)
         self._supervisors.replacer.hold(one)
-        in_time = yield from self._drain(one, CALLS_DONE, seconds, code)
+        in_time = yield from self._drain(one, CALLS_DONE, seconds)
         yield from self._finish_drain(one, CALLS_DONE, deadline, in_time=in_time)
         self._supervisors.replacer.release(one)
         rest = max(deadline - self._reactor.now(), BRIEF_SECONDS)
-        return (yield from self._drain(one, STREAMS_DONE, rest, code))
+        return (yield from self._drain(one, STREAMS_DONE, rest))
 
     def _drain(
         self, one: Replacement, goal: int, seconds: float, code: NewCode | None = None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from otp.core.messages import NORMAL, SHUTDOWN
-from otp.core.requests import RestartChild, StopChild, WhichChildren
+from otp.core.requests import RestartChild, StartDynamic, StopChild, TerminateChild, WhichChildren
 from otp.core.tree import WireChild
 from otp.supervisor.events import (
     Call,
@@ -54,6 +54,29 @@ def test_a_restart_that_includes_a_stopping_child_waits_and_counts_once():
     assert shell.exit("a") == shell.exit("b") == []
     assert [entry.state for entry in shell.call(WhichChildren())][:2] == ["restarting"] * 2
     assert names(shell.exit("slow", SHUTDOWN)) == ["-3", "+1", "+2", "+3", "+4"]
+
+
+def test_an_exit_that_does_not_count_leaves_the_restart_limit_alone():
+    shell = Patient("a", max_restarts=1).begin()
+    for counts in (False, False, True):
+        entry = shell.machine.entry("a")
+        exited = ProcessExited(entry.key, entry.pid, CRASH, counts=counts)
+        assert names(shell.settle(exited)) == ["+1"]
+    shell.exit("a")
+    assert shell.machine.exited
+
+
+@pytest.mark.parametrize("is_terminated", [False, True])
+def test_a_dynamic_child_is_replaced_unless_it_is_terminated_meanwhile(is_terminated):
+    shell = Shell("a", strategy="simple_one_for_one").begin()
+    shell.call(StartDynamic("x", b""))
+    [old] = shell.machine.entries()
+    shell.machine.step(Call(1, ReplaceChild("x", key=old.key)), 0.0)
+    if is_terminated:
+        shell.settle(Call(2, TerminateChild(old.pid)))
+    shell.settle(ProcessExited(old.key, old.pid, SHUTDOWN))
+    left = [(entry.id, entry.pid) for entry in shell.machine.entries()]
+    assert left == ([] if is_terminated else [("x", "<2>")])
 
 
 def test_rest_for_one_restarts_what_comes_after_a_stopping_child_at_once():

@@ -3,7 +3,6 @@
 import asyncio
 import os
 import threading
-import time
 
 import otp
 
@@ -14,7 +13,7 @@ def pause(name):
         with open(name, "w") as file:
             file.write(str(os.getpid()))
     while os.path.exists(name):
-        time.sleep(0.01)
+        threading.Event().wait(0.01)
 
 
 class Log(otp.Actor):
@@ -59,12 +58,10 @@ class AsyncLog(Log):
         return await self.otp.aio_ref(Plain, "plain", timeout=30).call_back()
 
     async def on_hand_over(self):
-        await asyncio.sleep(0)
-        return super().on_hand_over()
+        return await asyncio.to_thread(super().on_hand_over)
 
     async def on_take_over(self, state):
-        await asyncio.sleep(0)
-        super().on_take_over(state)
+        await asyncio.to_thread(super().on_take_over, state)
 
 
 class Plain(otp.Actor):
