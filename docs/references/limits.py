@@ -180,6 +180,8 @@ OTP: Final[Mapping[str, str]] = {
             | {otp.supervisor.releases.fork_servers:IMPORT_SECONDS_MAX} seconds; killed ones are
             repeated {otp.supervisor.releases.fork_servers:KILLS_MAX} times
         a fork server's time to deliver a process | {otp.zygote.adoption:ORDER_SECONDS_MAX} seconds
+        the wait of `otp status` for a comparison of the files, which it then leaves out
+            | {otp.client.control.running_code:COMPARE_SECONDS_MAX} seconds
         deploys that can be rolled back | {otp.supervisor.releases.table:HISTORY_MAX}
         levels of supervisors | {otp.spec.rules:LEVELS_MAX}
         `replicas` of a child | {otp.spec.rules:REPLICAS_MAX}

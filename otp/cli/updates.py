@@ -29,6 +29,7 @@ from otp.client.control.updates import (
     describe,
     follow,
     including,
+    notes_of,
     title,
 )
 from otp.core.errors import OtpError, Undecodable
@@ -47,6 +48,13 @@ if TYPE_CHECKING:
 def report_cancel() -> None:
     """Tells the user what Ctrl-C has done to an update."""
     print("the update will stop after the current process", file=sys.stderr)
+
+
+def node_options(arguments: argparse.Namespace) -> list[str]:
+    """Returns the options with which a suggested command reaches the same node."""
+    if arguments.run_dir:
+        return ["--run-dir", arguments.run_dir]
+    return ["--name", arguments.name] if arguments.name else []
 
 
 def as_json(info: UpdateInfo) -> dict[str, Any]:
@@ -83,8 +91,8 @@ def _wait(arguments: argparse.Namespace) -> int:
             seconds = max(arguments.timeout - int(time.monotonic() - begun), 0.0)
             end = follow(control, info, seconds, lambda news: None)
             print_answer(arguments, as_json(end), describe(end, time.time()))
-            warnings = end.deploy.warnings if end.deploy else ()
-            complain(OK, *(f"otp wait: {text}" for text in warnings))
+            notes = notes_of(end, node_options(arguments))
+            complain(OK, *(f"otp wait: {text}" for text in notes))
             code = code if end.state == "done" else FAILURE
     if not (infos or arguments.json):
         print_answer(arguments, None, "no update has run")

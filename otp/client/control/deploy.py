@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import os
-import shlex
 import time
 from collections.abc import Callable, Sequence
 
@@ -13,7 +12,7 @@ import msgspec
 from otp.client.control.last_output import with_last_output
 from otp.client.control.lifecycle import problem_with
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control.updates import OLDER_NODE, OnProgress, carry_out, new_id
+from otp.client.control.updates import OLDER_NODE, OnProgress, carry_out, new_id, notes_of
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import (
@@ -101,9 +100,7 @@ class Deployment:
     def result(self, end: UpdateInfo, node_options: Sequence[str] = ()) -> Deployed:
         """Sums up the update. `node_options` select the node in a suggested command."""
         info = end.deploy or DeployInfo("deploy")
-        notes = [*self._notes, *info.warnings]
-        if info.committed or end.state == "done":
-            notes += programs_left(info, node_options)
+        notes = [*self._notes, *notes_of(end, node_options)]
         return Deployed(info.release, info.previous, [*info.children], notes, info.is_unchanged)
 
     def complete(self) -> Deployed:
@@ -116,14 +113,3 @@ class Deployment:
         for note in result.notes:
             error.add_note(note)
         raise error
-
-
-def programs_left(info: DeployInfo, node_options: Sequence[str] = ()) -> list[str]:
-    """Returns a note with the command that restarts the programs that were left alone, if any."""
-    paths = [child.path for child in info.children if child.why == "program"]
-    if not paths:
-        return []
-    command = shlex.join(["otp", "restart", "--rolling", *node_options, *paths])
-    first = "restore the files and " if info.kind == "rollback" else ""
-    why = "programs cannot be rolled back without release folders, so they are left alone"
-    return [f"{why}; to replace them, {first}run `{command}`"]

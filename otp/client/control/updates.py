@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
@@ -170,6 +171,19 @@ def outcome(info: UpdateInfo) -> str:
     if deploy.dry_run:
         return f"{root} would run {deploy.release}; nothing was changed"
     return f"{root} now runs {deploy.release}"
+
+
+def notes_of(end: UpdateInfo, node_options: Sequence[str]) -> list[str]:
+    """Returns the warnings of a deploy, and the command for the programs that it left alone."""
+    if (deploy := end.deploy) is None:
+        return []
+    paths = [child.path for child in deploy.children if child.why == "program"]
+    if not (paths and (deploy.committed or end.state == "done")):
+        return [*deploy.warnings]
+    command = shlex.join(["otp", "restart", *paths, "--rolling", *node_options])
+    first = "restore the files and " if deploy.kind == "rollback" else ""
+    why = "programs cannot be rolled back without release folders, so they are left alone"
+    return [*deploy.warnings, f"{why}; to replace them, {first}run `{command}`"]
 
 
 def _progress(info: UpdateInfo) -> str:

@@ -70,7 +70,9 @@ def test_json_and_the_command_for_programs_that_were_left_alone(project):
     assert (done.returncode, answer["state"], answer["committed"]) == (0, "done", True)
     actions = {child["path"]: child["action"] for child in answer["children"]}
     assert actions == {"shop/carts": "replace", "shop/web": "leave"}
-    assert project.otp("wait").stdout == f"shop now runs {answer['release']}\n"
+    waited = project.otp("wait")
+    assert "`otp restart shop/web --rolling`" in waited.stderr
+    assert waited.stdout == f"shop now runs {answer['release']}\n"
     assert project.otp("ps", "carts").stdout.split()[-1] == answer["release"]
     assert project.otp("stack", "carts").returncode == 0
     (command,) = re.findall("`otp (.*)`", done.stderr)
