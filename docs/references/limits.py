@@ -144,6 +144,10 @@ OTP: Final[Mapping[str, str]] = {
             {otp.worker.lanes:LANE_BYTES_MAX bytes} of unsent messages
         a state that is handed over | {otp.core.frames:STATE_BYTES_MAX bytes}
         saving a release | {otp.supervisor.updates.code_update:LOAD_SECONDS_MAX} seconds
+        the trial of a program's previous version, after a failed restart or reload
+            | {otp.supervisor.updates.update:ROLLBACK_TRIAL_SECONDS_MAX} seconds
+        paths and folders of one program that such a rollback checks for moved links
+            | {otp.supervisor.moved_links:PATHS_MAX}
         warnings of one deploy | {otp.supervisor.updates.code_update:WARNINGS_MAX}
         keys that a deploy replaces at a time | {otp.supervisor.updates.swap:PARALLEL_MAX}
         in a deploy, a start without `ready`, or draining with `shutdown: infinity`

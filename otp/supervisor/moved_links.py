@@ -26,6 +26,8 @@ _QUOTE = re.compile(r"""[:'"\n]|$""")
 _FOLDER_OPTION = re.compile(r"(^|\W)(cd|-C|[\w-]*(dir|directory|path|root|prefix|home))\W+$", re.I)
 _INHERITED = ("PATH", "PYTHONPATH", "NODE_PATH", "CLASSPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
 """The node's own variables through which a program finds its code."""
+_SYSTEM = re.compile(r"(/usr(/local)?)?(/s?bin|/games)?")
+"""Folders that are in every PATH and never move. Looking at them would slow down each restart."""
 
 
 def links_of(spec: WireChild, folder: str) -> dict[str, str]:
@@ -73,7 +75,8 @@ def pinned(spec: WireChild, folder: str, links: Mapping[str, str]) -> WireChild:
 @functools.lru_cache(maxsize=256)
 def _candidates(texts: tuple[tuple[str, str], ...], folder: str) -> tuple[str, ...]:
     paths = (text[begin:end] for before, text in texts for begin, end in _spans(before, text))
-    return tuple({os.path.join(folder, path) for path in itertools.islice(paths, PATHS_MAX)})
+    found = {os.path.join(folder, path) for path in itertools.islice(paths, PATHS_MAX)}
+    return tuple(sorted(itertools.filterfalse(_SYSTEM.fullmatch, found)))
 
 
 def _spans(before: str, text: str) -> Iterator[tuple[int, int]]:
