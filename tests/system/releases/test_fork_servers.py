@@ -100,11 +100,12 @@ def test_no_start_fails_when_spare_fork_server_or_zygote_die(
 ) -> None:
     if mode == "pidns":
         request.getfixturevalue("pidns")
-    project.code(1, PROBE)
+    project.code(1, PROBE + "os.environ['COLOUR'] = 'old'")  # reaches the node through `otp run`
     large = probe("a", args={"ballast": "x" * 100_000})
     project.run(large, probe("b"), max_restarts=2, max_seconds=600, node={"isolation": mode})
     project.code(2, PROBE + GATE)
     deploy(project)
+    assert project.actor("a").value(expression="COLOUR") is None
     project.code(3, "syntax error")
     bystander = row(project, "b")
     (server,) = servers(project)
