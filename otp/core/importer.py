@@ -142,13 +142,20 @@ def import_module(name: str) -> Any:
         raise LookupError(import_failure(name, error)) from error
 
 
+_PACKAGE = os.path.dirname(os.path.dirname(__file__))
+_IMPORTERS = (__file__, f"{_PACKAGE}/core/code/", f"{_PACKAGE}/zygote/")
+"""The code that imports modules for the app, and is never the place of their errors."""
+
+
 def import_failure(name: str, error: BaseException) -> str:
     """Describes the error of an import, with its file and line."""
     absent = error.name if isinstance(error, ModuleNotFoundError) else None
     if absent and f"{name}.".startswith(f"{absent}."):
         return _no_module(absent)
     frames = traceback.extract_tb(error.__traceback__)
-    own = [f for f in frames if "importlib" not in f.filename and f.filename != __file__]
+    own = [
+        f for f in frames if "importlib" not in f.filename and not f.filename.startswith(_IMPORTERS)
+    ]
     place = f" ({own[-1].filename}, line {own[-1].lineno})" if own else ""
     text = " ".join(str(error).split())[:TEXT_CHARS_MAX]
     advice = ""

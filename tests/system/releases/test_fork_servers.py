@@ -171,7 +171,9 @@ def test_bad_imports_leave_nothing_behind(project: Project) -> None:
         ("os.kill(os.getpid(), 10)", "importing 'shop' ended the process (killed by SIGUSR1)"),
     ]:
         project.code(2, line)
-        assert words in project.deploy().problem
+        problem = project.deploy().problem
+        assert words in problem
+        assert os.path.dirname(otp.__file__) not in problem
     eventually(lambda: not servers(project))
     assert row(project, "a") == before
 
