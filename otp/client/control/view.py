@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -154,7 +153,7 @@ def state_text(row: ProcessInfo, now: float) -> str:
 
 def release_text(row: ProcessInfo) -> str:
     """Names the release of a process, or else its release folder; "" if it has neither."""
-    return one_line(row.release or os.path.basename(row.release_folder))
+    return one_line(row.release or row.release_folder.rpartition("/")[2])
 
 
 def key_text(row: ProcessInfo) -> str:
