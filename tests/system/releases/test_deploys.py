@@ -158,6 +158,19 @@ def test_specs_switch_with_the_code_and_every_end_of_the_trial_undoes_both(proje
 
 
 @pytest.mark.long
+def test_an_added_child_that_cannot_restart_keeps_no_sibling_down(project):
+    project.code(1)
+    node = project.run(CARTS, MODEL, strategy="one_for_all", max_restarts=0)
+    project.code(2, "class Added(Plain):\n    def __init__(self): os.mkdir('only-once')")
+    added = {"id": "added", "start": "shop:Added"}
+    tree = next_tree(project, added, CARTS, MODEL, update=ENDLESS_TRIAL)
+    info = project.wait(project.begin(tree=tree), "trial")
+    node.kill("added")
+    assert project.wait(info).problem.endswith(f"everything runs {info.deploy.previous} again")
+    eventually(lambda: project.versions("carts", "model/1") == [1, 1], ignoring=(otp.OtpError,))
+
+
+@pytest.mark.long
 def test_a_rollback_restores_the_tree_even_if_the_code_is_the_same(project):
     project.code(1, SIZED)
     node = project.run(MODEL | {"args": {"size": 1}}, CARTS)
