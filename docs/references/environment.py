@@ -126,6 +126,7 @@ INTERNAL: Final[Mapping[str, str]] = {
     "BALLOT_PYTHON BALLOT_SOCKETS BALLOT_WEB BALLOT_WEB_CA BALLOT_WEB_MI BALLOT_WEB_NY "
     "BALLOT_WEB_TX": "pass the options of `ballot cluster` and `ballot serve` on to the same file",
     "BALLOT_SERVER_NODE": "tells the site of `ballot serve` where its node is",
+    "LD_LIBRARY_PATH NODE_PATH VIRTUAL_ENV": "belong to programs; a rollback resolves their links",
     "BALLOT_ABSENT_SECONDS BALLOT_WRITER_SECONDS": "change timeouts in tests",
     "PYTHONHASHSEED": "makes the two processes of `check_projection` differ",
     "OTP_FAULTS": "lets `otp.testing` inject faults",
