@@ -37,6 +37,8 @@ ASKING = {
     "diff": ["supervisors.yaml"],
     "reload": ["supervisors.yaml"],
     "scale": ["pool", "2"],
+    "deploy": [],
+    "rollback": [],
 }
 OTHERS = {"run", "exec", "check", "schema", "import", "install-service", "certs", "completion"}
 OTHERS |= {"bench"}  # it starts a node of its own
