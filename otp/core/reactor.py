@@ -17,6 +17,8 @@ from typing import Protocol
 Callback = Callable[[], None]
 WAIT_SECONDS_MAX = 3600.0
 """The longest wait for events; epoll accepts only some days."""
+SWEEP_SLACK = 64
+"""Cancelled timers are removed when the heap has doubled, and grown by this many more."""
 if hasattr(select, "epoll"):  # other systems import this module, but run no loop
     _CLOSED = select.EPOLLHUP | select.EPOLLERR
     _READ = select.EPOLLIN | select.EPOLLRDHUP | _CLOSED
@@ -61,6 +63,7 @@ class Reactor:
         self._read_order: dict[int, int] = {}
         self._forgotten: set[int] = set()
         self._timers: list[tuple[float, int, Timer]] = []
+        self._sweep_at = SWEEP_SLACK
         self._sequence = itertools.count()
         self._end_of_round: dict[Callback, None] = {}
         self._running = False
@@ -135,7 +138,15 @@ class Reactor:
         """Calls `callback` once, after this time. A negative time counts as 0."""
         timer = Timer(self.now() + (seconds if seconds > 0 else 0.0), callback)
         heapq.heappush(self._timers, (timer.at, next(self._sequence), timer))
+        if len(self._timers) > self._sweep_at:
+            self._sweep_timers()
         return timer
+
+    def _sweep_timers(self) -> None:
+        """Removes cancelled timers. Behind a heartbeat, they would stay for their whole time."""
+        self._timers = [entry for entry in self._timers if entry[2].callback is not None]
+        heapq.heapify(self._timers)
+        self._sweep_at = 2 * len(self._timers) + SWEEP_SLACK
 
     def at_end_of_round(self, callback: Callback) -> None:
         """Calls `callback` at the end of this round, once even if it is added several times."""

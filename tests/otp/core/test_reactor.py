@@ -149,6 +149,18 @@ def test_timers_run_once_in_the_order_of_their_times(loop: Clocked) -> None:
     assert len(ran) == 3
 
 
+def test_cancelled_timers_do_not_pile_up_behind_an_earlier_one(loop: Clocked) -> None:
+    ran: list[int] = []
+    for seconds in range(20, 0, -1):
+        loop.after(seconds, functools.partial(ran.append, seconds))
+        for _ in range(50):
+            loop.after(600.0, lambda: ran.append(600)).cancel()
+    assert len(loop._timers) < 200
+    loop.time += 601.0
+    loop.run_once()
+    assert ran == list(range(1, 21))
+
+
 def test_a_cancelled_timer_does_not_run_even_when_it_is_due_in_the_same_round(
     loop: Clocked,
 ) -> None:
