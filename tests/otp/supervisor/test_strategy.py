@@ -396,6 +396,17 @@ def test_dynamic_children_stop_at_the_same_time() -> None:
     assert shell.step(ProcessExited(1, "<1>", SHUTDOWN)) == [SupervisorExited(SHUTDOWN)]
 
 
+def test_dynamic_children_that_have_exited_leave_nothing_behind() -> None:
+    shell = Shell(WireChild("t", restart="temporary"), strategy="simple_one_for_one").begin()
+    sizes = []
+    for key in (1, 2, 3):
+        shell.call(StartDynamic("k", b"x"))
+        shell.step(ProcessExited(key, f"<{key}>", NORMAL))
+        fields = vars(shell.machine).items()
+        sizes.append({name: len(one) for name, one in fields if isinstance(one, set | dict | list)})
+    assert sizes[0] == sizes[-1]
+
+
 def test_a_dynamic_child_restarts_with_its_label_and_arguments() -> None:
     shell = Shell("t", strategy="simple_one_for_one").begin()
     shell.call(StartDynamic("k1", b"x"))
