@@ -11,6 +11,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from otp.core import importer, pickling
+from otp.core.code import saving, store
 from otp.core.code.release import Code, CodeError, moved
 from otp.core.frames import ImportFailed, NodeConfig
 from otp.core.reactor import Descriptor, Reactor
@@ -129,8 +130,6 @@ class Releases:
         if spec.kind == "program" or release is self._in_zygote:
             return ""
         if self._rereads and release is not self.table.first:
-            from otp.core.code import store  # most nodes never deploy
-
             store.pin(self._config.run_dir)
             self._rereads = False
         self._server(release).start()
@@ -187,8 +186,6 @@ class Releases:
 
         `then` gets the release, or the problem. The options default to the current ones.
         """
-        from otp.core.code import saving  # most nodes never deploy
-
         current = self.table.current
         new = replace(
             current,
@@ -208,8 +205,6 @@ class Releases:
 
     def name_on_disk(self, then: Callable[[str], None]) -> None:
         """Finds the name of the release that a reboot would start. It is empty after an error."""
-        from otp.core.code import saving  # most nodes never deploy
-
         current = self.table.current
 
         def found(names: list[str] | str) -> None:
@@ -291,8 +286,6 @@ class Releases:
     def _collect(self) -> None:
         if self._holds or len(self.table.known) == 1:
             return
-        from otp.core.code import store  # most nodes never deploy
-
         processes = self._spawner.processes.values()
         addresses = {process.address for process in processes}
         self.table.unpin_removed(lambda address: address in addresses or self._is_declared(address))
