@@ -102,12 +102,12 @@ def write(project: Project, version: int, fault: str = "", *, in_place: bool = F
     return folder
 
 
+def worker(id: str, cls: str, **fields: Any) -> dict[str, Any]:
+    return {"id": id, "start": f"shop:{cls}", "shutdown": PATIENCE_SECONDS, **fields}
+
+
 def start(project: Project, port: int | None, stable_for: float = 0) -> otp.Node:
     """Starts the tree. With a `port`, it has a program, which needs release folders."""
-
-    def worker(id: str, cls: str, **fields: Any) -> dict[str, Any]:
-        return {"id": id, "start": f"shop:{cls}", "shutdown": PATIENCE_SECONDS, **fields}
-
     web = {
         "id": "web",
         "command": [sys.executable, "-S", "web.py"],
