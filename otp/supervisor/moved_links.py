@@ -72,6 +72,11 @@ def pinned(spec: WireChild, folder: str, links: Mapping[str, str]) -> WireChild:
     return _with_texts(spec, pin) if moved else spec
 
 
+def forget_paths() -> None:
+    """Empties the cache of paths, which would otherwise fill up with those of old releases."""
+    _candidates.cache_clear()
+
+
 @functools.lru_cache(maxsize=256)
 def _candidates(texts: tuple[tuple[str, str], ...], folder: str) -> tuple[str, ...]:
     paths = (text[begin:end] for before, text in texts for begin, end in _spans(before, text))

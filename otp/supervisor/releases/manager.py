@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
@@ -19,6 +20,7 @@ from otp.core.system import forked_programs
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.replicas import COUNT, INDEX
 from otp.supervisor.known_release import Release
+from otp.supervisor.moved_links import forget_paths
 from otp.supervisor.node_folder import NodeFolder
 from otp.supervisor.releases.fork_servers import ForkServer
 from otp.supervisor.releases.placing import ReleaseLink
@@ -201,6 +203,7 @@ class Releases:
             else:
                 then(self.table.add(code, new.modules, new.preload, new.setup))
 
+        forget_paths()
         self.in_thread(lambda: saving.save(project, self._config.run_dir, folder), saved)
 
     def name_on_disk(self, then: Callable[[str], None]) -> None:
@@ -292,8 +295,13 @@ class Releases:
         used = self.table.in_use(one.release for one in processes if one.release is not None)
         for release in self._servers.keys() - used:
             self._servers.pop(release).stop()
-        for code in self.table.forget_others(used):
+        unused = self.table.forget_others(used)
+        for code in unused:
             store.discard(code)
+        if unused:
+            # Replaced processes are old objects in reference cycles. A node allocates so little
+            # that Python would leave them for a hundred deploys or more.
+            gc.collect()
 
 
 def _is_fatal(failed: ImportFailed, release: Release, specs: Iterable[WireChild]) -> bool:

@@ -17,7 +17,8 @@ from tests.system.releases import busy_shop
 DEPLOYS = int(os.environ.get("OTP_DEPLOYS", "16"))
 WARM_UP = DEPLOYS * 5 // 8
 """Fills the history of 5 releases and, with 200 deploys, the node's list of 100 ended updates."""
-SLACK = {"memory": 1024 * 1024, "descriptors": 3, "processes": 2, "files": 2, "bytes": 4096}
+MEMORY_SLACK = (256 if WARM_UP > 100 else 1024) * 1024
+SLACK = {"memory": MEMORY_SLACK, "descriptors": 3, "processes": 2, "files": 2, "bytes": 4096}
 """Spares come and go. One descriptor, process or file for each deploy is more than this."""
 
 
