@@ -519,6 +519,6 @@ def test_quoted_messages_are_those_of_the_program(shell: Shell) -> None:
         if block.page == page
         for line in block.code.splitlines()
     }
-    real = {alike(message) for message in real_messages(shell)}
+    real = {alike(one.replace(sys.executable, "/usr/bin/python3")) for one in real_messages(shell)}
     wrong = "\n".join(sorted(quoted - real))
     assert not wrong, f"{page} quotes:\n{wrong}\nThe program prints:\n" + "\n".join(sorted(real))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import inspect
 import time
 import traceback
@@ -44,8 +43,10 @@ class Observation:
 
 def _is_dispatch_bug(error: BaseException) -> bool:
     """Without a positional argument, older `singledispatchmethod`s raise the wrong exception."""
-    files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
-    return isinstance(error, IndexError) and files[-1:] == [functools.__file__]
+    if not isinstance(error, IndexError):
+        return False
+    # The text also has the actor's frames, which arrive as a note.
+    return "dispatch(args[0].__class__)" in "".join(traceback.format_exception(error))
 
 
 def raised(error: BaseException) -> Outcome:

@@ -336,9 +336,9 @@ def test_a_worker_that_does_not_read_is_overloaded(node: otp.Node) -> None:
 def test_a_client_that_does_not_read_loses_its_connection(node: otp.Node) -> None:
     with Local(node) as raw:
         frame = envelope(CALL, frm=raw.pid, body=encode(w.Echo(bytes(1_000_000))))
+        # No fixed number of calls is enough: while the server lags, they get only short refusals.
         with pytest.raises(ConnectionError):
-            for _ in range(1000):
-                raw.send(frame)
+            eventually(lambda: raw.send(frame))
 
 
 @pytest.mark.long
