@@ -142,3 +142,13 @@ def test_a_plain_folder_is_no_link_and_a_class_of_the_script_stays(otp_start, tm
     (tmp_path / "new.py").touch()
     assert [(one.path, one.why) for one in node.deploy().children] == [("root/local", "script")]
     assert pids(node) == before
+
+
+def test_a_class_inside_a_function_of_a_module_would_mix_two_versions(otp_start, tmp_path):
+    class Local(otp.Actor):
+        pass
+
+    tree = otp.Supervisor("root", children=[otp.ChildSpec("local", Local)])
+    node = otp_start(tree, release=str(tmp_path))
+    with pytest.raises(otp.OtpError, match="top level of a module; nothing was changed"):
+        node.deploy()

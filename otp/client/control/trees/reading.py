@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterator, Mapping
+from types import FunctionType
 from typing import Any, NamedTuple
 
 import msgspec
@@ -153,6 +154,11 @@ def _misfits(spec: WireChild, above: WireSupervisor) -> Iterator[str]:
     start = StartFacts(target)
     if start.problem:
         yield start.problem
+    elif isinstance(target, type | FunctionType) and not importer.is_importable(target):
+        yield (
+            f"{start.name} cannot be imported by its name, so its old code would run with the new "
+            "modules: define it at the top level of a module"
+        )
     elif start.is_durable != bool(above.durable) or start.is_server != (spec.kind == "server"):
         yield f"{start.name} is now another kind of worker: pass a new tree to `deploy`"
     elif start.is_durable:
