@@ -63,6 +63,8 @@ class DrainWatch:
         """Whether the worker has reached the goal, with no message on its way."""
         if self._stage is None or self._is_stale:
             return False
+        if self.worker.pool is not None and self.worker.pool.calls_of(self.worker):
+            return False  # its whole pool is held, and is working off its queue
         # Unlike an actor, a GenServer keeps no list of the replies that it has postponed.
         owes_replies = self.worker.capacity is None and self.worker.pending_calls
         return (MAILBOX_READ if owes_replies else self._stage) >= self.goal

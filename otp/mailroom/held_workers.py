@@ -150,6 +150,9 @@ class HeldWorkers:
     def _hold_for(self, envelope: Envelope) -> _Hold | None:
         if (hold := self._by_address.get(envelope.to)) is not None:
             return hold
+        if envelope.to.startswith("via:"):
+            hold = self._by_address.get(envelope.to.split(":", 2)[1])
+            return hold if hold is not None and hold.order.with_keys else None
         if (pool := self._pools.get(envelope.to)) is not None:
             for hold in self._holds.values():
                 parent, _, number = hold.order.path.rpartition("/")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from otp.core.frames import (
     STATE_BYTES_MAX,
@@ -60,6 +60,7 @@ class Replacements:
         self._unreleased: dict[Replacement, list[Callable[[], None]]] = {}
         """With the actions that wait for the successor."""
         self._holds: dict[Replacement, HoldMessages] = {}
+        self._group_holds: list[HoldMessages] = []
 
     # ------------------------------------------------------------ for the update
 
@@ -82,6 +83,20 @@ class Replacements:
         order = HoldMessages(old.pid, tuple(addresses), old.address, old.path, series)
         self._holds[replacement] = order
         self._send(order)
+
+    @contextlib.contextmanager
+    def holding_group(self, pid: str, address: str, name: str, shown: str) -> Iterator[None]:
+        names = [one for one in (address, name) if one]
+        addresses = (*names, *(f"{one}@{self._node}" for one in names))
+        series = self._series_of(address)
+        order = HoldMessages(pid, addresses, address, shown, series, with_keys=True)
+        self._group_holds.append(order)
+        self._send(order)
+        try:
+            yield
+        finally:
+            self._group_holds.remove(order)
+            self._send(ReleaseMessages(pid))
 
     def drain(self, replacement: Replacement, goal: int) -> None:
         replacement.goal = goal
@@ -182,7 +197,7 @@ class Replacements:
 
     def mailroom_started(self) -> None:
         """Repeats the orders that the previous mailroom had."""
-        for order in self._holds.values():
+        for order in (*self._holds.values(), *self._group_holds):
             self._send(order)
         for replacement in self._current:
             if replacement.goal:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Protocol
 
 import msgspec
@@ -42,6 +43,11 @@ class Replacer(Protocol):
 
     def hold(self, replacement: Replacement) -> None:
         """Makes new messages for the old process wait."""
+
+    def holding_group(
+        self, pid: str, address: str, name: str, shown: str
+    ) -> AbstractContextManager[None]:
+        """Makes new messages for a pool, or for the keys of a child, wait during the block."""
 
     def drain(self, replacement: Replacement, goal: int) -> None:
         """Sets `stage` as soon as the old process has reached this one."""

@@ -307,6 +307,9 @@ class SwapUpdate(Update):
 
     def _holding(self, path: Path, steps: Steps[None]) -> Steps[None]:
         """Holds the messages of a worker during steps that restart it in the ordinary way."""
+        return self._holding_worker(path, steps, is_patient=False)
+
+    def _holding_worker(self, path: Path, steps: Steps[None], *, is_patient: bool) -> Steps[None]:
         old = self._process(path)
         supervisor = self._find(path[:-1])
         if not (old and supervisor and serves(old) and _has_messages(old, supervisor)):
@@ -319,13 +322,30 @@ class SwapUpdate(Update):
 
         with self._replacing(old, is_seamless=False) as one:
             replacer.hold(one)
-            if not (yield from self._drain(one, CALLS_DONE, BRIEF_SECONDS)):
+            goal = STREAMS_DONE if is_patient else CALLS_DONE
+            seconds = _drain_seconds(old) if is_patient else BRIEF_SECONDS
+            if not (yield from self._drain(one, goal, seconds)):
                 replacer.drain(one, MAILBOX_READ)  # which lets no more messages through
             self._watchers[release_early] = None
             try:
                 yield from steps
             finally:
                 del self._watchers[release_early]
+
+    def _holding_group(self, group: RunningSupervisor, steps: Steps[None]) -> Steps[None]:
+        """Drains a pool or a child with keys, and holds its messages while the steps rebuild it."""
+        replacer = self._supervisors.replacer
+        with replacer.holding_group(group.pid, group.address, group.spec.name or "", group.path):
+            begun = self._reactor.now()
+            for old in reversed(list(group.processes.values())):  # a front before its shards
+                if old.spec.kind != "server" or self._supervisors.place_of(old) is None:
+                    continue
+                deadline = begun + _drain_seconds(old)
+                with self._replacing(old, is_seamless=False) as one:
+                    yield from self._await_start(one, NewCode())
+                    rest = max(deadline - self._reactor.now(), 0.0)
+                    yield from self._drain(one, STREAMS_DONE, rest)
+            yield from steps
 
     # ------------------------------------------------------------ waiting
 
