@@ -75,6 +75,7 @@ class Benchmark:
         for path in self.plan.targets:
             default = max(results.OBSERVE_SECONDS, stable_for(self.plan, path))
             self.observe[path] = default if observe is None else observe
+        self._tree = tree
         self._options = tree.node or NodeOptions()
         self._settle, self._timeout, self._total = settle, timeout, kills * len(self.plan.targets)
         self._remaining = dict.fromkeys(self.plan.targets, kills)
@@ -119,7 +120,7 @@ class Benchmark:
 
     def _run_node(self, folder: str) -> None:
         self._pace, self._victim, self._disturbances = Pace(self.plan), "", 0
-        self._node = node = PrivateNode(self.plan, self._options, folder)
+        self._node = node = PrivateNode(self.plan, self._tree, folder)
         self._recovery = Recovery(self.plan, time.time())
         try:
             with suppress(_Interrupted):

@@ -20,10 +20,13 @@ from msgspec.structs import replace
 from otp.bench.plan import Plan, short
 from otp.client import start
 from otp.client.client import Channel
+from otp.client.control.node_code import searching
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import RUNS_DIR
 from otp.core import marker
 from otp.core.system import linux, notify
+from otp.core.system.typed_paths import absolute
+from otp.spec.code_path import worker_folders
 from otp.spec.tree import LogOptions, NodeOptions, Supervisor
 from otp.telemetry import log_files
 from otp.telemetry.log_format import strip_control_sequences
@@ -39,7 +42,8 @@ OUTPUT_LINES, OUTPUT_LINES_READ, LINE_CHARS_MAX = 10, 200, 300
 class PrivateNode:
     """A node in `folder`. Call `launch`, and in any case `stop`."""
 
-    def __init__(self, plan: Plan, options: NodeOptions, folder: str) -> None:
+    def __init__(self, plan: Plan, tree: Supervisor, folder: str) -> None:
+        options = tree.node or NodeOptions()
         self._folder, self._logs = folder, os.path.join(folder, "logs")
         own = NodeOptions(
             name=f"bench-{os.getpid()}",  # or the last node with its name would count as replaced
@@ -52,8 +56,11 @@ class PrivateNode:
             message_max=options.message_max,
             isolation=options.isolation,
             merge_memory=options.merge_memory,
+            release=options.release,
+            python=options.python,
         )
-        config = start.make_config(Supervisor(plan.tree.id, node=own))
+        with searching(worker_folders(tree, absolute(own.release) if own.release else "")):
+            config = start.make_config(Supervisor(plan.tree.id, node=own))
         self._config = replace(config, name=options.name, root=plan.tree)
         self._process: subprocess.Popen[bytes] | None = None
         self.control: ControlConnection

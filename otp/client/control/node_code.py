@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import glob
 import os
+import shlex
 import site
 import sys
 from collections.abc import Iterable, Iterator, Sequence
@@ -51,15 +52,29 @@ def usable_origin(control: ControlConnection, declared: Declared) -> Origin | No
 def as_node_names(control: ControlConnection, file: str) -> str:
     """Returns the node's own name for its tree file, if that is in a release. Others stay.
 
-    Without the link in its name, `../data` in the file would be another folder.
+    Without the link in its name, `../data` in the file would be another folder. So this raises
+    OtpError for the file of another release, which would start durable children without their data.
     """
     mark = marker.read(control.run_dir)
     if mark is None or not os.path.exists(file):
         return file
-    if absolute(file) == mark.file or not project.is_same(file, mark.file):
+    if absolute(file) == mark.file:
         return file
     origin = Origin.of(control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).fixed)
-    return mark.file if origin and is_within(mark.file, origin.release) else file
+    if origin is None or not is_within(mark.file, origin.release):
+        return file
+    if project.is_same(file, mark.file):
+        return mark.file
+    if os.path.islink(origin.release):
+        real = os.path.realpath(file)
+        folder = real.removesuffix(mark.file.removeprefix(origin.release))
+        releases = os.path.dirname(os.path.realpath(origin.release))
+        if folder != real and os.path.dirname(folder) == releases:
+            raise OtpError(
+                f"{file} belongs to another release; use `otp deploy {shlex.quote(folder)}`, "
+                "with --dry-run to see the changes first"
+            )
+    return file
 
 
 @contextmanager

@@ -55,6 +55,8 @@ def locate(project: Project, folder: str = "") -> Code:
     link = project.link
     if folder and not link:
         raise CodeError(f"cannot deploy {folder}: set `release` under `node:` to use folders")
+    if os.path.isfile(folder):
+        raise CodeError(f"{folder} is a file; specify the folder of the release")
     if link and not os.path.isdir(folder or link):
         raise CodeError(
             f"there is no release folder {folder or link}; create it, or check the path"
