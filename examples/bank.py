@@ -41,7 +41,7 @@ class Account(otp.Durable):
     def transfer(self, to: str, amount: int) -> None:
         self.withdraw(amount)
         # This call is saved together with the new balance, so the money cannot get lost.
-        self.otp.later(Account, "accounts", key=to).deposit(amount)
+        self.otp.later(Account, "accounts", key=to, retry=True).deposit(amount)
 
     def read(self) -> int:
         return self.balance

@@ -31,6 +31,8 @@ connects through it if its peers contain `wire.address`.
 
 `eventually(condition)` waits until a condition is true. Tests never need `sleep`.
 
+`DurableKit` runs durable actors without a node, on a clock that the test moves.
+
 `bench(tree)` measures how fast a tree recovers, as `otp bench` does.
 """
 
@@ -62,11 +64,13 @@ from otp.core.reports import Report
 from otp.core.states import pids_of
 from otp.core.system.requirements import check_can_start
 from otp.core.text import split_host_port
+from otp.durable.kit import kit
 from otp.spec.tree import Supervisor
 from otp.zygote import faults
 
 BenchResult: TypeAlias = results.BenchResult
 ChildResult: TypeAlias = results.ChildResult
+DurableKit: TypeAlias = kit.DurableKit
 Kill: TypeAlias = results.Kill
 
 BUFFER_BYTES_MAX = 256 * 1024

@@ -9,18 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import random
-import tempfile
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import cycle, takewhile
-from pathlib import Path
 from time import perf_counter
 from typing import Any, Final
 
 import otp
+from benchmarks.durable import data
 from benchmarks.durable.account import Account
 from benchmarks.durable.group import KEY, NAMES, Group
+from benchmarks.durable.single import CALL_S_MAX, depositor, on_disk, one_node, seconds_of
 from benchmarks.report import (
     Results,
     at_least_times,
@@ -33,7 +33,6 @@ from benchmarks.report import (
 )
 from benchmarks.support import redis
 from benchmarks.support.etcd_client import EtcdClient, leader
-from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
 from tests import etcd
 
 ROUNDS, ROUNDS_QUICK = 15, 5
@@ -42,35 +41,8 @@ LOAD_S, LOAD_S_QUICK = 0.5, 0.25  # in each round
 INFLIGHT: Final = 256
 KEYS, KEYS_QUICK = 100_000, 10_000
 KILLS, KILLS_QUICK = 9, 3
-CALL_S_MAX: Final = 20.0
 
 Times = dict[str, list[float]]
-
-
-@contextmanager
-def on_disk() -> Iterator[Path]:
-    """Yields a temporary folder that is not in RAM."""
-    is_in_ram = file_system_of(tempfile.gettempdir()) in RAM_FILE_SYSTEMS
-    with tempfile.TemporaryDirectory(prefix="bench", dir="/var/tmp" if is_in_ram else None) as name:
-        yield Path(name)
-
-
-def one_node(folder: Path) -> otp.StartedNode:
-    """Starts a node whose accounts have one copy."""
-    child = otp.ChildSpec("accounts", Account, durable={"dir": str(folder / "accounts")})
-    return otp.start(otp.Supervisor("bank", children=[child]), log="none")
-
-
-def depositor(node: otp.Node, key: str) -> Callable[[], int]:
-    """Returns a function that adds 1 to a key, and waits for the answer."""
-    return partial(node.ref(Account, "accounts", key=key, timeout=CALL_S_MAX).deposit, 1)
-
-
-def seconds_of(action: Callable[[], object]) -> float:
-    """Returns the time that an action takes."""
-    start = perf_counter()
-    action()
-    return perf_counter() - start
 
 
 def in_turn(changes: Mapping[str, Callable[[], object]], quick: bool) -> Times:
@@ -232,6 +204,9 @@ PARTS: Final[dict[str, Callable[[bool], Results]]] = {
     "etcd": measure_etcd,
     "load": measure_load,
     "keys": measure_keys,
+    "backups": data.measure_backups,
+    "states": data.measure_states,
+    "change": data.measure_change,
     "kills": lambda quick: kill_results(kill_times(quick)),
 }
 

@@ -24,6 +24,7 @@ from ballot.cluster.node import ClusterError
 from ballot.election.messages import Refused
 from ballot.requests import HOST
 from benchmarks.durable import __main__ as durable
+from benchmarks.durable.single import on_disk
 from benchmarks.recovery import cuts
 from benchmarks.recovery.election import READY_S_MAX, Election
 from benchmarks.report import (
@@ -190,7 +191,7 @@ def measure_sizes(quick: bool) -> Results:
     """Stops and starts a cluster whose election grows. Then it refills one copy."""
     sizes = SIZES_QUICK if quick else SIZES
     cpu_s, killed, times = list[float](), 0, Times()
-    with durable.on_disk() as folder, tempfile.TemporaryDirectory(prefix="bench", dir=RAM) as ram:
+    with on_disk() as folder, tempfile.TemporaryDirectory(prefix="bench", dir=RAM) as ram:
         same_cluster = partial(new_cluster, kept_dir=folder / "cluster", data_dir=Path(ram))
         with same_cluster() as cluster:
             opened = asyncio.run(open_election(cluster, KEY))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+from typing import Any
 
 import otp
 
@@ -17,12 +18,24 @@ class Plain(otp.Actor):
         return number
 
 
+class Saving(otp.Durable):
+    count: int = 0
+
+    def echo(self, number: int) -> int:
+        self.count += 1
+        return number
+
+
 def main(kind: str) -> None:
-    """`kind` is "plain", "metrics" or "key"."""
+    """`kind` is "plain", "metrics", "key" or "durable"."""
     child = otp.PerKey("plain", Plain) if kind == "key" else otp.ChildSpec("plain", Plain)
+    cls: Any = Plain
+    if kind == "durable":
+        cls = Saving
+        child = otp.ChildSpec("plain", cls, durable={"dir": "data"})
     metrics = {"textfile": os.path.abspath("calls.prom")} if kind == "metrics" else None
     with otp.start(otp.Supervisor("root", children=[child]), metrics=metrics) as node:
-        plain = node.ref(Plain, "plain", key="ada") if kind == "key" else node.ref(Plain, "plain")
+        plain = node.ref(cls, "plain", key="ada" if kind in ("key", "durable") else None)
         plain.echo(0)
         pids = [os.getpid(), *(row.pid for row in node.processes() if row.pid)]
         print(*pids, flush=True)

@@ -170,6 +170,9 @@ OTP: Final[Mapping[str, str]] = {
             {otp.durable.rows:VALUE_BYTES_MAX bytes}
         timers of one key | {otp.durable.commands:TIMERS_MAX}
         deferred calls in one shard | {otp.durable.commands:LATERS_MAX}
+        failed calls that one shard keeps | {otp.durable.deferred.failed:FAILED_MAX}, or
+            {otp.durable.deferred.failed:FAILED_BYTES_MAX bytes}
+        an unpacked backup | {otp.durable.backup.archive:UNPACKED_BYTES_MAX bytes}
     """,
     "otp trees": """
         a YAML file | {otp.spec.yaml_nodes:FILE_BYTES_MAX bytes}

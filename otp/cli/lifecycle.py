@@ -96,7 +96,14 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
             line = f"{path}: {state}{f', pid {pid}' if pid else ''}"
             print_answer(arguments, {"path": path, "state": state, "pid": pid}, line)
 
-        yield Lifecycle(control, arguments.timeout, show, report_cancel, new_code=new_code)
+        yield Lifecycle(
+            control,
+            arguments.timeout,
+            show,
+            report_cancel,
+            new_code=new_code,
+            skip_data_check=new_code and arguments.skip_data_check,
+        )
 
 
 def _stop_arguments(parser: argparse.ArgumentParser) -> None:

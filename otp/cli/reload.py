@@ -90,7 +90,12 @@ def _reload(arguments: argparse.Namespace) -> int:
     with closing(connect(arguments)) as control:
         diff = _compare(arguments, control)
         result = reload(
-            control, diff, arguments.timeout, report_cancel, new_code=arguments.new_code
+            control,
+            diff,
+            arguments.timeout,
+            report_cancel,
+            new_code=arguments.new_code,
+            skip_data_check=arguments.skip_data_check,
         )
     if arguments.json:
         print_json(_as_json(diff) | msgspec.to_builtins(result))

@@ -120,6 +120,13 @@ def new_code_argument(parser: argparse.ArgumentParser) -> None:
     """Adds --new-code."""
     text = "give the code on disk to the Python workers that this command starts"
     parser.add_argument("--new-code", action="store_true", help=text)
+    data_check_argument(parser)
+
+
+def data_check_argument(parser: argparse.ArgumentParser) -> None:
+    """Adds --skip-data-check."""
+    text = "load the code without trying its durable classes against the saved data"
+    parser.add_argument("--skip-data-check", action="store_true", help=text)
 
 
 def open_timeout_argument(parser: argparse.ArgumentParser) -> None:

@@ -194,6 +194,12 @@ class AsyncNode(AsyncNames):
         """Iterates over all keys of a durable child, with `async for`. See `Client.keys`."""
         return self.client.keys(path, timeout=timeout)
 
+    def states(
+        self, cls: type[R], path: str, *, after: str = "", timeout: float = 5.0
+    ) -> AsyncIterator[tuple[str, R]]:
+        """Iterates over the keys and objects of a durable child. See `Client.states`."""
+        return self.client.states(cls, path, after=after, timeout=timeout)
+
     async def cast(self, to: Address, message: Any) -> None:
         """Sends a message to `handle_cast`. See `Client.cast`."""
         await self.client.cast(to, message)

@@ -244,9 +244,17 @@ class AsyncClient:
 
     def keys(self, path: str, *, timeout: float = 5.0) -> AsyncIterator[str]:
         """Iterates over all keys of a durable child, with `async for`. See `Client.keys`."""
-        from otp.client.keys import awaited_keys
+        from otp.client.keys import Listing
 
-        return awaited_keys(self.call, path, timeout)
+        return Listing(path, timeout).awaited(self.call)
+
+    def states(
+        self, cls: type[R], path: str, *, after: str = "", timeout: float = 5.0
+    ) -> AsyncIterator[tuple[str, R]]:
+        """Iterates over the keys and objects of a durable child. See `Client.states`."""
+        from otp.client.keys import Listing
+
+        return Listing.of_states(cls, path, after, timeout).awaited(self.call)
 
     def _cast_now(self, to: Address, message: Any) -> None:
         """Casts without waiting. After a restart of the mailroom, a task connects first."""

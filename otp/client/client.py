@@ -389,9 +389,21 @@ class Client:
         is created or deleted during the iteration may be missing. All other keys appear exactly
         once. Raises the same errors as `call`.
         """
-        from otp.client.keys import keys
+        from otp.client.keys import Listing
 
-        return keys(self.call, path, timeout)
+        return Listing(path, timeout).read(self.call)
+
+    def states(
+        self, cls: type[R], path: str, *, after: str = "", timeout: float = 5.0
+    ) -> Iterator[tuple[str, R]]:
+        """Like `keys`, but yields each key that follows `after` together with its object.
+
+        The objects are local copies, so changing them saves nothing. Only the node's user may read
+        all states. Raises `Undecodable` at a state that the class cannot read.
+        """
+        from otp.client.keys import Listing
+
+        return Listing.of_states(cls, path, after, timeout).read(self.call)
 
     def cast(self, to: Address, message: Any) -> None:
         """Sends a message to `handle_cast` without waiting. It is lost if the process is down."""

@@ -254,6 +254,10 @@ class Store:
         if not (self._sync or self.is_deleted) and _file_bytes(self._data) <= SHRINK_BYTES_MAX:
             self._write_again(compact=True)
 
+    def compact(self) -> None:
+        """Replaces the file with one that has no dropped entries. Raises `StoreError`, OSError."""
+        self._write_again(compact=True)
+
     def _write_again(self, *, compact: bool) -> None:
         restored = os.path.join(self.path, "restored")
         shutil.rmtree(restored, ignore_errors=True)  # of an earlier attempt

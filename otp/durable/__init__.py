@@ -16,15 +16,17 @@ has no copy. Only the writer of a shard runs methods. Each front finds it by its
 
 MODULES.
 durable        the base class, and its `self.otp`
-later          the handles of `self.otp.later`
-fields         the saved fields of a class, and how a state is encoded
+classes/       the fields and versions of a class, and how a state is encoded
 runner         runs one method on an object that it decodes for this call
 rows           all that is stored in a log, or sent between the processes
 table          the rows of one shard, and the trimming of its log (pure)
 commands       answers calls from the table, and replies after the commit (pure)
-outbox         when the calls for later are made and repeated (pure)
+deferred/      the calls of `self.otp.later`
 indexes        the sorted keys and the overdue calls of a table (pure)
-operations     requests for a whole shard: keys, overdue calls, an import (pure)
+call_index     its timers, ordered calls and failed calls (pure)
+snapshots      its rows at one moment, for backups and checks (pure)
+requests       the requests for a whole shard: keys, calls, snapshots, an import
+operations     carries them out (pure)
 shard_copy     keeps the table equal to the log, as a follower or as the writer
 shard          the process of a shard
 call_queue     the calls of a front for one shard: batches, retries, crashes (pure)
@@ -32,7 +34,11 @@ writer_search  the node that gets the next batch (pure)
 front          the process of the front
 survey         how a front asks all copies for their figures
 health         what is missing, and the metrics (pure)
-backup/        the export and the import
+backup/        backups, exports and imports
+erasure/       removes keys from the table and from all files
+checks/        tries a new class against the data
+versions/      waits until all copies have a new class
+kit/           runs all of this in the process of a test
 folder         the files of a child
 single_keeper  the process `records` of one copy
 membership     whether a node fits its group, and where shards belong (pure)

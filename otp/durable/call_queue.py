@@ -13,7 +13,7 @@ import msgspec
 
 from otp.core.frames import Failure
 from otp.core.messages import Reason
-from otp.durable.outbox import pause_after
+from otp.durable.deferred.outbox import pause_after
 from otp.durable.rows import Answer, Call, Calls
 
 BATCH_CALLS_MAX, BATCH_BYTES = 256, 1 << 20

@@ -7,13 +7,17 @@ turn in each step, and a turn is limited in time and in bytes.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from otp.core.frames import Failure
-from otp.durable.operations import carry_out, decode_operation, is_change
+from otp.durable.deferred import failed
+from otp.durable.erasure.erase import ERASED, ERASED_DIGEST, blanked
+from otp.durable.operations import carry_out, decode_operation
+from otp.durable.requests import EraseKeys, Reading
 from otp.durable.rows import (
     Answer,
     Answered,
@@ -27,6 +31,7 @@ from otp.durable.rows import (
     State,
     encode,
 )
+from otp.durable.snapshots import Snapshots
 from otp.durable.table import Table
 from otp.replication import events as r
 from otp.replication.messages import Batch, batch
@@ -42,6 +47,9 @@ TRIM_ENTRIES_MAX = 512
 """Entries that one step drops from the log."""
 TIMERS_MAX, LATERS_MAX = 1_000, 1_000_000
 """The timers of one key, and all calls for later of one shard. More of them are `Overloaded`."""
+WAITS_FOR_VERSION = "not every node has version {} of the class yet; see `otp status`"
+UNREADABLE_MAX = 1_000
+"""A shard counts up to this many keys whose state its class could not read."""
 
 
 class Invoked(msgspec.Struct, frozen=True):
@@ -55,6 +63,7 @@ class Invoked(msgspec.Struct, frozen=True):
     id: str = ""
     digest: bytes = b""
     is_timer: bool = False
+    retry: bool = False
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -67,6 +76,8 @@ class Outcome(msgspec.Struct, frozen=True):
     state: bytes | None = None
     laters: tuple[Later, ...] = ()
     has_run: bool = True
+    cancelled: Sequence[str] = ()
+    is_unreadable: bool = False
 
 
 class Methods(Protocol):
@@ -91,10 +102,17 @@ _Reply = tuple[int, Any, list[Answer]]
 class ShardCommands:
     """The `CommandQueue` of a shard. `clock` returns seconds, and never runs backwards.
 
-    `first` is the position after which the log begins.
+    `first` is the position after which the log begins. For `owner` and `node`, see `Snapshots`.
     """
 
-    def __init__(self, table: Table, methods: Methods, clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        table: Table,
+        methods: Methods,
+        clock: Callable[[], float],
+        owner: str = "",
+        node: str = "",
+    ) -> None:
         self.table, self.first = table, table.position
         self.proposed = self.commit = 0
         self._methods, self._clock = methods, clock
@@ -105,6 +123,10 @@ class ShardCommands:
         self._reads: list[_Reply] = []  # of this turn, if it has changed nothing
         self._confirming: dict[int, list[_Reply]] = {}
         self._last_read = 0
+        self.snapshots = Snapshots(table, clock, owner, node)
+        self.unreadable: set[str] = set()
+        self.version = 0
+        """With several copies, the version of the class: see `versions.agreement`."""
 
     @property
     def writes(self) -> bool:
@@ -123,6 +145,8 @@ class ShardCommands:
 
     @property
     def _has_room(self) -> bool:
+        if self.snapshots.is_paused:
+            return False
         return self.proposed - self.commit + len(self._confirming) < UNANSWERED_MAX
 
     @property
@@ -156,14 +180,21 @@ class ShardCommands:
         while self._requests:
             request, sender = self._requests.popleft()
             answers = self._answer_batch(request, now, until)
-            if table.has_changes:
+            if request.calls and not answers:
+                sender.reply(Retry(WAITS_FOR_VERSION.format(self.version)))
+            elif table.has_changes:
                 self._replies.append((self.proposed + 1, sender, answers))
             else:
                 self._reads.append((self.proposed, sender, answers))
-            if table.new_bytes >= TURN_BYTES or self._clock() >= until:
+            if self._ends_turn(0, until):
                 break
-        table.expire(now)
-        table.sweep()
+        self.snapshots.expire()
+        if table.expire(now):  # or the sweep could rewrite an expired reply of an erased key
+            table.sweep()
+
+    def _ends_turn(self, answer_bytes: int, until: float) -> bool:
+        is_full = self.table.new_bytes + answer_bytes >= TURN_BYTES
+        return is_full or self.snapshots.is_paused or self._clock() >= until
 
     def _answer_batch(self, request: Calls, now: float, until: float) -> list[Answer]:
         session = self.table.session(request.front)
@@ -177,74 +208,120 @@ class ShardCommands:
             elif call.number in saved:
                 answer = saved[call.number]
             elif not call.key:
-                answer, has_changed = self._operate(call, now)
+                answer, has_changed = self._operate(call, now, saved)
                 if has_changed:
                     saved[call.number], must_save = answer, True
+            elif self.version > self.table.notes.version:
+                break
             else:
-                answer, has_changed = self._answer(call, now)
+                answer, has_changed = self.answer(call, now)
                 # Another attempt may still be on its way. It must not succeed after a "no".
                 if has_changed or call.repeated:
                     saved[call.number], must_save = answer, True
             answers.append(answer)
             size += answer.size
-            if self.table.new_bytes + size >= TURN_BYTES or self._clock() >= until:
+            if self._ends_turn(size, until):
                 break
         if must_save:
             self.table.write(Session(request.front, now, floor, saved))
         return answers
 
-    def _operate(self, call: Call, now: float) -> tuple[Answer, bool]:
-        """Returns the answer to an operation, and whether that may change rows."""
+    def _operate(self, call: Call, now: float, saved: dict[int, Answer]) -> tuple[Answer, bool]:
+        """Returns the answer to an operation, and whether that may change rows.
+
+        `saved` has the answers that are about to replace those in the front's session.
+        """
         try:
             operation = decode_operation(call.body)
-            reply = carry_out(operation, self.table, now)
+            reply = carry_out(operation, self.table, self.snapshots, now)
         except ValueError as error:
             return not_run(str(error)), False
-        return Answer(encode(reply)), is_change(operation)
+        if isinstance(operation, EraseKeys) and not operation.dry_run:
+            saved.update(blanked(saved))
+            self.snapshots.clear()
+            self.unreadable.difference_update(operation.keys)
+        return Answer(encode(reply)), not isinstance(operation, Reading)
 
-    def _answer(self, call: Call, now: float) -> tuple[Answer, bool]:
+    def answer(self, call: Call, now: float) -> tuple[Answer, bool]:
         """Returns the answer to a new call, and whether that has changed any row."""
         table, key = self.table, call.key
-        if not table.last_import.is_finished:
+        if not table.notes.is_finished:
             return not_run(UNFINISHED_IMPORT), False
         try:
             invoked = self._methods.decode(call.body)
         except ValueError as error:
             return not_run(str(error)), False
-        if invoked.is_timer and table.later(key, invoked.id) is None:
-            return Answer(), False  # it has run before, or its key was deleted meanwhile
-        if invoked.id and (first := table.remembered(key, invoked.id, now)) is not None:
-            if first.digest == invoked.digest:
-                return first.answer, False
-            problem = f"the request_id {invoked.id!r} was used for another call to this key"
-            return not_run(f"{problem}; give each call its own id"), False
+        if invoked.id and (first := self._first_answer(key, invoked, now)) is not None:
+            return first, False
         state = table.state(key)
         outcome = self._methods.run(key, state, invoked)
+        failure = outcome.answer.failure
         if not outcome.has_run:
+            if outcome.is_unreadable and len(self.unreadable) < UNREADABLE_MAX:
+                self.unreadable.add(key)
             return outcome.answer, False
-        if outcome.laters and (limit := self._limit_reached(key, invoked, outcome)):
+        self.unreadable.discard(key)
+        if failure is not None and (invoked.retry or invoked.is_timer):
+            return self._failed(key, invoked, failure, now)
+        ended = self._ended_timers(key, invoked, outcome)
+        if outcome.laters and (limit := self._limit_reached(key, outcome.laters, ended)):
             return Answer(failure=Failure("overloaded", limit)), False
-        rows: list[Row] = [*outcome.laters]
-        if outcome.state == b"":
-            rows += [Answered(key, id) for id in table.timers(key)]
+        rows: list[Row] = [Answered(key, id) for id in ended] if ended else []
         if outcome.state or (outcome.state == b"" and state is not None):
             rows.append(State(key, outcome.state))
-        if invoked.is_timer:
-            rows.append(Answered(key, invoked.id))
-        elif invoked.id:
+        if invoked.id and not invoked.is_timer:
             # Nobody reads the result of a call for later.
-            answer = outcome.answer if invoked.digest else Answer(failure=outcome.answer.failure)
+            answer = outcome.answer if invoked.digest else Answer(failure=failure)
             rows.append(Remembered(key, invoked.id, now, invoked.digest, answer))
         for row in rows:
             table.write(row)
-        return outcome.answer, bool(rows)
+        for later in outcome.laters:
+            table.write(replace(later, turn=table.calls.next_turn(later)) if later.turn else later)
+        return outcome.answer, bool(rows or outcome.laters)
 
-    def _limit_reached(self, key: str, invoked: Invoked, outcome: Outcome) -> str:
-        """Returns the limit that the calls for later of an outcome would exceed, if any."""
-        timers = sum(not later.to for later in outcome.laters) - invoked.is_timer
-        if timers > 0 and len(self.table.timers(key)) + timers > TIMERS_MAX:
+    def _first_answer(self, key: str, invoked: Invoked, now: float) -> Answer | None:
+        """Returns the answer to a call with an id, if that call must not run (again)."""
+        if invoked.is_timer:  # its row is gone if it has run, or was cancelled on its way
+            return Answer() if self.table.later(key, invoked.id) is None else None
+        if (first := self.table.remembered(key, invoked.id, now)) is None:
+            return None
+        if first.digest == invoked.digest:
+            return first.answer
+        if first.digest == ERASED_DIGEST:
+            return not_run(f"the request_id {invoked.id!r} is known: {ERASED}")
+        problem = f"the request_id {invoked.id!r} was used for another call to this key"
+        return not_run(f"{problem}; give each call its own id")
+
+    def _failed(
+        self, key: str, invoked: Invoked, failure: Failure, now: float
+    ) -> tuple[Answer, bool]:
+        """Handles the exception of a timer, or of a call with `retry`."""
+        if invoked.retry:  # nothing is remembered, and even a sender of 0.2 repeats this kind
+            return Answer(failure=replace(failure, kind="undecodable")), False
+        if (timer := self.table.later(key, invoked.id)) is not None:
+            failed.keep(self.table, timer, failure.text, now)
+        return Answer(failure=failure), True
+
+    def _ended_timers(self, key: str, invoked: Invoked, outcome: Outcome) -> list[str]:
+        """Returns the ids of the timers that leave the table with the new state, in one entry."""
+        index = self.table.calls
+        if outcome.state == b"":
+            return index.timers(key)
+        ids = [invoked.id] if invoked.is_timer else []
+        if outcome.cancelled or outcome.laters:
+            for name in (*outcome.cancelled, *(later.name for later in outcome.laters)):
+                if (id := index.named(key, name)) is not None and id not in ids:
+                    ids.append(id)
+        return ids
+
+    def _limit_reached(self, key: str, laters: Sequence[Later], ended: list[str]) -> str:
+        """Returns the limit that new calls would exceed, if any. Failed calls have their own."""
+        table = self.table
+        freed = sum(not one.has_failed for id in ended if (one := table.later(key, id)))
+        timers = sum(not later.to for later in laters) - freed
+        if timers > 0 and table.calls.count_timers(key) + timers > TIMERS_MAX:
             return f"{TIMERS_MAX} timers of one key"
-        if self.table.laters + len(outcome.laters) - invoked.is_timer > LATERS_MAX:
+        if table.laters - len(table.calls.failed) + len(laters) - freed > LATERS_MAX:
             return f"{LATERS_MAX} deferred calls in one shard"
         return ""
 
@@ -283,6 +360,7 @@ class ShardCommands:
     def serve(self, last: int) -> None:
         """This copy is the writer of a log that ends at this position."""
         self._serving, self.proposed = True, last
+        self.snapshots.clear()
 
     def committed(self, upto: int) -> None:
         """Sends the replies that depend on the log up to this position."""
@@ -308,6 +386,8 @@ class ShardCommands:
     def follow(self) -> None:
         """Another copy is the writer."""
         self._serving = self._paused = False
+        self.snapshots.clear()
+        self.unreadable.clear()
 
     def take_early(self) -> Iterable[tuple[Calls, Any]]:
         """Removes and returns the batches that have not had their turn."""

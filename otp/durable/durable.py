@@ -2,20 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from otp.core.forms.flaws import flaw_in
 from otp.core.messages import Address
-from otp.durable.fields import default_of, field_problems, fields_of
-from otp.durable.later import LaterServer, Planned, Shown, later_handle
+from otp.durable.classes.fields import default_of, field_problems, fields_of
+from otp.durable.classes.state import read_object
+from otp.durable.deferred.later import LaterServer, Planned, Shown, later_handle
 from otp.worker.gen_server import GenServer
+from otp.worker.handles import key_problem
 from otp.worker.methods import HOOKS, Hints, Method, functions_of, methods_of
 
 A = TypeVar("A")
 
+VERSION_MAX = 1 << 60
 FIELDS = "otp.fields"
 """Stands for the fields among the annotations of the methods."""
+
+
+def _check_name(function: str, name: object) -> None:
+    if not isinstance(name, str):
+        raise TypeError(f"{function}: the name of a timer must be a string, not {name!r}")
+    if problem := key_problem("name", name):
+        raise ValueError(f"{function}: {problem}")
 
 
 class DurableContext:
@@ -32,33 +43,84 @@ class DurableContext:
     calls: list[tuple[Address, str, dict[str, Any], float]]
     """The calls made through `later`, each with its address, method, named arguments and `after`.
     """
+    cancelled: list[str]
+    """The names that were passed to `cancel`."""
 
     def __init__(self) -> None:
         self.key, self.deleted = "", False
         self.calls = []
+        self.cancelled = []
         self._planned: list[Planned] = []
 
     @overload
     def later(
-        self, cls: type[GenServer], to: Address, *, key: str | None = None, after: float = 0
+        self,
+        cls: type[GenServer],
+        to: Address,
+        *,
+        key: str | None = None,
+        after: float | timedelta = 0,
+        retry: bool = False,
+        name: str | None = None,
     ) -> LaterServer: ...
     @overload
     def later(
-        self, cls: type[A], to: Address, *, key: str | None = None, after: float = 0
+        self,
+        cls: type[A],
+        to: Address,
+        *,
+        key: str | None = None,
+        after: float | timedelta = 0,
+        retry: bool = False,
+        name: str | None = None,
     ) -> A: ...
-    def later(self, cls: type, to: Address, *, key: str | None = None, after: float = 0) -> Any:
+    def later(
+        self,
+        cls: type,
+        to: Address,
+        *,
+        key: str | None = None,
+        after: float | timedelta = 0,
+        retry: bool = False,
+        name: str | None = None,
+    ) -> Any:
         """Returns a handle for deferred calls, which are saved together with this method's changes.
 
         Calls on the handle return None. Each one is made after `after` seconds, but never before
         the changes are on disk, and is retried until it is answered. A durable key receives the
         call exactly once, so a call to the actor's own key works as a timer. Other actors receive
         it at least once. For a `GenServer`, use `call(request)` on the handle.
-        """
-        return later_handle(cls, to, key, after, self._note)
 
-    def _note(self, shown: Shown, planned: Planned) -> None:
-        self.calls.append(shown)
-        self._planned.append(planned)
+        With `retry`, a call that raises is repeated until it returns, and undelayed calls to
+        another durable key arrive in order. Without it, such a call is kept as failed. A timer with
+        a `name` replaces this key's earlier timer of that name.
+        """
+        if not isinstance(retry, bool):
+            raise TypeError(f"later: `retry` is {retry!r}; use True or False")
+        if name is not None:
+            _check_name("later", name)
+
+        def note(shown: Shown, planned: Planned) -> None:
+            if name is not None:
+                self._replace(name)
+            self.calls.append(shown)
+            self._planned.append(planned._replace(retry=retry, name=name or ""))
+
+        return later_handle(cls, to, key, after, note)
+
+    def cancel(self, name: str) -> None:
+        """Removes this key's timer with that name, if there is one, when the method returns."""
+        _check_name("cancel", name)
+        self._replace(name)
+        self.cancelled.append(name)
+
+    def _replace(self, name: str) -> None:
+        """Forgets a timer that this very method has set."""
+        for index, planned in enumerate(self._planned):
+            if planned.name == name:
+                del self._planned[index]
+                del self.calls[index : index + 1]  # a unit test may have cleared the list
+                return
 
     def delete(self) -> None:
         """Removes this key and its timers when the method returns. Calls to others are kept."""
@@ -98,13 +160,38 @@ class Durable:
     one run counts. A method should therefore only change its own fields, and leave all other
     effects to `self.otp.later`.
 
+    To rename or convert fields, write `class Account(otp.Durable, version=2, upgrade=function)`.
+    The function gets the plain values of an older state and its version, and returns the new ones.
+
     Without a node it is an ordinary object: `Account(balance=3).deposit(5)`.
     """
 
     call_timeout: float = 5.0
     """The time limit in seconds for a method. If it expires, the shard is killed and restarted."""
     otp: DurableContext
-    """The context of this object: its key, `later` and `delete`."""
+    """The context of this object: its key, `later`, `cancel` and `delete`."""
+
+    _otp_version = 1
+
+    def __init_subclass__(
+        cls,
+        version: int | None = None,
+        upgrade: Callable[[dict[str, Any], int], dict[str, Any]] | None = None,
+        **others: Any,
+    ) -> None:
+        # These are keywords, since a class may have a field `version` or a method `upgrade`.
+        super().__init_subclass__(**others)
+        if version is None and upgrade is None:
+            return
+        if type(version) is not int or not 1 <= version <= VERSION_MAX:
+            raise TypeError(f"{cls.__name__}: `version` is {version!r}; count up from 1")
+        if (version > 1) != callable(upgrade):
+            raise TypeError(
+                f"{cls.__name__}: write `version=2, upgrade=function`; version 1 has no upgrade, "
+                "and every later version needs one"
+            )
+        cls._otp_version = version
+        cls._otp_upgrade = upgrade  # type: ignore[attr-defined]
 
     def __init__(self, /, **fields: Any) -> None:
         cls = type(self)
@@ -126,6 +213,13 @@ class Durable:
         """Returns all annotations, for a process that does not have the script of the class."""
         hints = {name: method.hints for name, method in methods_of(cls).items()}
         return {**hints, FIELDS: fields_of(cls)}
+
+    @classmethod
+    def _otp_load(cls, key: str, state: bytes) -> Any:
+        """Returns the object of a saved state, for reading. Raises ValueError."""
+        loaded = read_object(cls, state)
+        loaded.otp.key = key
+        return loaded
 
     @classmethod
     def _otp_loop_module(cls) -> str:

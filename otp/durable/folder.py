@@ -79,6 +79,8 @@ class Layout(_Format, frozen=True, omit_defaults=True):
     has_records: bool = False
     id: str = ""
     child: str = ""
+    remember: float | None = None
+    """Lets an export leave out expired request ids."""
 
 
 def log_key(number: int, shards: int) -> str:
@@ -165,7 +167,10 @@ def _lock(config: DurableConfig, pause: Callable[[float], object]) -> None:
             return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             if time.monotonic() >= deadline:
-                remedy = f"stop it (`fuser {path}`), or choose another `dir`"
+                remedy = (
+                    f"stop it (`fuser {path}`). Several web workers must share one node: start it "
+                    "with `otp run`, and use `otp.connect()` or `otp.aio.connect()` in each"
+                )
                 refuse(config, "another program or child is using it", remedy)
         pause(LOCK_PAUSE_SECONDS)
 

@@ -20,7 +20,7 @@ from otp.core.tree import RECORDS, DurableConfig
 from otp.durable.call_queue import CallQueue, Waiting
 from otp.durable.commands import not_run
 from otp.durable.health import GetNodeFigures
-from otp.durable.operations import Operation
+from otp.durable.requests import Operation
 from otp.durable.rows import (
     LATER_ID,
     VALUE_BYTES_MAX,

@@ -253,7 +253,8 @@ class GroupKeeper(Coordinator):
         return owner, own
 
     def _save(self, **changes: Any) -> None:
-        if (layout := replace(self._layout, child=self._group, **changes)) != self._layout:
+        layout = replace(self._layout, child=self._group, remember=self._config.remember, **changes)
+        if layout != self._layout:
             with refusing_os_errors(self._config):
                 save_layout(self._config, layout)
             self._layout = layout

@@ -9,7 +9,7 @@ import msgspec
 from otp.core.messages import Request
 from otp.replication.messages import majority
 from otp.replication.progress import IN_FLIGHT_MAX
-from otp.telemetry.durable_health import ShardHealth
+from otp.telemetry.durable_health import CANNOT_SCRUB, ShardHealth
 
 
 class CopyFigures(msgspec.Struct, frozen=True):
@@ -27,6 +27,19 @@ class CopyFigures(msgspec.Struct, frozen=True):
     overdue: int = 0
     is_importing: bool = False
     is_silent: bool = False
+    failed: int = 0
+    discarded: int = 0
+    unreadable: int = 0
+    version: int = 1
+    agreed: int = 1
+    """The version of its class, and the one in its log."""
+    erased: int = 0
+    """The position of the last erasure in its log."""
+    scrubbed: int | None = None
+    """The last erasure after which it has rewritten its file. None: it is too old to do so."""
+    scrub_problem: str = ""
+    set_aside: str = ""
+    """The folder of a damaged predecessor, if that still exists."""
 
 
 class GetFigures(Request[CopyFigures | None], frozen=True, tag="otp.GetFigures"):
@@ -67,6 +80,12 @@ def shard_health(
     if len(answering.keys() | {writer}) < majority(needed):
         writer = None  # an idle one has not noticed yet that it cannot commit
     complete = sorted(copies.keys() - missing.keys())
+    version = max((one.version for one in answering.values()), default=1)
+    versions = {n: answering[n].version if n in answering else best.agreed for n in members}
+    erased = max((one.erased for one in copies.values()), default=0)
+    erasing = {node: _why_not_scrubbed(one, erased) for node, one in members.items()}
+    # An older writer does not count failed calls, but its followers may.
+    counting = best if best.scrubbed is not None else max([best, *copies.values()], key=_failed)
     return ShardHealth(
         shard=number,
         writer=writer,
@@ -77,4 +96,27 @@ def shard_health(
         bytes=best.bytes,
         overdue=overdue,
         importing=best.is_importing,
+        failed=counting.failed,
+        discarded=counting.discarded,
+        unreadable=best.unreadable,
+        version=version,
+        outdated=sorted(node for node, has in versions.items() if has < version),
+        erased=erased,
+        erasing={node: why for node, why in erasing.items() if why},
+        damaged={node: one.set_aside for node, one in copies.items() if one.set_aside},
     )
+
+
+def _failed(copy: CopyFigures) -> int:
+    return copy.failed
+
+
+def _why_not_scrubbed(copy: CopyFigures | str, erased: int) -> str:
+    """Nothing is known about a missing copy, which is a problem of its own."""
+    if isinstance(copy, str) or (copy.scrubbed or 0) >= erased:
+        return ""
+    if copy.scrub_problem:
+        return f"{CANNOT_SCRUB}: {copy.scrub_problem}"
+    if copy.scrubbed is None and not copy.is_silent:
+        return f"{CANNOT_SCRUB}: it runs an older version of otp, so upgrade it"
+    return "has not rewritten its file yet"

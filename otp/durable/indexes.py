@@ -61,7 +61,7 @@ class DueCalls:
     def add(self, key: str, id: str, at: float) -> None:
         """A call is due. Calls come in the order of their times, and may come again."""
         if id not in self._overdue:
-            self._recent[id] = (key, at)
+            self._recent.setdefault(id, (key, at))
 
     def failed(self, id: str, error: str) -> None:
         """An attempt has no answer."""

@@ -1,156 +1,148 @@
-"""What people ask of a shard as a whole: its keys, its overdue calls, and an import. Pure.
-
-The front queues such a request like a call with an empty key. So it finds the writer, is repeated
-after a crash, and is answered only after a commit or a confirmed read.
-"""
+"""Carries out the requests for a shard as a whole, on its table. Pure."""
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
-from otp.client.keys import KeyPage, ListKeys
-from otp.core.messages import Request
-from otp.durable.rows import Answered, Import, Later, Remembered, State
+from otp.client.keys import KeyPage, ListKeys, ListStates, StatePage
+from otp.durable import requests as q
+from otp.durable.deferred import failed
+from otp.durable.erasure.erase import erase
+from otp.durable.rows import Answered, Later, Remembered
+from otp.durable.snapshots import PAGE_BYTES, Snapshots
 from otp.durable.table import Table
 from otp.telemetry.durable_health import UNFINISHED_IMPORT
 
 PAGE_KEYS = 1000
 """The keys in one reply."""
 LISTED_MAX = 100
-"""The overdue calls that one shard lists."""
+"""The overdue or failed calls in one reply."""
+ARGUMENTS_CHARS_MAX = 1000
+"""So much of a listed call's arguments is shown."""
+
+decode_operation = msgspec.msgpack.Decoder(q.Operation).decode
+_decode_call = msgspec.msgpack.Decoder(dict[str, Any]).decode
+_NEEDS_ALL_ROWS = (ListKeys, ListStates, q.TakeSnapshot, q.EraseKeys, q.SettleFailed)
 
 
-class OverdueCall(msgspec.Struct, frozen=True):
-    """A call for later without an answer. `to` is empty for a timer, `error` if none is known."""
-
-    id: str
-    key: str
-    to: str
-    method: str
-    due: float
-    error: str
-
-
-class ListOverdue(Request[tuple[int, list[OverdueCall]]], frozen=True, tag="otp.ListOverdue"):
-    """Returns the number of overdue calls of a shard, and the first of them."""
-
-    shard: int
-
-
-class DropCall(Request[OverdueCall | None], frozen=True, tag="otp.DropCall"):
-    """Removes a call for later that is due, and returns it. None: the shard has no such call."""
-
-    shard: int
-    id: str
-
-
-class ImportState(msgspec.Struct, frozen=True):
-    """The reply to each step of an import: the last `Import` of a shard, and its contents."""
-
-    file: str
-    is_finished: bool
-    is_empty: bool
-
-    def is_loading(self, file: str) -> bool:
-        """Returns whether the shard takes the rows of this file."""
-        return self.file == file and not self.is_finished
-
-
-class GetImport(Request[ImportState], frozen=True, tag="otp.GetImport"):
-    """Changes nothing."""
-
-    shard: int
-
-
-class BeginImport(Request[ImportState], frozen=True, tag="otp.BeginImport"):
-    """Takes an empty shard out of service, unless another import has done so."""
-
-    shard: int
-    file: str
-
-
-class ImportRows(Request[ImportState], frozen=True, tag="otp.ImportRows"):
-    """Saves rows, if the shard is loading this file."""
-
-    shard: int
-    file: str
-    rows: list[State | Remembered | Later]
-
-
-class EndImport(Request[ImportState], frozen=True, tag="otp.EndImport"):
-    """Puts a shard into service again. With `undo`, only an empty one, which forgets the file."""
-
-    shard: int
-    file: str
-    undo: bool = False
-
-
-_ImportStep = GetImport | BeginImport | ImportRows | EndImport
-Operation = ListKeys | ListOverdue | DropCall | _ImportStep
-
-decode_operation = msgspec.msgpack.Decoder(Operation).decode
-
-
-class _Method(msgspec.Struct):
-    type: Any = ""
-
-
-_decode_method = msgspec.msgpack.Decoder(_Method).decode
-
-
-def is_change(operation: Operation) -> bool:
-    """Returns whether an operation may change rows, so that its answer must be saved."""
-    return not isinstance(operation, ListKeys | ListOverdue | GetImport)
-
-
-def carry_out(operation: Operation, table: Table, now: float) -> Any:
+def carry_out(operation: q.Operation, table: Table, snapshots: Snapshots, now: float) -> Any:
     """Returns the reply to an operation, which may change the table. Raises ValueError."""
+    if isinstance(operation, _NEEDS_ALL_ROWS) and not table.notes.is_finished:
+        raise ValueError(UNFINISHED_IMPORT)
     match operation:
-        case ListKeys() if not table.last_import.is_finished:
-            raise ValueError(UNFINISHED_IMPORT)
         case ListKeys(_, after):
             keys = table.sorted_keys.after(after, PAGE_KEYS)
             return KeyPage(keys, len(keys) < PAGE_KEYS)
-        case ListOverdue():
-            count = table.due_calls.count_overdue(now)
-            return count, [_overdue(table, *call) for call in table.due_calls.overdue(LISTED_MAX)]
-        case DropCall(_, id):
-            if (key := table.due_calls.key_of(id)) is None:
-                return None
-            call = _overdue(table, key, id, "")
-            table.write(Answered(key, id))
-            return call
+        case ListStates(_, after, count):
+            return _states(table, after, count)
+        case q.ListOverdue() | q.ListFailed() | q.DropCall() | q.SettleFailed():
+            return _on_calls(operation, table, now)
+        case q.TakeSnapshot(_, pause):
+            return snapshots.take(now, pause=pause), snapshots.node
+        case q.ReadSnapshot(_, id, start, only_calls):
+            return snapshots.page(id, start, only_calls=only_calls)
+        case q.EraseKeys(_, keys, dry_run):
+            return erase(table, keys, dry_run=dry_run), table.notes.erased
         case _:
             _import(operation, table, now)
             return _import_state(table)
 
 
-def _overdue(table: Table, key: str, id: str, error: str) -> OverdueCall:
-    later = table.later(key, id)
-    assert later is not None, "the table removes answered calls from its index"
+def _states(table: Table, after: str, count: int) -> StatePage:
+    count = max(0, min(count, PAGE_KEYS))
+    keys = table.sorted_keys.after(after, count)
+    states: list[bytes] = []
+    size = 0
+    for key in keys:
+        states.append(table.state(key) or b"")
+        if (size := size + len(states[-1])) >= PAGE_BYTES:
+            break
+    return StatePage(keys[: len(states)], len(states) == len(keys) < count, states)
+
+
+# ---------------------------------------------------------------- deferred calls
+
+
+def _on_calls(
+    operation: q.ListOverdue | q.ListFailed | q.DropCall | q.SettleFailed, table: Table, now: float
+) -> Any:
+    match operation:
+        case q.ListOverdue():
+            count = table.due_calls.count_overdue(now)
+            return count, [described(table, *call) for call in table.due_calls.overdue(LISTED_MAX)]
+        case q.ListFailed(_, after):
+            ids = table.calls.failed
+            start = bisect_right(ids, after, key=lambda one: one[:2]) if after else 0
+            page = [described(table, one.key, one.id) for one in ids[start : start + LISTED_MAX]]
+            return failed.count_discarded(table), page
+        case q.DropCall(_, id):
+            if (key := table.due_calls.key_of(id) or table.key_of_call(id)) is None:
+                return None
+            dropped = described(table, key, id)
+            table.write(Answered(key, id))
+            return dropped
+        case q.SettleFailed(_, names, retry):
+            found = (table.later(*name) for name in dict.fromkeys(names))
+            calls = [call for call in found if call is not None and call.has_failed]
+            size = 0
+            for count, call in enumerate(calls, 1):
+                if not retry:
+                    table.write(Answered(call.key, call.id))
+                    continue
+                failed.retry(table, call, now)
+                if (size := size + len(call.body)) >= PAGE_BYTES:
+                    return count
+            return len(calls)
+
+
+def described(table: Table, key: str, id: str, error: str = "") -> q.OverdueCall:
+    """Returns a call of the table as people see it. `error` is that of its last attempt."""
+    call = table.later(key, id)
+    assert call is not None, "the table removes answered calls from its indexes"
+    method, arguments = _method_and_arguments(call)
+    due = call.failed_at if call.has_failed else call.at
+    return q.OverdueCall(id, key, call.to, method, due, call.error or error, arguments)
+
+
+def _method_and_arguments(call: Later) -> tuple[str, str]:
     try:
-        method = str(_decode_method(later.body).type)
+        fields = _decode_call(call.body)
     except (ValueError, RecursionError):  # a request that is encoded as an array
-        method = ""
-    return OverdueCall(id, key, later.to, method, later.at, error)
+        return "", ""
+    method = str(fields.pop("type", ""))
+    own = {name: value for name, value in fields.items() if not name.startswith("otp.")}
+    try:
+        text = msgspec.json.encode(own, enc_hook=lambda _: "...").decode()
+    except (TypeError, RecursionError):  # JSON has no such keys
+        text = ""
+    return method, text[:ARGUMENTS_CHARS_MAX]
 
 
-def _import_state(table: Table) -> ImportState:
-    last = table.last_import
-    return ImportState(last.file, last.is_finished, not (table.keys or table.laters))
+# ---------------------------------------------------------------- imports
 
 
-def _import(step: _ImportStep, table: Table, now: float) -> None:
+def _import_state(table: Table) -> q.ImportState:
+    notes = table.notes
+    is_empty = not (table.keys or table.laters)
+    return q.ImportState(notes.file, notes.is_finished, is_empty, notes.is_restoring)
+
+
+def _import(step: q.ImportStep, table: Table, now: float) -> None:
     state = _import_state(table)
+    notes = table.notes
     match step:
-        case BeginImport(_, file) if state.is_finished and state.is_empty:
-            table.write(Import(file, is_finished=False))
-        case ImportRows(_, file, rows) if state.is_loading(file):
+        case q.BeginImport(_, file) if state.is_finished and state.is_empty:
+            table.write(replace(notes, file=file, is_finished=False, is_restoring=False))
+        case q.ImportRows(_, file, rows) if state.is_loading(file):
             for row in rows:
                 # The sender of a call for later may repeat it now, however old the file is.
                 is_of_later = isinstance(row, Remembered) and not row.digest
-                table.write(msgspec.structs.replace(row, at=now) if is_of_later else row)
-        case EndImport(_, file, undo) if state.is_loading(file) and (state.is_empty or not undo):
-            table.write(Import("" if undo else file, is_finished=True))
+                table.write(replace(row, at=now) if is_of_later else row)
+        case q.EndImport(_, file, undo=True) if state.is_loading(file) and state.is_empty:
+            table.write(replace(notes, file="", is_finished=True))
+        case q.EndImport(_, file, False, is_restoring) if state.file == file:
+            table.write(replace(notes, is_finished=True, is_restoring=is_restoring, opened=now))

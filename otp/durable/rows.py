@@ -18,6 +18,12 @@ VALUE_BYTES_MAX = 1 << 20
 """The limit for a state, for the arguments of a call, and for its answer."""
 LATER_ID, IS_TIMER = "otp.later", "otp.timer"
 """Fields in the body of a `Later` for a durable key: its id, and True if that is its own key."""
+RETRY = "otp.retry"
+"""Is in that body only with `retry=True`. Version 0.2 refuses such a call, so it cannot lose it."""
+NEVER = 253402128000.0
+"""The time of a failed call, in the year 9999. To version 0.2, it is simply not due yet."""
+_LONG_AGO = float(1 << 33)
+"""More than any clock is ever wrong, yet small enough to keep microseconds."""
 
 
 def shard_of(key: str, shards: int) -> int:
@@ -41,7 +47,7 @@ class Answer(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class State(msgspec.Struct, frozen=True, array_like=True, tag=0):
-    """The fields of a key, as a map in msgpack. It is empty if the key was deleted."""
+    """The fields of a key: see `join_state`. They are empty if the key was deleted."""
 
     key: str
     fields: bytes
@@ -78,7 +84,8 @@ class Mark(msgspec.Struct, frozen=True, array_like=True, tag=3):
 class Later(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """A call that `key` makes at a time. `timeout` is that of one attempt, in seconds.
 
-    `to` is an address. It is empty for a timer, a call to the key itself.
+    `to` is an address. It is empty for a timer, a call to the key itself. `turn` is its place
+    among the ordered calls from `key` to `to`, or 0. A row never changes under the same id.
     """
 
     key: str
@@ -87,6 +94,22 @@ class Later(msgspec.Struct, frozen=True, array_like=True, tag=4):
     to: str
     body: bytes
     timeout: float
+    is_undelayed: bool = False
+    retry: bool = False
+    turn: int = 0
+    name: str = ""
+    error: str = ""
+    failed_at: float = 0.0
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether it has raised an exception, and waits for a person."""
+        return self.at == NEVER
+
+    @property
+    def due(self) -> float:
+        """Undelayed calls are due whatever the clock says, in the order in which they were made."""
+        return self.at - _LONG_AGO if self.is_undelayed else self.at
 
 
 class Answered(msgspec.Struct, frozen=True, array_like=True, tag=5):
@@ -96,17 +119,45 @@ class Answered(msgspec.Struct, frozen=True, array_like=True, tag=5):
     id: str
 
 
-class Import(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """The last import, by the hash of its file. Until it is finished, the shard refuses calls."""
+class ShardNotes(msgspec.Struct, frozen=True, array_like=True, tag=6):
+    """The facts about the shard as a whole. This is the only row that version 0.2 always keeps."""
 
     file: str
+    """The hash of the last imported file."""
     is_finished: bool
+    """Until the import is finished, the shard refuses calls."""
+    erased: int = 0
+    """The position of the last erasure."""
+    discarded: int = 0
+    """Counts the failed calls beyond the limit."""
+    is_restoring: bool = False
+    """Other shards of a restore may have yet to repeat their open calls, so no id may expire."""
+    opened: float = 0.0
+    """When the last import or restore ended."""
+    version: int = 1
+    """The version of the class that all copies are known to have."""
 
 
-Row = State | Session | Remembered | Mark | Later | Answered | Import
+Row = State | Session | Remembered | Mark | Later | Answered | ShardNotes
+UserRow = State | Remembered | Later
+"""The rows that belong to a key."""
+Fields = dict[str, msgspec.Raw]
 
 encode = msgspec.msgpack.Encoder().encode
 decode_row = msgspec.msgpack.Decoder(Row).decode
+split_map = msgspec.msgpack.Decoder(Fields).decode
+_decode_state = msgspec.msgpack.Decoder(Fields | tuple[int, Fields]).decode
+
+
+def join_state(version: int, fields: Fields) -> bytes:
+    """Encodes a state. After version 1 it is a pair, since otp 0.2 would misread a map."""
+    return encode(fields if version == 1 else (version, fields))
+
+
+def split_state(state: bytes) -> tuple[int, Fields]:
+    """Returns the version and the fields of a state. Raises ValueError."""
+    found = _decode_state(state)
+    return found if isinstance(found, tuple) else (1, found)
 
 
 # ---------------------------------------------------------------- messages

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 import traceback
@@ -15,6 +16,7 @@ from otp.copies.copy_requests import (
     COPY_FILE,
     CopyStatus,
     GetCopy,
+    MoveWriter,
     ReadRecord,
     RecordsChanged,
     StartCopy,
@@ -23,14 +25,17 @@ from otp.copies.copy_server import RECORD_SECONDS_MAX, CopyNotice, CopyServer
 from otp.copies.log_copy import CopyDismissed, CopyReplaced, CopyStopped, OutsideEffect
 from otp.copies.log_user import Addresses, Wording
 from otp.copies.records import CoordinationError
-from otp.copies.store import Store, StoreBusy, StoreCorrupt, StoreError, set_aside
+from otp.copies.store import DAMAGED_SUFFIX, Store, StoreBusy, StoreCorrupt, StoreError, set_aside
 from otp.core import codec
-from otp.core.errors import CallTimeout, HookFailed, Overloaded, Stop
+from otp.core.errors import Overloaded, Stop
 from otp.core.frames import CALL, ERROR, SAVED, Envelope
 from otp.core.messages import Reason, Via, wire_address
 from otp.core.tree import FRONT, RECORDS, DurableConfig
+from otp.durable.classes.fields import fields_of
+from otp.durable.deferred.attempt import Attempt
+from otp.durable.deferred.failed import count_discarded
 from otp.durable.durable import FIELDS, Durable
-from otp.durable.fields import fields_of
+from otp.durable.erasure.scrubber import Scrubber
 from otp.durable.folder import (
     GROUP_WORDING,
     LOCK_PAUSE_SECONDS,
@@ -44,9 +49,11 @@ from otp.durable.folder import (
     shard_folder,
 )
 from otp.durable.health import CopyFigures, GetFigures
+from otp.durable.requests import GetVersion, ResumeShard
 from otp.durable.rows import Calls, Later, Retry
 from otp.durable.runner import Runner
 from otp.durable.shard_copy import ShardCopy
+from otp.durable.versions.watch import ASK_SECONDS, VersionWatch
 from otp.replication import events as r
 from otp.replication.messages import AnyCopyMessage, Record
 from otp.worker.gen_server import From, NoReply
@@ -72,21 +79,18 @@ FAILURES_LOGGED = 5
 
 
 class _LaterCall(PendingCall):
-    """A call for later. Its result is not decoded. `raised`: the receiver has raised `error`."""
+    """A call for later. Its result is not decoded."""
 
-    __slots__ = ("raised",)
+    __slots__ = ("has_raised",)
 
     def __init__(self, ref: int, to: str, later: Later, then: Callable[[_LaterCall], None]) -> None:
         super().__init__(ref, to, later, later.timeout, lambda *_: then(self))
-        self.raised = False
+        self.has_raised = False
 
     def answered(self, answer: Envelope) -> None:
         if answer.kind == ERROR:
             failure = codec.decode_failure(answer.body)
-            self.error = codec.to_exception(failure, what="call", to=wire_address(self.to))
-            self.raised = failure.kind == "refused" and not isinstance(self.error, CallTimeout)
-            if isinstance(self.error, HookFailed):  # a broken hook must not lose a saved call
-                self.raised = self.error.processed
+            self.error, self.has_raised = Attempt.of(failure, wire_address(self.to))
         self.settle()
 
 
@@ -98,11 +102,12 @@ class Shard(CopyServer):
     """
 
     copy: ShardCopy
+    _versions: VersionWatch | None = None
     _otp_class: ClassVar[type[Durable]]
     _otp_rights: ClassVar[Rights] = {
-        **grant(Senders.ANYONE, GetCopy | GetFigures),
+        **grant(Senders.ANYONE, GetCopy | GetFigures | GetVersion),
         **grant(Senders.FRONTS, Calls),  # a batch can contain the steps of an import
-        **grant(Senders.NODES, AnyCopyMessage),
+        **grant(Senders.NODES, AnyCopyMessage | ResumeShard),
     }
 
     @classmethod
@@ -143,6 +148,7 @@ class Shard(CopyServer):
                 methods=Runner(self._otp_class, self._group, self._process.limits),
                 remember=config.remember,
                 clock=time.monotonic,
+                is_shared=not is_single,
             )
             if is_single:
                 self._read_log(copy)
@@ -154,6 +160,9 @@ class Shard(CopyServer):
             coordination=self._records,
         )
         self._has_copy = True
+        if not is_single:
+            self._versions = VersionWatch(self, copy, self._otp_class._otp_version)
+        self._scrubber = Scrubber(copy.store, self.log)
         super().__init__(copy, addresses)
 
     def _open_log(self, wording: Wording) -> Store:
@@ -210,7 +219,13 @@ class Shard(CopyServer):
 
     # ------------------------------------------------------------ messages
 
-    def handle_call(self, request: Calls | GetCopy | GetFigures, sender: From[Any]) -> Any:
+    def handle_call(
+        self, request: Calls | GetCopy | GetFigures | GetVersion | ResumeShard, sender: From[Any]
+    ) -> Any:
+        if isinstance(request, GetVersion):
+            return self._otp_class._otp_version
+        if isinstance(request, ResumeShard):
+            return self.copy.commands.snapshots.resume(request.id) if self._has_copy else None
         if isinstance(request, GetFigures):
             return self._figures() if self._has_copy else None
         if isinstance(request, GetCopy):
@@ -225,7 +240,9 @@ class Shard(CopyServer):
             self.copy.take(message)
 
     def handle_info(self, message: CopyNotice | StartCopy) -> None:
-        if not isinstance(message, StartCopy):
+        if isinstance(message, MoveWriter) and self._versions is not None:
+            self._versions.move_writer(message.node)
+        elif not isinstance(message, StartCopy):
             if self._has_copy:
                 super().handle_info(message)
         elif not self._has_copy:
@@ -237,12 +254,18 @@ class Shard(CopyServer):
             return
         self._guard(self._check_file)
         super().handle_drained()
-        if not self.copy.table.last_import.is_finished:
+        if self._versions is not None and self._versions.is_undecided:
+            self._versions.follow()
+            self._tick_after(ASK_SECONDS)
+        if erased := self.copy.table.notes.erased:
+            self._scrubber.follow(erased)
+        if not self.copy.table.notes.is_finished:
             return  # timers and calls to others wait for the end of the import
         for later in self.copy.due_calls(time.time()):
             self._call_later(later)
-        if self.copy.commands.writes and (at := self.copy.outbox.next_at) < float("inf"):
-            self._tick_after(min(max(0.0, at - time.time()), SLEEP_SECONDS_MAX))
+        seconds = self.copy.outbox.seconds_to_wait(time.time())
+        if self.copy.commands.writes and seconds < float("inf"):
+            self._tick_after(min(seconds, SLEEP_SECONDS_MAX))
 
     def _check_file(self) -> None:
         if self.store.is_deleted:
@@ -268,13 +291,11 @@ class Shard(CopyServer):
     def _later_ended(self, call: _LaterCall) -> None:
         later, error = call.request, call.error
         what = f"the call of key {later.key!r} to {call.to}"
-        is_answered = error is None or call.raised
-        failures = self.copy.call_ended(later, time.time(), is_answered=is_answered)
-        if not is_answered:
-            self.copy.table.due_calls.failed(later.id, str(error))
-        if error is not None and is_answered:
+        failures = self.copy.call_ended(later, time.time(), Attempt(error, call.has_raised))
+        if call.has_raised and failures <= 1:
             text = "".join(traceback.format_exception(error)).rstrip()
-            self.log(f"{what} raised an exception and will not be retried: {text}")
+            fate = "will be retried" if later.retry else "is kept as failed"
+            self.log(f"{what} raised an exception and {fate}: {text}")
         elif error is not None and failures % FAILURES_BETWEEN_LOGS == FAILURES_LOGGED:
             self.log(f"{what} will be retried until it is answered: {error}")
 
@@ -301,6 +322,7 @@ class Shard(CopyServer):
 
     def _figures(self) -> CopyFigures:
         table, state, writes = self.copy.table, self.store.state(), self.copy.commands.writes
+        aside = self.store.path + DAMAGED_SUFFIX
         return CopyFigures(
             writes=writes,
             epoch=state.promised,
@@ -309,7 +331,16 @@ class Shard(CopyServer):
             keys=table.keys,
             bytes=table.row_bytes,
             overdue=table.due_calls.count_overdue(time.time()) if writes else 0,
-            is_importing=not table.last_import.is_finished,
+            is_importing=table.notes.is_restoring or not table.notes.is_finished,
+            failed=len(table.calls.failed),
+            discarded=count_discarded(table),
+            unreadable=len(self.copy.commands.unreadable),
+            version=self._otp_class._otp_version,
+            agreed=table.notes.version,
+            erased=table.notes.erased,
+            scrubbed=self._scrubber.position,
+            scrub_problem=self._scrubber.problem,
+            set_aside=aside if os.path.exists(aside) else "",
         )
 
     def inspect_state(self) -> dict[str, int]:
@@ -319,7 +350,7 @@ class Shard(CopyServer):
         table, state = self.copy.table, self.store.state()
         return {
             "keys": table.keys,
-            "later": table.laters,
+            "later": table.laters - len(table.calls.failed),
             "bytes": table.row_bytes,
             "entries": state.last.position - state.first.position,
         }

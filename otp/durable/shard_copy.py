@@ -14,7 +14,8 @@ from otp.copies.log_copy import LogCopy, Outside
 from otp.copies.log_user import Wording
 from otp.copies.store import Store, StoreCorrupt, StoreError
 from otp.durable.commands import Methods, ShardCommands
-from otp.durable.outbox import Outbox
+from otp.durable.deferred.attempt import Attempt
+from otp.durable.deferred.outbox import Outbox
 from otp.durable.rows import Later
 from otp.durable.table import ENTRY_BYTES, Table
 from otp.replication.follower import FollowerMachine
@@ -32,7 +33,10 @@ BEHIND_ENTRIES = 1000
 
 
 class ShardCopy(LogCopy):
-    """The copy of a shard's log. `clock` returns seconds, and never runs backwards."""
+    """The copy of a shard's log. `clock` returns seconds, and never runs backwards.
+
+    `is_shared`: there are several copies, so `node` is the name of a real node.
+    """
 
     commands: ShardCommands
 
@@ -48,9 +52,10 @@ class ShardCopy(LogCopy):
         methods: Methods,
         remember: float,
         clock: Callable[[], float],
+        is_shared: bool = True,
     ) -> None:
         self.table = Table(store.state().first.position, remember, outside.clock_ms() / 1000)
-        self.outbox = Outbox(self.table)
+        self.outbox = Outbox(self.table, clock)
         self._clock, self._stood_still = clock, 0.0
         super().__init__(
             key=key,
@@ -58,7 +63,7 @@ class ShardCopy(LogCopy):
             store=store,
             outside=outside,
             owner=owner,
-            commands=ShardCommands(self.table, methods, clock),
+            commands=ShardCommands(self.table, methods, clock, owner, node if is_shared else ""),
             wording=wording,
         )
 
@@ -82,6 +87,12 @@ class ShardCopy(LogCopy):
             return self.commands.has_work
         return self.table.position < self.visible
 
+    @property
+    def other_members(self) -> list[str]:
+        """The nodes of a writer's followers."""
+        machine = self.machine
+        return [] if isinstance(machine, FollowerMachine) else [*machine.followers.progress]
+
     def step(self, now: float) -> None:
         began = self._clock()
         super().step(now - self._stood_still)
@@ -93,11 +104,11 @@ class ShardCopy(LogCopy):
         """Returns the calls for later to make at this time of day. Each needs a `call_ended`."""
         return self.outbox.take(now, self.commands.commit) if self.commands.writes else []
 
-    def call_ended(self, later: Later, now: float, *, is_answered: bool) -> int:
+    def call_ended(self, later: Later, now: float, attempt: Attempt) -> int:
         """Returns how often a call has failed. Only a writer can save that it was answered."""
-        if not (is_answered and self.commands.writes):
-            return self.outbox.failed(later, now)
-        self.outbox.answered(later, now)
+        if not (attempt.is_final(later) and self.commands.writes):
+            return self.outbox.repeat(later, attempt.problem)
+        self.outbox.answered(later, now, attempt.problem)
         return 0
 
     # ------------------------------------------------------------ the log

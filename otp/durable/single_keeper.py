@@ -58,7 +58,8 @@ class SingleKeeper(Coordinator):
                 self.records.compare_and_swap(key, None, first)
         elif missing:
             refuse(config, f"{RECORDS_FILE} has lost records", RESTORE)
-        if (layout := Layout(FORMAT, config.shards, 1, child=child)) != saved:
+        layout = Layout(FORMAT, config.shards, 1, child=child, remember=config.remember)
+        if layout != saved:
             save_layout(config, layout)
 
 

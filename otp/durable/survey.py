@@ -60,7 +60,7 @@ class Survey:
         def ended(replies: dict[int, Any]) -> None:
             then([self._figures(number, replies[number]) for number in shards])
 
-        self._ask_all(shards, GetFigures(), SHARD_SECONDS, ended)
+        ask_all(self._server, shards, GetFigures(), SHARD_SECONDS, ended)
 
     def _figures(self, number: int, reply: Any) -> CopyFigures | None:
         if isinstance(reply, CallTimeout | Overloaded):
@@ -73,7 +73,7 @@ class Survey:
         """Passes the health of the child to `then`."""
         nodes = {node for number in range(self._config.shards) for node in self._members(number)}
         fronts = {node: f"{self._group}/{FRONT}@{node}" for node in nodes}
-        self._ask_all(fronts, GetNodeFigures(), NODE_SECONDS, partial(self._judge, then))
+        ask_all(self._server, fronts, GetNodeFigures(), NODE_SECONDS, partial(self._judge, then))
 
     def _members(self, number: int) -> tuple[str, ...]:
         return self.known.members[number] if self.known.members else self.known.nodes
@@ -104,25 +104,26 @@ class Survey:
         self._server.set_metrics(health.metrics(self._group))
         then(health)
 
-    def _ask_all(
-        self,
-        addresses: Mapping[Any, str],
-        request: Any,
-        seconds: float,
-        then: Callable[[dict[Any, Any]], None],
-    ) -> None:
-        """Passes the reply or the error of each address to `then`, when all have ended."""
-        replies: dict[Any, Any] = {}
 
-        def ended(name: Any, reply: Any, error: Exception | None) -> None:
-            replies[name] = reply if error is None else error
-            if len(replies) == len(addresses):
-                then(replies)
+def ask_all(
+    server: GenServer,
+    addresses: Mapping[Any, str],
+    request: Any,
+    seconds: float,
+    then: Callable[[dict[Any, Any]], None],
+) -> None:
+    """Passes the reply or the error of each address to `then`, when all have ended."""
+    replies: dict[Any, Any] = {}
 
-        if not addresses:
+    def ended(name: Any, reply: Any, error: Exception | None) -> None:
+        replies[name] = reply if error is None else error
+        if len(replies) == len(addresses):
             then(replies)
-        for name, address in addresses.items():
-            try:
-                self._server.send_request(address, request, partial(ended, name), timeout=seconds)
-            except Overloaded as error:
-                ended(name, None, error)
+
+    if not addresses:
+        then(replies)
+    for name, address in addresses.items():
+        try:
+            server.send_request(address, request, partial(ended, name), timeout=seconds)
+        except Overloaded as error:
+            ended(name, None, error)

@@ -12,19 +12,21 @@ from __future__ import annotations
 
 import heapq
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import Any
 
+from otp.durable.call_index import CallIndex
 from otp.durable.indexes import DueCalls, SortedKeys
 from otp.durable.rows import (
     Answered,
-    Import,
     Later,
     Mark,
     Remembered,
     Row,
     Session,
+    ShardNotes,
     State,
+    UserRow,
     decode_row,
     encode,
 )
@@ -45,6 +47,11 @@ EXPIRED_MAX = 1024
 
 Name = tuple[type, str, str]
 """Identifies a row: its class, its key, and its id."""
+
+
+def _schedule(heap: list[tuple[float, str, str]], call: Later) -> None:
+    if not call.has_failed:
+        heapq.heappush(heap, (call.due, call.key, call.id))
 
 
 class Table:
@@ -69,12 +76,12 @@ class Table:
         self.new_bytes = 0
         """The size of the changes since the last entry."""
         self.sorted_keys, self.due_calls = SortedKeys(), DueCalls()
-        self.last_import = Import("", is_finished=True)
+        self.calls = CallIndex()
+        self.notes = ShardNotes("", is_finished=True)
         self._rows: OrderedDict[Name, tuple[int, bytes]] = OrderedDict()  # by position
         self._new: dict[Name, bytes] = {}
         self._ends: list[tuple[float, int, Name]] = []  # a heap: when rows expire
         self._count = 0  # decides between equal times in a heap
-        self._timers: dict[str, set[str]] = {}  # the ids, by key
         self._due: list[tuple[float, str, str]] = []  # a heap, which keeps removed calls
         self._swept_due: list[tuple[float, str, str]] = []  # replaces it after the sweep
         self._sweep_upto = 0  # 0 without a sweep
@@ -95,26 +102,35 @@ class Table:
     def remembered(self, key: str, id: str, now: float) -> Remembered | None:
         """Returns the first call to a key with this request id, unless it has expired."""
         row: Remembered | None = self._get((Remembered, key, id))
-        return row if row is not None and now < self._end_of(row) else None
+        return None if row is None or self.has_expired(row, now) else row
 
     def later(self, key: str, id: str) -> Later | None:
         """Returns a call for later, unless it is answered."""
         row: Later | None = self._get((Later, key, id))
         return row
 
-    def timers(self, key: str) -> list[str]:
-        """Returns the ids of the calls that a key makes to itself."""
-        return sorted(self._timers.get(key, ()))
+    def key_of_call(self, id: str) -> str | None:
+        """Returns the key that makes a call. It searches all rows."""
+        names = dict.keys(self._rows)
+        return next((key for kind, key, one in names if one == id and kind is Later), None)
 
     def position_of(self, later: Later) -> int:
         """Returns the position of the last entry that has a call."""
         return self._rows[Later, later.key, later.id][0]
 
-    def user_rows(self) -> Iterator[State | Remembered | Later]:
+    def user_rows(self) -> Iterator[UserRow]:
         """Yields the states, sorted by their keys, then all other rows that belong to keys."""
         for key in self.sorted_keys.after("", self.keys):
             yield self._get((State, key, ""))
         yield from (self._get(name) for name in self._rows if name[0] in (Remembered, Later))
+
+    def rows_of(self, keys: Container[str]) -> list[Row]:
+        """Returns all rows of these keys. Sessions have the empty key."""
+        return [self._get(name) for name in dict.keys(self._rows) if name[1] in keys]
+
+    def snapshot(self) -> list[tuple[int, bytes]]:
+        """Returns all encoded rows with their positions. It copies only pointers."""
+        return list(dict.values(self._rows))  # the ordered iterator would look up every name
 
     def _get(self, name: Name) -> Any:
         found = self._rows.get(name)
@@ -129,7 +145,7 @@ class Table:
             self.log_bytes += len(data)
             self._apply(row := decode_row(data), data)
             if isinstance(row, Later):  # between two marks, the log has each open one
-                heapq.heappush(self._swept_due, (row.at, row.key, row.id))
+                _schedule(self._swept_due, row)
             elif isinstance(row, Mark):
                 self._due, self._swept_due = self._swept_due, []
         self.log_bytes += ENTRY_BYTES
@@ -178,18 +194,16 @@ class Table:
                 self._put(name, data)
             case Later(key, id):
                 name = (Later, key, id)
+                if name in self._rows and self._rows[name][1] != data:
+                    self._remove_later(name)  # an edited file has used the id twice
                 if not self._remove(name):
                     self._add_later(row)
                 self._put(name, data)
             case Answered(key, id):
                 name = (Later, key, id)
-                self.laters -= self._remove(name)
-                self.due_calls.remove(id)
-                self._timers.get(key, set()).discard(id)
-                if not self._timers.get(key):
-                    self._timers.pop(key, None)
-            case Import():
-                name, self.last_import = (Import, "", ""), row
+                self._remove_later(name)
+            case ShardNotes():
+                name, self.notes = (ShardNotes, "", ""), row
                 self._remove(name)
                 self._put(name, data)
             case Mark():
@@ -210,26 +224,36 @@ class Table:
 
     # ------------------------------------------------------------ request ids and sessions
 
-    def expire(self, now: float) -> None:
-        """Forgets some request ids and sessions whose time is over.
+    def expire(self, now: float) -> bool:
+        """Forgets some request ids and sessions whose time is over. Returns whether none is left.
 
         That needs no entry: each copy does it by itself, and the next sweep leaves them out.
         """
         for _ in range(EXPIRED_MAX):
-            if not self._ends or self._ends[0][0] > now:
-                return
+            if not self._ends or self._ends[0][0] > now or self._keeps_ids:
+                return True
             name = heapq.heappop(self._ends)[2]
             if (end := self._end_of(self._get(name))) > now:  # it was changed meanwhile
                 self._expire_at(end, name)
             else:
                 self._remove(name)
+        return False
+
+    @property
+    def _keeps_ids(self) -> bool:
+        return self.notes.is_restoring or not self.notes.is_finished
+
+    def has_expired(self, row: Remembered, now: float) -> bool:
+        """Whether a request id no longer counts."""
+        return now >= self._end_of(row) and not self._keeps_ids
 
     def _end_of(self, row: Session | Remembered) -> float:
         if isinstance(row, Session):
             return row.at + SESSION_SECONDS
         if row.digest:
             return row.at + self._remember
-        return max(row.at + self._remember, max(row.at, self._started) + LATER_ID_SECONDS_MIN)
+        since = max(row.at, self._started, self.notes.opened)
+        return max(row.at + self._remember, since + LATER_ID_SECONDS_MIN)
 
     def _expire_at(self, end: float, name: Name) -> None:
         self._count += 1
@@ -242,23 +266,30 @@ class Table:
         """The time of the call that `pop_due` returns; infinite if there is none."""
         return self._due[0][0] if self._due else float("inf")
 
-    def pop_due(self) -> tuple[str, str]:
+    def pop_due(self, now: float) -> tuple[str, str]:
         """Returns the key and the id of the earliest call.
 
         It may be answered already, and it may come again after a sweep.
         """
-        at, key, id = heapq.heappop(self._due)
-        if (Later, key, id) in self._rows:
-            self.due_calls.add(key, id, at)
+        _, key, id = heapq.heappop(self._due)
+        if (row := self.later(key, id)) is not None:
+            self.due_calls.add(key, id, min(row.at, now))
         return key, id
 
     def _add_later(self, row: Later) -> None:
         self.laters += 1
-        if not row.to:
-            self._timers.setdefault(row.key, set()).add(row.id)
-        heapq.heappush(self._due, (row.at, row.key, row.id))
+        self.calls.add(row)
+        _schedule(self._due, row)
         if self._sweep_upto:
-            heapq.heappush(self._swept_due, (row.at, row.key, row.id))
+            _schedule(self._swept_due, row)
+
+    def _remove_later(self, name: Name) -> None:
+        if (row := self._get(name)) is None:
+            return
+        self.laters -= self._remove(name)
+        self.due_calls.remove(row.id)
+        if (successor := self.calls.remove(row)) is not None:
+            _schedule(self._due, self._get((Later, row.key, successor)))
 
     # ------------------------------------------------------------ trimming
 
@@ -266,7 +297,8 @@ class Table:
     def needs_sweep(self) -> bool:
         """Whether `sweep` has something to do."""
         is_long = self.log_bytes >= max(LOG_BYTES_MIN, LOG_FACTOR * self.row_bytes)
-        return is_long or bool(self._sweep_upto)
+        has_erased = self._mark.upto < self.notes.erased <= self.position
+        return is_long or has_erased or bool(self._sweep_upto)
 
     def sweep(self) -> None:
         """Writes some of the oldest rows again if the log is too long, and at last a mark."""
@@ -294,7 +326,7 @@ class Table:
     def _sweep_later(self, name: Name) -> None:
         """Notes a call for the new heap. So the timers of deleted keys leave the memory."""
         if name[0] is Later and (row := self._get(name)) is not None:
-            heapq.heappush(self._swept_due, (row.at, row.key, row.id))
+            _schedule(self._swept_due, row)
 
     def is_complete_after(self, first: int) -> bool:
         """Returns whether the entries after a position have all rows of those before."""

@@ -9,7 +9,10 @@ import msgspec
 from otp.core.messages import Request
 from otp.core.requests import Metric
 
-UNFINISHED_IMPORT = "an import is not finished: wait for `otp durable --import`, or repeat it"
+UNFINISHED_IMPORT = (
+    "an import is not finished: wait for `otp durable --import` or `--restore`, or repeat it"
+)
+CANNOT_SCRUB = "cannot rewrite its file"
 
 
 class ShardHealth(msgspec.Struct, frozen=True):
@@ -27,6 +30,18 @@ class ShardHealth(msgspec.Struct, frozen=True):
     bytes: int
     overdue: int
     importing: bool
+    failed: int = 0
+    discarded: int = 0
+    unreadable: int = 0
+    version: int = 1
+    outdated: list[str] = []
+    """The newest version of the class, and the nodes that are not known to have it."""
+    erased: int = 0
+    """The position of the last erasure."""
+    erasing: dict[str, str] = {}
+    """The running copies that still have erased keys in their files, each with the reason."""
+    damaged: dict[str, str] = {}
+    """The logs that were moved aside, by node."""
 
 
 class Health(msgspec.Struct, frozen=True):
@@ -74,6 +89,9 @@ class Health(msgspec.Struct, frozen=True):
         about = "When the problem began, in seconds since 1970, or 0 if there is none."
         for name, since in (("records_problem", self.note_since), ("overdue", self.overdue_since)):
             yield Metric(f"durable_{name}_since_seconds", since, {"group": path}, about)
+        about = "The version of the class that this node still lacks."
+        for node, version in {n: s.version for s in self.shards for n in s.outdated}.items():
+            yield Metric("durable_missing_version", version, {"group": path, "member": node}, about)
         for shard in self.shards:
             labels = {"group": path, "shard": str(shard.shard)}
             writer = labels | {"writer": shard.writer or ""}
@@ -88,6 +106,10 @@ class Health(msgspec.Struct, frozen=True):
                 ("keys", shard.keys, "Keys with a saved state."),
                 ("bytes", shard.bytes, "Size of states, request ids and deferred calls."),
                 ("overdue_calls", shard.overdue, "Deferred calls that are overdue."),
+                ("failed_calls", shard.failed, "Deferred calls that have raised an exception."),
+                ("discarded_calls", shard.discarded, "Failed calls beyond the limit."),
+                ("unreadable_keys", shard.unreadable, "Keys that calls could not read."),
+                ("erasing_copies", len(shard.erasing), "Copies that still have erased keys."),
             ):
                 yield Metric(f"durable_shard_{name}", value, labels, about)
 

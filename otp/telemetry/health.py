@@ -212,6 +212,30 @@ def _overdue_calls(facts: Facts) -> Findings:
         yield path, since.get(path, 0.0), f"{calls} overdue; see `otp durable {path} --overdue`"
 
 
+def _counted(metric: str, one: str, many: str, rest: str) -> Callable[[Facts], Findings]:
+    """Returns the rule for a gauge of durable shards. PATH in `rest` stands for the child."""
+
+    def rule(facts: Facts) -> Findings:
+        for path, count in _sums(facts, f"durable_shard_{metric}").items():
+            yield (
+                path,
+                0.0,
+                f"{count:.0f} {one if count == 1 else many} {rest.replace('PATH', path)}",
+            )
+
+    return rule
+
+
+def _mixed_versions(facts: Facts) -> Findings:
+    name = "durable_missing_version"
+    for path in _sums(facts, name):
+        group = path.partition("/")[2]
+        own = [m for m in facts.metrics if m.name == name and m.labels.get("group") == group]
+        nodes = ", ".join(sorted(one.labels.get("member", "") for one in own))
+        text = f"version {max(one.value for one in own):.0f} of its class is missing on {nodes}"
+        yield path, 0.0, f"{text}; deploy it there, so that states can be upgraded"
+
+
 def _record_stores(facts: Facts) -> Findings:
     since = _sums(facts, "durable_records_problem_since_seconds")
     for path in _sums(facts, "durable_records_problem"):
@@ -235,6 +259,31 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "stuck_worker": _stuck_workers,
     "record_store": _record_stores,
     "overdue_call": _overdue_calls,
+    "failed_call": _counted(
+        "failed_calls",
+        "deferred call has",
+        "deferred calls have",
+        "failed; see `otp durable PATH --failed`",
+    ),
+    "discarded_call": _counted(
+        "discarded_calls",
+        "failed call was",
+        "failed calls were",
+        "discarded at the limit; see `otp logs PATH`, then retry or drop the others",
+    ),
+    "unreadable_key": _counted(
+        "unreadable_keys",
+        "key",
+        "keys",
+        "could not be read; see `otp durable PATH --check MODULE:CLASS`",
+    ),
+    "unfinished_erasure": _counted(
+        "erasing_copies",
+        "file still has",
+        "files still have",
+        "erased keys; see `otp durable PATH`",
+    ),
+    "mixed_versions": _mixed_versions,
     "failed_job": _failed_jobs,
     "failed_update": _failed_updates,
     "mixed_releases": _mixed_releases,

@@ -41,9 +41,9 @@ class Account(Durable):
         self.balance += amount
         return self._ran("deposit", id)
 
-    def transfer(self, id: int, amount: int, to: str) -> int:
+    def transfer(self, id: int, amount: int, to: str, retry: bool) -> int:
         self.balance -= amount
-        self.otp.later(Account, GROUP, key=to).receive(id, amount, 0)
+        self.otp.later(Account, GROUP, key=to, retry=retry).receive(id, amount, 0)
         if self.balance < 0:  # so late that there is something to discard
             raise ValueError("not enough money")
         return self._ran("transfer", id)
@@ -57,13 +57,20 @@ class Account(Durable):
 
     def receive(self, id: int, amount: int, closed_by: int) -> None:
         self.balance += amount
+        world.perhaps_raise()
         self._ran("receive", id)
 
-    def remind(self, id: int, after: float) -> int:
-        self.otp.later(Account, GROUP, key=self.otp.key, after=after).ring(id)
+    def remind(self, id: int, after: float, retry: bool, name: str | None) -> int:
+        key = self.otp.key
+        self.otp.later(Account, GROUP, key=key, after=after, retry=retry, name=name).ring(id)
         return self._ran("remind", id)
 
+    def forget(self, id: int, name: str) -> int:
+        self.otp.cancel(name)
+        return self._ran("forget", id)
+
     def ring(self, id: int) -> None:
+        world.perhaps_raise()
         self._ran("ring", id)
 
     def _ran(self, method: str, id: int) -> int:

@@ -4,7 +4,8 @@ S1  An answered change is in the log exactly once, and a refused one never.
 S2  Each change has seen the change before it. Reads and refusals are true at some moment between
     the call and its answer. So all calls are linearizable.
 S3  A call for later is made only after its commit. A transfer arrives once. A timer runs once, not
-    early, and not after its key was deleted.
+    early, and not after it was replaced or cancelled, or its key was deleted. An exception loses
+    neither. Transfers with `retry` between two keys arrive in order, and never count as failed.
 S4  At rest, the sum is right, and each copy has the rows of the whole log, and no needless entries.
 S5  The memory of a follower depends on its log, not on its age.
 """
@@ -91,6 +92,7 @@ class ShardHistory(LogHistory):
             to, amount = self.transfers.pop(run.id, ("", 0))
             if to != run.key:
                 raise Violation(f"{run} is committed, but no such transfer is on its way")
+            self._check_order(run, to)
             balance += amount
         elif run.method == "ring":
             key, at = self.timers.pop(run.id, ("", 0.0))
@@ -99,6 +101,14 @@ class ShardHistory(LogHistory):
         else:
             balance += self._apply_request(number, run, balance)
         self._states[run.key].append((0 if run.method == "close" else number, balance))
+
+    def _check_order(self, run: Run, to: str) -> None:
+        request = self.requests[run.id]
+        for other in (self.requests[id] for id in self.transfers):
+            is_same_line = other.key == request.key and self.transfers[other.id][0] == to
+            are_ordered = request.arguments.get("retry") and other.arguments.get("retry")
+            if is_same_line and are_ordered and self._applied[other.id] < self._applied[run.id]:
+                raise Violation(f"{run} has overtaken {other}")
 
     def _apply_request(self, number: int, run: Run, balance: int) -> int:
         """Returns the change of the balance."""
@@ -120,8 +130,13 @@ class ShardHistory(LogHistory):
                 self.transfers[run.id] = (VAULT, balance)
                 self.timers = {id: one for id, one in self.timers.items() if one[0] != run.key}
                 return -balance
-        self.timers[run.id] = (run.key, run.at + request.arguments["after"])
-        self._laters_upto[-1] += 1
+        name = request.arguments["name"]
+        for id, (key, _) in list(self.timers.items()):
+            if name and (key, self.requests[id].arguments["name"]) == (run.key, name):
+                del self.timers[id]
+        if run.method == "remind":
+            self.timers[run.id] = (run.key, run.at + request.arguments["after"])
+            self._laters_upto[-1] += 1
         return 0
 
     def _add_row(self, row: Any, position: int) -> None:
@@ -138,11 +153,14 @@ class ShardHistory(LogHistory):
             case Remembered(key, id):
                 self._rows[Remembered, key, id] = row
             case Later(key, id):
+                if row.retry and row.has_failed:
+                    raise Violation(f"{row} is no longer retried")
                 self._rows[Later, key, id] = row
                 self._later_ids.add(id)
                 self._laters_upto[-1] += 1
             case Answered(key, id):
                 self._rows.pop((Later, key, id), None)
+                self._laters_upto[-1] += 1  # the next call in line may become due
             case Mark(upto):
                 self._marks.append(position)
                 self._needless, self._bytes_after_mark = upto, 0
@@ -176,6 +194,10 @@ class ShardHistory(LogHistory):
         """S3: checks a call for later when it leaves its shard."""
         if later.id not in self._later_ids:
             raise Violation(f"{who} makes {later}, which is not committed")
+
+    def failed_calls(self) -> list[tuple[str, str]]:
+        """Returns the key and id of each call that waits for a person."""
+        return [name[1:] for name, row in self._rows.items() if name[0] is Later and row.has_failed]
 
     def has_open_calls(self, until: float) -> bool:
         """Whether a transfer is on its way, or a timer is due before a time."""

@@ -6,10 +6,13 @@ from functools import partial
 from typing import Any
 
 from otp.durable import shard_copy
+from otp.durable.call_index import CallIndex
 from otp.durable.call_queue import CallQueue
 from otp.durable.commands import ShardCommands
-from otp.durable.outbox import Outbox
-from otp.durable.rows import Later, Mark, Session
+from otp.durable.deferred import failed
+from otp.durable.deferred.attempt import Attempt
+from otp.durable.deferred.outbox import Outbox
+from otp.durable.rows import Answered, Later, Mark, Session
 from otp.durable.shard_copy import ShardCopy
 from otp.durable.table import Table
 from otp.replication.events import ConfirmRead
@@ -104,7 +107,7 @@ def rings_early(original: Any) -> Any:
 
 @mutant("a call for later is not repeated", ShardCopy, "call_ended")
 def calls_once(original: Any) -> Any:
-    return lambda self, later, now, is_answered: original(self, later, now, is_answered=True)
+    return lambda self, later, now, attempt: original(self, later, now, Attempt())
 
 
 @mutant("the receiver forgets calls for later", Table, "remembered")
@@ -116,17 +119,32 @@ def no_later_ids(original: Any) -> Any:
     return remembered
 
 
-@mutant("a deleted key keeps its timers", Table, "timers")
+@mutant("a deleted key keeps its timers", CallIndex, "timers")
 def keeps_timers(original: Any) -> Any:
     return lambda self, key: []
 
 
+@mutant("a named timer replaces nothing", CallIndex, "named")
+def no_names(original: Any) -> Any:
+    return lambda self, key, name: None
+
+
+@mutant("ordered calls do not wait for each other", CallIndex, "park")
+def no_order(original: Any) -> Any:
+    return lambda self, call: False
+
+
+@mutant("a call that raises is thrown away", failed, "keep")
+def drops_failures(original: Any) -> Any:
+    return lambda table, call, error, now: table.write(Answered(call.key, call.id))
+
+
 @mutant("a former writer saves an answer", ShardCopy, "call_ended")
 def follower_writes(original: Any) -> Any:
-    def call_ended(self: ShardCopy, later: Later, now: float, *, is_answered: bool) -> Any:
-        if is_answered:
+    def call_ended(self: ShardCopy, later: Later, now: float, attempt: Attempt) -> Any:
+        if attempt.error is None:
             return self.outbox.answered(later, now)
-        return original(self, later, now, is_answered=False)
+        return original(self, later, now, attempt)
 
     return call_ended
 
@@ -172,7 +190,7 @@ def heap_grows(original: Any) -> Any:
 
 @mutant("request ids never leave the memory", Table, "expire")
 def never_expires(original: Any) -> Any:
-    return lambda self, now: None
+    return lambda self, now: True
 
 
 # --- time --------------------------------------------------------------------------------------

@@ -6,7 +6,8 @@ from functools import partial
 from types import SimpleNamespace
 
 from otp.core.frames import Failure
-from otp.durable import call_queue, commands, later, outbox, runner, shard_copy, table
+from otp.durable import call_queue, commands, runner, shard_copy, table
+from otp.durable.deferred import later, outbox
 from otp.replication.events import HandOverTo
 from tests.simulation import accounts
 from tests.simulation.history import Violation
@@ -31,7 +32,7 @@ from tests.simulation.shard_world import KEYS, ShardWorld
 from tests.simulation.world import CALM, NODES, Shape
 
 REQUESTS, CALLS_DURING_MOVE = 40, 8
-METHODS = {"deposit": 4, "transfer": 4, "read": 5, "remind": 3, "close": 1}
+METHODS = {"deposit": 4, "transfer": 6, "read": 5, "remind": 3, "forget": 1, "close": 1}
 """The weight of each method."""
 TIMER_SECONDS = (0.0, 0.05, 0.5, 3.0, LIFE_SECONDS / 2)
 SLOW_SECONDS = (0.06, 0.5, 2.0, 4.5)
@@ -111,6 +112,7 @@ def add_callers(world: ShardWorld) -> None:
             world.after(at + rng.expovariate(0.2 / world.conditions.delay), partial(move, world))
     for _ in range(rng.choice((0, 3, 10))):
         world.after(rng.uniform(0.0, FAULTS_SECONDS), partial(crash_front, world))
+    world.after(rng.uniform(0.0, FAULTS_SECONDS), world.retry_failed)
     world.after(rng.uniform(0.5, FAULTS_SECONDS - 1.0), partial(isolate_writer, world))
 
 
@@ -119,10 +121,13 @@ def call(world: ShardWorld, slow_share: float) -> None:
     key, other = rng.sample(KEYS, 2)
     method = rng.choices([*METHODS], [*METHODS.values()])[0]
     seconds = rng.choice(SLOW_SECONDS) if rng.random() < slow_share else 0.0
+    retry = rng.random() < 0.6
+    name = rng.choice((None, "alarm"))
     arguments = {
         "deposit": {"amount": rng.randint(1, 9), "seconds": seconds},
-        "transfer": {"amount": rng.randint(1, 9), "to": other},
-        "remind": {"after": rng.choice(TIMER_SECONDS)},
+        "transfer": {"amount": rng.randint(1, 5), "to": other, "retry": retry},
+        "remind": {"after": rng.choice(TIMER_SECONDS), "retry": retry, "name": name},
+        "forget": {"name": "alarm"},
     }
     world.request(object(), key, method, has_id=rng.random() < 0.4, **arguments.get(method, {}))
 

@@ -16,10 +16,12 @@ from otp.copies.log_copy import OutsideEffect
 from otp.copies.store import StoreError
 from otp.core.messages import Reason
 from otp.durable.call_queue import CallQueue
+from otp.durable.deferred.attempt import Attempt
 from otp.durable.folder import GROUP_WORDING
 from otp.durable.front import PAUSE_SECONDS
+from otp.durable.requests import SettleFailed
 from otp.durable.rows import Answer, Calls, Later, Retry, encode
-from otp.durable.runner import Runner
+from otp.durable.runner import NoLimits, Runner
 from otp.durable.shard import SLEEP_SECONDS_MAX
 from otp.durable.shard_copy import ShardCopy
 from otp.durable.writer_search import WriterSearch
@@ -47,18 +49,13 @@ SPINS_MAX = 10
 """Steps in a row that change nothing, and ask for the next one at once."""
 SOON_SECONDS = 3600.0
 """The calm waits for timers that are due within this time."""
+BUG_SHARES = (0.0, 0.2, 0.5)
+"""Each seed draws how many deferred calls raise an exception, until the calm."""
 CRASH = Reason("crash", "killed")
 NEVER = float("inf")
 
 Then = Callable[[Answer | None], None]
 """Gets the answer to a call, or None if nobody knows whether it has run."""
-
-
-class NoLimits:
-    """The `CallLimits` of methods that all end in time."""
-
-    def begin(self, seconds: float, key: object) -> None: ...
-    def end(self, key: object) -> None: ...
 
 
 class ShardHost(Host):
@@ -84,7 +81,7 @@ class ShardHost(Host):
             outside=self,
             owner=self.name,
             wording=GROUP_WORDING,
-            methods=Runner(Account, GROUP, cast("Any", NoLimits())),
+            methods=Runner(Account, GROUP, NoLimits()),
             remember=REMEMBER_SECONDS,
             clock=self.clock,
         )
@@ -164,8 +161,8 @@ class ShardHost(Host):
         for later in copy.due_calls(self.time()):
             history.calls_later(later, self.name)
             self.in_time(partial(self._call_later, later))
-        if copy.commands.writes and (at := copy.outbox.next_at) < NEVER:
-            seconds = min(seconds, at - self.time(), SLEEP_SECONDS_MAX)
+        if copy.commands.writes and (wait := copy.outbox.seconds_to_wait(self.time())) < NEVER:
+            seconds = min(seconds, wait, SLEEP_SECONDS_MAX)
         self._tick_after(seconds)
         if copy.role == "follower":
             history.check_memory(copy.table, self.name)
@@ -182,16 +179,16 @@ class ShardHost(Host):
 
     def _call_later(self, later: Later) -> None:
         def ended(answer: Answer | None) -> None:
-            is_answered = answer is not None and answer.failure is None
-            self.post(lambda: self._later_ended(later, is_answered=is_answered))
+            attempt = Attempt.of(answer.failure, key) if answer else Attempt(TimeoutError("none"))
+            self.post(lambda: self._later_ended(later, attempt))
 
         key = later.to.rpartition(":")[2] or later.key
         self.world.count("transfer sent" if later.to else "timer sent")
         self.world.fronts[self.node].call(key, later.body, later.timeout, ended, later.id)
 
-    def _later_ended(self, later: Later, *, is_answered: bool) -> None:
+    def _later_ended(self, later: Later, attempt: Attempt) -> None:
         self.world.count(f"call for later ends on a {self.copy.role}")
-        self.copy.call_ended(later, self.time(), is_answered=is_answered)
+        self.copy.call_ended(later, self.time(), attempt)
 
     # --- the store, and `Outside` --------------------------------------------------------------
 
@@ -355,6 +352,9 @@ class ShardWorld(World):
         self.history = ShardHistory()
         self.fronts = {node: Front(self, node) for node in NODES}
         self.travelling = 0  # batches on their way
+        self._bugs = random.Random(f"bugs {seed}")
+        self._bug_share = self._bugs.choice(BUG_SHARES)
+        self._is_retrying = False
 
     def time(self) -> float:
         """Returns the time of day for the method that runs."""
@@ -383,7 +383,15 @@ class ShardWorld(World):
     # --- callers -------------------------------------------------------------------------------
 
     def request(
-        self, name: object, key: str, method: str, *, has_id: bool, node: str = "", **arguments: Any
+        self,
+        name: object,
+        key: str,
+        method: str,
+        /,
+        *,
+        has_id: bool,
+        node: str = "",
+        **arguments: Any,
     ) -> None:
         """Calls a method, by default on any node. With a request id, until there is an answer."""
         request = self.history.called(key, method, arguments, has_id)
@@ -415,10 +423,28 @@ class ShardWorld(World):
         else:
             del self.waiting[name]
 
+    def perhaps_raise(self) -> None:
+        if self.conditions is not CALM and self._bugs.random() < self._bug_share:
+            self.count("call for later raises")
+            raise RuntimeError("a bug")
+
+    def retry_failed(self, apart: tuple[str, ...] = ()) -> None:
+        """Does what `otp durable --retry` does."""
+
+        def ended(answer: Answer | None) -> None:
+            self._is_retrying = False
+
+        if not self._is_retrying and (calls := self.history.failed_calls()):
+            self._is_retrying = True
+            self.count("failed calls retried")
+            front = self.fronts[self._bugs.choice([n for n in NODES if n not in apart])]
+            front.call("", encode(SettleFailed(0, calls, retry=True)), 2.0, ended)
+
     def probe(self, id: object) -> None:
         self.request(id, KEYS[0], "deposit", has_id=True, amount=1, seconds=0.0)
 
     def is_served(self, apart: tuple[str, ...]) -> bool:
+        self.retry_failed(apart)
         if self.waiting or self.history.has_open_calls(self.now + SOON_SECONDS):
             return False
         if not all(front.is_idle for node, front in self.fronts.items() if node not in apart):

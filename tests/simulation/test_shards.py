@@ -12,7 +12,17 @@ from tests.simulation.world import CHANGING
 
 EVENTS = ("answered deposit", "answered read", "refused", "transfer sent", "timer sent")
 """What must happen at least once, also in the quick runs."""
-FAULTS = ("front crash", "late batch", "repeated batch", "lost reply", "slow method", "no answer")
+FAULTS = (
+    "front crash",
+    "late batch",
+    "repeated batch",
+    "lost reply",
+    "slow method",
+    "no answer",
+    "call for later raises",
+    "failed calls retried",
+    "answered forget",
+)
 MOVES = (
     *("follower begins later", "writer begins later", "empty copy begins later"),
     *("HandOver", "other members", "wipe", "cut off", "call for later ends on a follower"),

@@ -52,6 +52,7 @@ class Deployment:
         tree: Supervisor | None = None,
         is_rollback: bool = False,
         dry_run: bool = False,
+        skip_data_check: bool = False,
         pause: float | None = None,
         seconds: float = math.inf,
     ) -> None:
@@ -68,7 +69,7 @@ class Deployment:
         self._notes: list[str] = []
         self.request: Deploy | Rollback
         if is_rollback:
-            self.request = Rollback(new_id(), dry_run, pause)
+            self.request = Rollback(new_id(), dry_run, pause, skip_data_check)
             return
         from otp.client.control.trees.release_tree import read_release_tree
 
@@ -77,7 +78,7 @@ class Deployment:
         found = read_release_tree(control, path, tree=tree, seconds=seconds or math.inf)
         self._notes = found.notes
         self.request = Deploy(
-            new_id(), path, found.tree, dry_run, pause, found.preload, found.setup
+            new_id(), path, found.tree, dry_run, pause, found.preload, found.setup, skip_data_check
         )
 
     def run(

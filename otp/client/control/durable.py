@@ -11,8 +11,8 @@ from otp.client.control.selection import Selection, find
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
 from otp.core.errors import NoProcess, OtpError, SupervisorError
-from otp.core.requests import GetChildSpec, ProcessInfo
-from otp.core.tree import FRONT, RECORDS
+from otp.core.requests import GetChildSpec, NodeInfo, ProcessInfo
+from otp.core.tree import FRONT, RECORDS, WireSupervisor, walk
 from otp.telemetry.durable_health import GetHealth, Health
 
 THREADS_MAX = 16
@@ -49,6 +49,23 @@ def running(
     fronts = {row.path for row in rows if row.state == "running"}
     likely = (r for r in among if f"{r.path}/{RECORDS}" in paths and f"{r.path}/{FRONT}" in fronts)
     return [one for one in (find(rows, row.path) for row in likely) if is_durable(control, one)]
+
+
+def all_children(control: ControlConnection) -> tuple[dict[str, WireSupervisor], list[str]]:
+    """Returns the running durable children by address, and the stopped children that have some."""
+    rows: list[ProcessInfo] = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+    children: dict[str, WireSupervisor] = {}
+    stopped: list[str] = []
+    for row in (row for row in rows if row.type == "supervisor"):
+        target = find(rows, row.path)
+        if not isinstance(spec := _group_spec(control, target), WireSupervisor):
+            continue
+        if row.state != "running":
+            if spec.durable or any(above.durable for _, _, above in walk(spec)):
+                stopped.append(row.path)
+        elif spec.durable:
+            children[target.address] = spec
+    return children, stopped
 
 
 def ask_health(control: ControlConnection, targets: list[Selection]) -> list[Health | OtpError]:

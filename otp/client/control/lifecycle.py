@@ -70,8 +70,10 @@ class Lifecycle:
         on_cancel: Callable[[], None] = lambda: None,
         *,
         new_code: bool = False,
+        skip_data_check: bool = False,
     ) -> None:
         self._new_code = new_code
+        self._skip_data_check = skip_data_check
         self._control, self._on_change = control, on_change
         self._on_cancel = on_cancel
         self._seconds = seconds
@@ -271,7 +273,7 @@ class Lifecycle:
 
         addresses = tuple(tuple(child.address for child in group) for group in groups)
         update = new_update(restart=addresses, rolling=rolling, pause=pause)
-        request = UpdateCode(update) if self._new_code else update
+        request = UpdateCode(update, self._skip_data_check) if self._new_code else update
         begun = time.time()
         try:
             end = carry_out(self._control, request, self._seconds, on_news, self._on_cancel)

@@ -120,11 +120,12 @@ def change_tree(
     scale: tuple[str, int] | None = None,
     *,
     new_code: bool = False,
+    skip_data_check: bool = False,
 ) -> Reloaded:
     """Changes the tree that the node has `sent` to the new one, perhaps only by a `scale`."""
     try:
         update = new_update(scale=scale) if scale else new_update(tree=new, seen=digest(sent))
-        request = UpdateCode(update) if new_code else update
+        request = UpdateCode(update, skip_data_check) if new_code else update
         end = carry_out(control, request, seconds, on_cancel=on_cancel)
         return Reloaded(end.changes, end.done, end.problem)
     except Undecodable:

@@ -54,11 +54,14 @@ def restart(
     rolling: bool,
     pause: float | None,
     new_code: bool,
+    skip_data_check: bool,
 ) -> Restarted:
     """Restarts children and collects the steps. Raises OtpError."""
     steps: list[ChildNews] = []
     notes: list[str] = []
-    lifecycle = Lifecycle(control, seconds, steps.append, new_code=new_code)
+    lifecycle = Lifecycle(
+        control, seconds, steps.append, new_code=new_code, skip_data_check=skip_data_check
+    )
     targets = lifecycle.restart_paths(paths, rolling=rolling, pause=pause, on_note=notes.append)
     return Restarted([target.row.path for target in targets], steps, notes)
 
@@ -79,6 +82,7 @@ def reload_from(
     *,
     is_guessed: bool,
     new_code: bool,
+    skip_data_check: bool,
 ) -> Reloaded:
     """Changes the node's tree to `source`. Raises SpecError, OtpError.
 
@@ -110,7 +114,7 @@ def reload_from(
     if diff.options or not isinstance(source, Supervisor):  # `otp.start` may have had the options
         diff.notes += option_notes(diff.declared, diff.options)
     diff.notes += code_notes(control, diff, new_code=new_code)
-    result = reload(control, diff, seconds, new_code=new_code)
+    result = reload(control, diff, seconds, new_code=new_code, skip_data_check=skip_data_check)
     if result.problem:
         rest = f"; {result.done} of {result.changes} changes applied; `otp diff` shows the rest"
         raise OtpError(f"{result.problem}{rest if result.changes else ''}")

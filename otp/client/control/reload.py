@@ -151,10 +151,19 @@ def reload(
     on_cancel: Callable[[], None] = lambda: None,
     *,
     new_code: bool = False,
+    skip_data_check: bool = False,
 ) -> Reloaded:
     """Applies the result of `compare`. A failed change is returned as `problem`, not raised."""
     # Also without changes: a file that was put right again ends the failure in `otp status`.
-    result = change_tree(control, diff.sent, diff.new, seconds, on_cancel, new_code=new_code)
+    result = change_tree(
+        control,
+        diff.sent,
+        diff.new,
+        seconds,
+        on_cancel,
+        new_code=new_code,
+        skip_data_check=skip_data_check,
+    )
     return result if diff.changes else Reloaded(0, 0)
 
 

@@ -37,6 +37,8 @@ OLDER_NODE = "this node is older than the command; restart it"
 _STEPS: dict[DeployStep, str] = {
     "saving": "saving the code",
     "importing": "importing the code",
+    "checking": "checking durable data",
+    "upgrading": "replacing durable children with a new version",
     "migrating": "running migrations",
     "adding": "starting new children",
     "replacing": "replacing processes",

@@ -9,7 +9,7 @@ OTP_ONLY = "ballot-otp-only"
 """The name of the distribution in deploy/otp-only."""
 
 
-def install_command(extra: Literal["certs", "etcd", "web"]) -> str:
+def install_command(extra: Literal["certs", "etcd", "testing", "web"]) -> str:
     """Returns the pip command that adds an extra to this installation."""
     from importlib import metadata  # slow to import, and only needed for an error
 

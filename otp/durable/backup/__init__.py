@@ -1,7 +1,9 @@
-"""The export and the import of a durable child. They run in the `otp` command, and need no class.
+"""Backups, exports and imports. They run in the `otp` command, and need no class.
 
 MODULES.
-lines      the format of the file
+lines      the format of an export
 export     reads the folders of stopped nodes
-importing  fills the shards of a running child
+importing  fills the shards of running children
+live       reads the snapshots of running children
+archive    the format of a backup
 """

@@ -5,10 +5,11 @@ from __future__ import annotations
 import fcntl
 import os
 import tempfile
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 import msgspec
 
@@ -16,8 +17,8 @@ from otp.copies.copy_requests import COPY_FILE
 from otp.copies.disks import sync
 from otp.copies.store import DAMAGED_SUFFIX, StoppedStore, StoreBusy, StoreError
 from otp.core.errors import OtpError
-from otp.durable.backup.lines import UserRow
 from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, WORDING, Layout, log_key
+from otp.durable.rows import Remembered, UserRow
 from otp.durable.table import Table
 from otp.replication.messages import events_of, majority
 
@@ -55,7 +56,14 @@ def open_folders(folders: Sequence[str], warn: Warn, stack: ExitStack) -> Export
             text = f"no folder has a log of shard {number}"
             raise OtpError(f"{text}; add the folder of a node that has shard-{number}")
     shards = (_shard_table(paths, n, layout, warn) for n in range(layout.shards))
-    return Export(layout.child, (row for rows in map(Table.user_rows, shards) for row in rows))
+    rows = (row for rows in map(Table.user_rows, shards) for row in rows)
+    since = time.time() - max(one.remember or float("inf") for one in layouts)
+    return Export(layout.child, (row for row in rows if not _has_expired(row, since)))
+
+
+def _has_expired(row: UserRow, since: float) -> bool:
+    """The id of a deferred call, which has no digest, stays: its sender may have been stopped."""
+    return isinstance(row, Remembered) and bool(row.digest) and row.at < since
 
 
 def _layout(folder: Path) -> Layout:
@@ -81,7 +89,9 @@ def _lock(folder: Path, stack: ExitStack) -> None:
             lock = stack.enter_context((folder / LOCK_FILE).open("rb"))
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise OtpError(f"{folder} is in use; stop its node or its child first") from None
+        raise OtpError(
+            f"{folder} is in use; stop its node or its child first, or use --backup"
+        ) from None
 
 
 def _shard_table(folders: list[Path], number: int, layout: Layout, warn: Warn) -> Table:
@@ -129,7 +139,7 @@ def _best_table(logs: list[Path], number: int, layout: Layout, warn: Warn) -> Ta
                     "in these folders"
                 )
                 warn(f"{text}, so its last changes may be missing; add other folders if you can")
-            if not table.last_import.is_finished:
+            if not table.notes.is_finished:
                 raise OtpError(f"shard {number} is in the middle of an import; finish that first")
             return table
     remedy = "add the folder of another node, or use a backup"
@@ -158,17 +168,23 @@ def _table_of(store: StoppedStore) -> Table:
 
 
 def write_file(path: str, lines: Iterable[bytes]) -> None:
+    with replacing(path) as file:
+        file.writelines(lines)
+
+
+@contextmanager
+def replacing(path: str) -> Iterator[BinaryIO]:
     """Replaces a file as a whole, on the disk. Only its owner can read it. Raises OSError."""
     target = Path(os.path.realpath(path))
     if target.exists() and not target.is_file():
-        raise OtpError(f"{path} is not a regular file; specify one, or leave out --output")
+        raise OtpError(f"{path} is not a regular file; specify one")
     try:
         descriptor, new = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
     except OSError as error:
         raise OtpError(f"cannot write {path}: {error.strerror}") from None
     try:
         with open(descriptor, "wb") as file:
-            file.writelines(lines)
+            yield file
             file.flush()
             os.fsync(descriptor)
         os.replace(new, target)

@@ -5,7 +5,7 @@ saves how far it is, with the hash of the file. So after any interruption, a sha
 its calls or has all its rows, and the same import can run again.
 
 An import can be held before its last step. Children that call each other are all filled in this
-way, before the first one makes its open calls.
+way, before the first one makes its open calls. A restore does that in one command.
 """
 
 from __future__ import annotations
@@ -13,16 +13,17 @@ from __future__ import annotations
 import gzip
 import zlib
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
 from typing import Any, BinaryIO
 
 from otp.client.keys import CountShards
 from otp.core.errors import OtpError
-from otp.durable.backup.lines import COPY_AGAIN, LINE_BYTES_MAX, Counts, UserRow, rows_in
-from otp.durable.operations import BeginImport, EndImport, GetImport, ImportRows, ImportState
-from otp.durable.rows import encode, shard_of
+from otp.durable.backup.lines import COPY_AGAIN, LINE_BYTES_MAX, Counts, rows_in
+from otp.durable.requests import BeginImport, EndImport, GetImport, ImportRows, ImportState
+from otp.durable.rows import UserRow, encode, shard_of
 
 BATCH_BYTES = 64 << 10
 """The rows for one shard are sent when they have this size."""
@@ -33,18 +34,31 @@ Ask = Callable[[Any], Any]
 """Returns the reply of the front to a request. Raises OtpError."""
 
 
-class _Reader:
-    """Reads the rows of a file again and again. `digest` is the hash of the last pass.
+class Source:
+    """A file for one child, which is read twice. `digest` is the hash of the last pass.
 
     A gzip file has the hash of its unpacked lines.
     """
 
-    def __init__(self, file: BinaryIO, child: str) -> None:
-        self._file, self._child, self.digest = file, child, ""
+    def __init__(self, file: BinaryIO, child: str, ask: Ask) -> None:
+        self._file = file
+        self.child = child
+        self.ask = ask
+        self.digest = ""
+
+    def check(self) -> Counts:
+        """Reads the whole file. Raises OtpError."""
+        return Counts.of(Counter(map(type, self.rows())))
+
+    def rows_again(self) -> Iterator[UserRow]:
+        checked = self.digest
+        yield from self.rows()
+        if self.digest != checked:
+            raise _Refused(f"{self._file.name} changed during the import; {_START_EMPTY}")
 
     def rows(self) -> Iterator[UserRow]:
         try:
-            yield from rows_in(self._lines(), self._child)
+            yield from rows_in(self._lines(), self.child)
         except ValueError as error:
             raise OtpError(f"{self._file.name}, {error}") from None
         except (EOFError, zlib.error, gzip.BadGzipFile) as error:
@@ -72,20 +86,29 @@ def import_file(file: BinaryIO, child: str, ask: Ask, *, hold: bool = False) -> 
         raise OtpError(
             f"{file.name} is a pipe, but an import has to read its input twice; save it as a file"
         )
-    reader = _Reader(file, child)
-    counts = Counts.of(Counter(map(type, reader.rows())))
-    digest, shards = reader.digest, ask(CountShards())
-    try:
-        loading = _begin(digest, shards, ask)
-        _load(reader, digest, shards, loading, ask)
-        if reader.digest != digest:
-            raise _Refused(f"{file.name} changed during the import; {_START_EMPTY}")
-        for shard in () if hold else loading:
-            ask(EndImport(shard, digest))
-    except _Refused as error:
-        raise OtpError(str(error)) from None
-    except OtpError as error:
-        raise OtpError(f"the import is not finished ({error}); repeat this command") from error
+    source = Source(file, child, ask)
+    counts = source.check()
+    with _asking_to_repeat("import"):
+        states = _begin([source], source.digest)
+        _load(source, source.digest, states)
+        for (_, shard), state in states.items():
+            if not (hold or state.is_finished):
+                ask(EndImport(shard, source.digest))
+    return counts
+
+
+def restore_together(sources: Sequence[Source]) -> dict[str, Counts]:
+    """Imports a file into each child. Each step ends for all before the next one begins."""
+    counts = {source.child: source.check() for source in sources}
+    # One hash for all, so that no child of another backup passes for one that is filled already.
+    digest = sha256("".join(source.digest for source in sources).encode()).hexdigest()
+    with _asking_to_repeat("restore"):
+        states = _begin(sources, digest)
+        for source in sources:
+            _load(source, digest, states)
+        for is_restoring in (True, False):
+            for source, shard in states:
+                source.ask(EndImport(shard, digest, is_restoring=is_restoring))
     return counts
 
 
@@ -93,25 +116,46 @@ class _Refused(Exception):
     """To repeat the import would not help."""
 
 
-def _begin(digest: str, shards: int, ask: Ask) -> list[int]:
-    """Takes the shards out of service, except those that have finished. Returns their numbers."""
-    states: list[ImportState] = [ask(GetImport(shard)) for shard in range(shards)]
-    filled = [state.file == digest and state.is_finished for state in states]
-    if all(filled):
+@contextmanager
+def _asking_to_repeat(noun: str) -> Iterator[None]:
+    try:
+        yield
+    except _Refused as error:
+        raise OtpError(str(error)) from None
+    except OtpError as error:
+        raise OtpError(f"the {noun} is not finished ({error}); repeat this command") from error
+
+
+_States = dict[tuple[Source, int], ImportState]
+
+
+def _begin(sources: Sequence[Source], digest: str) -> _States:
+    """Takes the shards out of service, except those that have finished. Returns all of them."""
+    states: _States = {
+        (source, shard): source.ask(GetImport(shard))
+        for source in sources
+        for shard in range(source.ask(CountShards()))
+    }
+    wanted = [at for at, state in states.items() if state.file != digest or not state.is_finished]
+    if not (wanted or any(state.is_restoring for state in states.values())):
         text = "this file has already been imported in full, so nothing was changed"
         raise _Refused(f"{text}; to return to its data, {_START_EMPTY}")
-    wanted = [shard for shard in range(shards) if not filled[shard]]
-    problem = next(filter(None, (_obstacle(states[shard], digest) for shard in wanted)), "")
-    for shard in wanted:
+
+    def obstacle(source: Source, shard: int) -> str:
+        problem = _obstacle(states[source, shard], digest)
+        return f"{source.child}: {problem}" if problem and len(sources) > 1 else problem
+
+    problem = next(filter(None, (obstacle(*at) for at in wanted)), "")
+    for source, shard in wanted:
         if not problem:
-            states[shard] = ask(BeginImport(shard, digest))
-            problem = _obstacle(states[shard], digest)
+            states[source, shard] = source.ask(BeginImport(shard, digest))
+            problem = obstacle(source, shard)
     if not problem:
-        return wanted
+        return states
     # No shard has got a row, since that follows only when all have begun.
-    for shard in wanted:
-        if states[shard].is_loading(digest):
-            ask(EndImport(shard, digest, undo=True))
+    for source, shard in wanted:
+        if states[source, shard].is_loading(digest):
+            source.ask(EndImport(shard, digest, undo=True))
     raise _Refused(problem)
 
 
@@ -125,7 +169,10 @@ def _obstacle(state: ImportState, digest: str) -> str:
     )
 
 
-def _load(reader: _Reader, digest: str, shards: int, loading: list[int], ask: Ask) -> None:
+def _load(source: Source, digest: str, states: _States) -> None:
+    ask = source.ask
+    shards = sum(one is source for one, _ in states)
+    loading = [shard for shard in range(shards) if states[source, shard].is_loading(digest)]
     batches: dict[int, list[UserRow]] = {shard: [] for shard in loading}
     sizes = Counter[int]()
 
@@ -134,7 +181,7 @@ def _load(reader: _Reader, digest: str, shards: int, loading: list[int], ask: As
             raise OtpError("another command is already importing")
         batches[shard], sizes[shard] = [], 0
 
-    for row in reader.rows():
+    for row in source.rows_again():
         if (shard := shard_of(row.key, shards)) in batches:
             batches[shard].append(row)
             sizes[shard] += len(encode(row))

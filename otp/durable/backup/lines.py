@@ -8,13 +8,25 @@ back as the same bytes. Otherwise it is `{"$msgpack": BASE64}`, if possible only
 from __future__ import annotations
 
 import binascii
+import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Annotated, Any
 
 import msgspec
 
-from otp.durable.rows import VALUE_BYTES_MAX, Answer, Later, Remembered, State, encode
+from otp.durable.rows import (
+    VALUE_BYTES_MAX,
+    Answer,
+    Later,
+    Remembered,
+    State,
+    UserRow,
+    encode,
+    join_state,
+    split_map,
+    split_state,
+)
 from otp.worker.handles import key_problem
 
 FORMAT = 1
@@ -25,12 +37,10 @@ DEPTH_MAX = 100
 PACKED = "$msgpack"
 COPY_AGAIN = "copy the whole file again, or repeat the export"
 
-UserRow = State | Remembered | Later
-
+_Short = Annotated[str, msgspec.Meta(max_length=512)]
 _BAD_VALUE = (ValueError, TypeError, OverflowError, RecursionError, msgspec.MsgspecError)
 _to_json, _from_json = msgspec.json.Encoder().encode, msgspec.json.Decoder().decode
 _decode = msgspec.msgpack.Decoder().decode
-_split = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 _decode_answer = msgspec.msgpack.Decoder(Answer).decode
 
 
@@ -72,7 +82,9 @@ def _is_deep(value: Any) -> bool:
 
 
 def _by_field(data: bytes) -> bytes:
-    return _to_json({name: msgspec.Raw(_field(bytes(raw))) for name, raw in _split(data).items()})
+    return _to_json(
+        {name: msgspec.Raw(_field(bytes(raw))) for name, raw in split_map(data).items()}
+    )
 
 
 def _field(data: bytes) -> bytes:
@@ -108,13 +120,14 @@ class _ChildHeader(_Header):
     child: str = ""
 
 
-class _Line(msgspec.Struct, forbid_unknown_fields=True):
-    pass
+class _Line(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+    """Version 0.2 refuses the fields with a default, so it never imports a row in part."""
 
 
 class _State(_Line, tag="state"):
     key: str
     fields: msgspec.Raw
+    version: Annotated[int, msgspec.Meta(ge=1, lt=1 << 62)] = 1
 
 
 class _RequestId(_Line, tag="request_id"):
@@ -132,6 +145,11 @@ class _Later(_Line, tag="later"):
     to: str
     timeout: Annotated[float, msgspec.Meta(gt=0)]
     call: msgspec.Raw
+    retry: bool = False
+    turn: Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)] = 0
+    name: _Short = ""
+    error: _Short = ""
+    failed_at: float | None = None
 
 
 class Counts(_Line, tag="end"):
@@ -166,11 +184,15 @@ def lines_of(child: str, rows: Iterable[UserRow], counted: Counter[type]) -> Ite
 def _line_of(row: UserRow) -> _Line:
     match row:
         case State(key, fields):
-            return _State(key, msgspec.Raw(readable(fields)))
+            version, parts = split_state(fields)
+            text = readable(fields if version == 1 else encode(parts))
+            return _State(key, msgspec.Raw(text), version)
         case Remembered(key, id, at, digest, answer):
             return _RequestId(key, id, at, digest, encode(answer))
         case Later(key, id, at, to, body, timeout):
-            return _Later(key, id, at, to, timeout, msgspec.Raw(readable(body)))
+            due = min(at, time.time()) if row.is_undelayed else at
+            more = (row.retry, row.turn, row.name, row.error, row.failed_at or None)
+            return _Later(key, id, due, to, timeout, msgspec.Raw(readable(body)), *more)
 
 
 def rows_in(lines: Iterable[bytes], child: str) -> Iterator[UserRow]:
@@ -224,15 +246,28 @@ def _row_of(line: _State | _RequestId | _Later) -> UserRow:
     if problem := key_problem("key", line.key):
         raise ValueError(problem)
     if isinstance(line, _State):
-        _split(fields := _limited("state", packed(line.fields)))
-        return State(line.key, fields)
+        parts = split_map(fields := _limited("state", packed(line.fields)))
+        return State(line.key, fields if line.version == 1 else join_state(line.version, parts))
     if problem := key_problem("id", line.id):
         raise ValueError(problem)
     if isinstance(line, _RequestId):
         _limited("answer", (answer := _decode_answer(line.answer)).body)
         return Remembered(line.key, line.id, line.at, line.digest, answer)
     body = _limited("call", packed(line.call))
-    return Later(line.key, line.id, line.at, line.to, body, line.timeout)
+    return Later(
+        line.key,
+        line.id,
+        line.at,
+        line.to,
+        body,
+        line.timeout,
+        is_undelayed=bool(line.turn),
+        retry=line.retry,
+        turn=line.turn,
+        name=line.name,
+        error=line.error,
+        failed_at=line.failed_at or 0.0,
+    )
 
 
 def _limited(name: str, data: bytes) -> bytes:

@@ -42,7 +42,8 @@ from otp.supervisor.updates.update import (
 )
 
 LOAD_SECONDS_MAX = 600.0
-"""How long an update waits until a release is saved. Imports have a shorter limit of their own."""
+"""How long an update waits until a release is saved, or until a durable child is checked.
+Imports have a shorter limit of their own."""
 PASSES_MAX = 5
 """How often an update looks again for processes that have started with the wrong code meanwhile."""
 WARNINGS_MAX = 20

@@ -62,6 +62,16 @@ class DeployPlan(msgspec.Struct, frozen=True):
     """The addresses of children that the new code may not know, so they must never get it."""
     later: list[AnyChange] = []
 
+    def postponing(self, addresses: list[str]) -> DeployPlan:
+        """Returns the plan in which these children keep their code until the commit."""
+        late = [c for c in self.rebuilt if any(is_within(at, [address_of(c)]) for at in addresses)]
+        return msgspec.structs.replace(
+            self,
+            rebuilt=[change for change in self.rebuilt if change not in late],
+            leaving=[*self.leaving, *addresses],
+            later=[*self.later, *late],
+        )
+
 
 def plan_deploy(old: WireSupervisor, new: WireSupervisor, includes: Includes) -> DeployPlan:
     """Raises ValueError if the new tree is invalid, or if only a new node can run it."""

@@ -12,7 +12,7 @@ from otp.core.tree import FRONT, RECORDS, WireSupervisor
 from otp.spec.diff import Add, AnyChange, Path, Replace, Template
 from otp.spec.replicas import expanded
 from otp.supervisor.known_release import Release
-from otp.supervisor.updates.code_update import CodeUpdate, members
+from otp.supervisor.updates.code_update import members
 from otp.supervisor.updates.deploy_plan import (
     TreeHistory,
     address_of,
@@ -20,22 +20,24 @@ from otp.supervisor.updates.deploy_plan import (
     is_within,
     leaves,
 )
+from otp.supervisor.updates.durable_update import DurableUpdate
 from otp.supervisor.updates.reload import ReloadUpdate
 from otp.supervisor.updates.restart import RestartUpdate
 from otp.supervisor.updates.rollout import Rollout
 from otp.supervisor.updates.update import Ended, Steps
 
 
-class CodeRestartUpdate(CodeUpdate, RestartUpdate):
+class CodeRestartUpdate(DurableUpdate, RestartUpdate):
     """Replaces the processes whose code has changed, and restarts the other children as usual."""
 
     def restart(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
         """The steps of the restart."""
         tree = expanded(self._supervisors.tree)
         new = yield from self._save(tree)
-        yield from self._import(new, tree)
+        rising = yield from self._prepare(new, tree)
+        self._announce_upgrades(rising)
         scope = ["/".join(path) for path in self.paths]
-        rollout = Rollout(self._releases.table, new, scope, {}, ())
+        rollout = Rollout(self._releases.table, new, scope, {}, rising)
         with self._watching(rollout):
             try:
                 yield from self._replace_all(rollout)
@@ -45,14 +47,16 @@ class CodeRestartUpdate(CodeUpdate, RestartUpdate):
                 problems = yield from self._swap_back(rollout)
                 self._set(child=failed)  # the command shows its output
                 raise Ended(f"{ended}; {self._outcome(problems)}", ended.state) from None
-            rest = [group for group in groups if not self._is_replaced(rollout, group)]
+            rest = [group for group in groups if not self._is_replaced(rollout, group, rising)]
             rollout.advance_all()
+        self._commit_upgrades(rising, new)
         self._pin_whole_groups(new)
         self._report(committed=True)
+        yield from self._upgrade(rising)
         self._set(changes=self.info.done + sum(map(len, rest)))
         yield from self.steps(rest, rolling=rolling)
 
-    def _is_replaced(self, rollout: Rollout, group: Sequence[Path]) -> bool:
+    def _is_replaced(self, rollout: Rollout, group: Sequence[Path], rising: list[str]) -> bool:
         """Whether these children have only new processes, so that they need no further restart."""
         for path in group:
             if self._find(path) is None and self._process(path) is None:
@@ -62,6 +66,7 @@ class CodeRestartUpdate(CodeUpdate, RestartUpdate):
             one.process is not None and self._is_on_trial(rollout, one.process)
             for one in members(self._find(()))
             if is_within(one.address, scope)
+            and not is_within(one.address, rising)
             and not (one.supervisor.spec.durable and one.spec.id in (FRONT, RECORDS))
         )
 
@@ -74,7 +79,7 @@ class CodeRestartUpdate(CodeUpdate, RestartUpdate):
                 table.pin(above.address, new)
 
 
-class CodeReloadUpdate(CodeUpdate, ReloadUpdate):
+class CodeReloadUpdate(DurableUpdate, ReloadUpdate):
     """A reload in which each added or changed child gets the new code with its new spec."""
 
     def reload(
@@ -82,7 +87,7 @@ class CodeReloadUpdate(CodeUpdate, ReloadUpdate):
     ) -> Steps[None]:
         """The steps of the reload."""
         self._new = yield from self._save(tree)
-        yield from self._import(self._new, tree)
+        self._rising = yield from self._prepare(self._new, tree)
         self._report(step="reloading")
         table = self._releases.table
         before = expanded(self._supervisors.tree)
@@ -95,6 +100,9 @@ class CodeReloadUpdate(CodeUpdate, ReloadUpdate):
     def _apply(self, change: AnyChange) -> Steps[None]:
         specs = leaves(change.spec) if isinstance(change, Add | Replace | Template) else []
         if not any(map(self._releases.includes, specs)):
+            return (yield from super()._apply(change))
+        if any(is_within(address, [address_of(change)]) for address in self._rising):
+            self._commit_upgrades([address_of(change)], self._new)
             return (yield from super()._apply(change))
         before = self._supervisors.tree
         rollout = Rollout(self._releases.table, self._new, (), {}, ())

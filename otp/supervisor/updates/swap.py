@@ -62,6 +62,8 @@ class NewCode(msgspec.Struct, frozen=True):
     """Returns the spec for the new process, unless it is the child's current one."""
     can_cancel: bool = False
     """Cancelling the update interrupts the drain or the start. An undo must not set this."""
+    can_go_back: bool = True
+    """Otherwise, the supervisor keeps trying the new code after a failed start."""
 
 
 class Swapped(msgspec.Struct, frozen=True):
@@ -224,7 +226,9 @@ class SwapUpdate(Update):
         code.revert(old)
         whose = "" if old.key is None else f" the key {self._supervisors.key_at(old.path)!r}"
         problem = f"{old.path} did not start{whose}: {start_problem(failure)}"
-        if not request.start_first:
+        if not code.can_go_back:
+            yield from self._start(one, replace(request, if_failed="resume"))
+        elif not request.start_first:
             self._enter(path, "rolling back")
             problem += yield from self._restore(one, request, code)
         if self._gives_up(code):

@@ -22,7 +22,7 @@ from otp.core import script as scripts
 from otp.core.hints import older_structs
 from otp.core.importer import is_importable
 from otp.core.messages import Message, Reason, Request
-from otp.durable.fields import Loaded
+from otp.durable.classes.state import Loaded
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX
 

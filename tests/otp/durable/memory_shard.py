@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from otp.core import codec
 from otp.durable.commands import ShardCommands
-from otp.durable.outbox import Outbox
+from otp.durable.deferred.outbox import Outbox
 from otp.durable.rows import Call, Calls, encode
 from otp.durable.runner import Runner
 from otp.durable.table import ENTRY_BYTES, Table
@@ -33,7 +33,7 @@ class MemoryShard:
         self.commands = ShardCommands(
             self.table, Runner(cls, "accounts", NO_LIMITS), lambda: self.clock
         )
-        self.outbox = Outbox(self.table)
+        self.outbox = Outbox(self.table, lambda: self.clock)
         self._append(self.commands.barrier())
         for rows in self.log.values():
             self.table.fold(rows)

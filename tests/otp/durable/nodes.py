@@ -22,7 +22,8 @@ PRELOAD = ("otp.durable.shard", "otp.durable.front", "tests.otp.durable.accounts
 class Nodes:
     """The nodes `a`, `b` and so on. `options` are those of `durable`."""
 
-    def __init__(self, otp_start, folder, names="abc", cls=Account, **options):
+    def __init__(self, otp_start, folder, names="abc", cls=Account, children=(), **options):
+        self._others = [id for id in children if id != "accounts"]
         self._start, self.folder, self.cls = otp_start, folder, cls
         folder.mkdir(exist_ok=True)
         self.options = {"copies": min(len(names), 3), "shards": 1, **options}
@@ -38,7 +39,12 @@ class Nodes:
     def start(self, names, **options):
         for name in names:
             self.running[name] = self._start(
-                bank(self.folder / name, self.cls, **{**self.options, **options}),
+                bank(
+                    self.folder / name,
+                    self.cls,
+                    *(self._other(name, id) for id in self._others),
+                    **{**self.options, **options},
+                ),
                 name=name,
                 listen=self.peers[name],
                 peers=self.peers,
@@ -46,6 +52,12 @@ class Nodes:
                 preload=PRELOAD,
             )
         return self
+
+    def _other(self, name, id):
+        options = self.options | {"dir": self.folder / f"{name}-{id}"}
+        if "records_file" in options:
+            options["records_file"] = self.folder / f"{id}.sqlite"
+        return otp.ChildSpec(id, self.cls, durable=options)
 
     def ref(self, name, key="ann", timeout=WAIT_SECONDS, **options):
         return self.running[name].ref(self.cls, "accounts", key=key, timeout=timeout, **options)

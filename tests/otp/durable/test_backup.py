@@ -23,8 +23,8 @@ from otp.durable.backup import importing
 from otp.durable.backup.export import open_folders, write_file
 from otp.durable.backup.lines import PACKED, lines_of, rows_in
 from otp.durable.folder import FORMAT, Layout, log_key
-from otp.durable.operations import BeginImport, ImportRows
-from otp.durable.rows import Answer, Import, Later, Mark, Remembered, State, encode, shard_of
+from otp.durable.requests import BeginImport, ImportRows
+from otp.durable.rows import Answer, Later, Mark, Remembered, ShardNotes, State, encode, shard_of
 from otp.replication.events import Save
 from otp.replication.messages import START, batch, entry_after
 from tests.errors import raises
@@ -240,7 +240,7 @@ def test_the_export_refuses_what_would_lack_data(tmp_path):
     refused("different durable children", good, make_folder(tmp_path / "e", ann, group="other"))
     singles = (make_folder(tmp_path / name, ann, copies=1, group="") for name in "fg")
     refused("different durable children", *singles)
-    refused("middle of an import", make_folder(tmp_path / "h", (1, Import("file", False)), ann))
+    refused("middle of an import", make_folder(tmp_path / "h", (1, ShardNotes("file", False)), ann))
     refused("has no durable.json", tmp_path / "nothing")
     with closing(Store(good / "shard-0", key=log_key(0, 1))):
         refused("another process is using it", good)
@@ -351,4 +351,4 @@ def test_an_unfinished_import_survives_the_trimming_of_the_log(monkeypatch):
     while shard.first < 3:
         shard.operate(ImportRows(0, "file", [state("ann")]))
     shard.restart()
-    assert shard.table.last_import == Import("file", is_finished=False)
+    assert shard.table.notes == ShardNotes("file", is_finished=False)

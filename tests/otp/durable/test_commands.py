@@ -20,6 +20,7 @@ from otp.durable.rows import (
     Mark,
     Remembered,
     Session,
+    ShardNotes,
     State,
     decode_row,
     encode,
@@ -296,13 +297,26 @@ def test_restarts_at_any_point_of_a_sweep_lose_nothing(steps):
         (Session("f", 1.5, 2, {3: Answer(b"\x05")}), [1, "f", 1.5, 2, {3: [b"\x05", None]}]),
         (Remembered("k", "i", 1.5, b"d", Answer()), [2, "k", "i", 1.5, b"d", [b"\xc0", None]]),
         (Mark(7), [3, 7]),
-        (Later("k", "i", 1.5, "to", b"b", 60.0), [4, "k", "i", 1.5, "to", b"b", 60.0]),
+        (
+            Later("k", "i", 1.5, "to", b"b", 60.0, retry=True, turn=2, name="n", error="e"),
+            [4, "k", "i", 1.5, "to", b"b", 60.0, False, True, 2, "n", "e", 0.0],
+        ),
+        (
+            ShardNotes("f", True, erased=3, discarded=4, version=2),
+            [6, "f", True, 3, 4, False, 0.0, 2],
+        ),
         (Answered("k", "i"), [5, "k", "i"]),
     ],
 )
 def test_the_format_of_rows(row, stored):
     assert encode(row) == encode(stored)
     assert decode_row(encode([*stored, "a later field"])) == row
+
+
+def test_the_shorter_rows_of_version_0_2_are_read():
+    fields = ("k", "i", 1.5, "to", b"b", 60.0)
+    assert decode_row(encode([4, *fields])) == Later(*fields)
+    assert decode_row(encode([6, "f", True])) == ShardNotes("f", True)
 
 
 def test_the_shard_of_a_key_and_the_digest_of_a_call_never_change():

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 import otp
-from otp.durable.fields import Loaded
+from otp.durable.classes.state import Loaded
 
 NOON = datetime.datetime(2030, 1, 1, 12, tzinfo=datetime.UTC)
 PARIS = datetime.timezone(datetime.timedelta(hours=1))

@@ -7,7 +7,8 @@ import time
 import pytest
 
 import otp
-from otp.durable import commands, outbox, table
+from otp.durable import commands, table
+from otp.durable.deferred import outbox
 from otp.durable.rows import Answer, Call, Later, Remembered
 from otp.testing import eventually
 from tests.errors import raises
@@ -24,6 +25,7 @@ def shard():
 
 
 def due(shard, after=0.0):
+    shard.clock += after
     return shard.outbox.take(time.time() + after, shard.commands.commit)
 
 
@@ -54,7 +56,9 @@ def test_a_unit_test_sees_the_arguments_as_they_were_sent():
     [
         (lambda later: later(int, "a"), "is not an otp.Durable, otp.Actor or otp.GenServer"),
         (lambda later: later(Account, "a"), "add `key=`"),
-        (lambda later: later(Mailer, "a", after=-1), "`after` is -1"),
+        (lambda later: later(Mailer, "a", after="1h"), "`after` is '1h'"),
+        (lambda later: later(Mailer, "a", retry=3), "use True or False"),
+        (lambda later: later(Mailer, "a", name=""), "the name is 0 bytes"),
         (lambda later: later(Mailer, "a", after=float("nan")), "`after` is nan"),
         (lambda later: later(Mailer, "<1.2@local>"), "use a path or a name"),
         (lambda later: later(Mailer, "a").post(), "has no public method 'post'"),
@@ -113,10 +117,10 @@ def test_pauses_grow_to_a_minute(shard):
     now, pauses = time.time(), []
     for _ in range(12):
         (later,) = shard.outbox.take(now, shard.last)
-        shard.outbox.failed(later, now)
+        shard.outbox.repeat(later)
         assert shard.outbox.take(now, shard.last) == []
-        pauses.append(round(shard.outbox.next_at - now, 1))
-        now = shard.outbox.next_at
+        pauses.append(round(shard.outbox.seconds_to_wait(now), 1))
+        shard.clock += 61
     assert pauses[:3] + pauses[-3:] == [0.1, 0.2, 0.4, 51.2, 60, 60]
 
 
@@ -173,7 +177,7 @@ def test_sweeps_keep_each_open_call_once_and_forget_dropped_timers(shard, monkey
     assert shard.first > 0
     sent += due(shard, DAY)
     assert len(sent) == len({later.id for later in sent}) == 30
-    assert shard.outbox.next_at == float("inf")
+    assert shard.outbox.seconds_to_wait(0) == float("inf")
     shard.restart()
     assert len(due(shard, DAY)) == 30
 
@@ -234,7 +238,7 @@ def test_a_slow_receiver_gets_no_more_calls_than_it_answers_in_time():
     rows = table.Table(0, 60.0)
     for number in range(200):
         rows.write(Later("key", str(number), 0.0, "mailer", b"", 60.0))
-    box, waiting, now, longest = outbox.Outbox(rows), [], 0.0, 0.0
+    box, waiting, now, longest = outbox.Outbox(rows, lambda: now), [], 0.0, 0.0
     while rows.laters:
         waiting += [(later, now) for later in box.take(now, 1)]
         now += 2.8  # four shards share a receiver that needs 0.7 s
@@ -248,7 +252,7 @@ def test_a_quick_receiver_soon_gets_many_calls_at_a_time():
     rows = table.Table(0, 60.0)
     for number in range(200):
         rows.write(Later("key", str(number), 0.0, "mailer", b"", 60.0))
-    box, counts = outbox.Outbox(rows), []
+    box, counts = outbox.Outbox(rows, float), []
     for _ in range(6):
         counts.append(len(calls := box.take(0.0, 1)))
         for later in calls:

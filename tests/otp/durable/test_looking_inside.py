@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import time
 from collections import Counter
 from subprocess import CompletedProcess
 
@@ -15,13 +16,13 @@ from msgspec.structs import replace
 
 import otp
 from otp.cli import main
-from otp.client.keys import CountShards, ListKeys, keys
+from otp.client.keys import CountShards, Listing, ListKeys
 from otp.core.requests import GetMetrics
 from otp.durable import indexes, operations
 from otp.durable.backup.lines import lines_of
 from otp.durable.health import CopyFigures, shard_health
 from otp.durable.indexes import OVERDUE_SECONDS, SortedKeys
-from otp.durable.operations import BeginImport, DropCall, EndImport, ImportRows, ListOverdue
+from otp.durable.requests import BeginImport, DropCall, EndImport, ImportRows, ListOverdue
 from otp.durable.rows import Call, Later, State, encode
 from otp.replication import events as r
 from otp.telemetry.durable_health import Health
@@ -80,7 +81,7 @@ def test_keys_are_merged_from_pages_while_they_change(monkeypatch):
     def call(to, request, timeout):
         return 3 if isinstance(request, CountShards) else shards[request.shard].operate(request)
 
-    found = keys(call, "accounts", 1.0)
+    found = Listing("accounts", 1.0).read(call)
     assert next(found) == "a"
     shards[2].call("c", "close")  # the end of its page
     shards[2].call("g", "close")
@@ -203,7 +204,7 @@ def test_a_call_is_overdue_after_a_failure_or_a_while():
     shard = MemoryShard()
     for after in (0, 0, 1e10):
         shard.call("ann", "plan", "bob", after, "deposit", 1)
-    shard.now = shard.table.next_due + 1
+    shard.now = time.time() + 1
     failed, slow = shard.outbox.take(shard.now, shard.last)
     assert shard.operate(ListOverdue(0)) == (0, [])
     shard.table.due_calls.failed(failed.id, "no such process")

@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from pydantic import BaseModel, Field
 
 import otp
-from otp.durable.fields import Loaded
+from otp.durable.classes.state import Loaded
 
 T = TypeVar("T")
 BERLIN = ZoneInfo("Europe/Berlin")

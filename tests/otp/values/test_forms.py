@@ -18,7 +18,7 @@ from otp.core.forms.printable import described, without_marks
 from otp.core.forms.revive import converted
 from otp.core.forms.round_trip import dump
 from otp.durable.backup.lines import packed, readable
-from otp.durable.fields import Loaded
+from otp.durable.classes.state import Loaded
 from otp.durable.runner import digest
 from tests.otp.values.samples import (
     BERLIN,

@@ -22,6 +22,7 @@ from ballot.cluster.versions import LEVEL
 from ballot.demo.audit import in_sync
 from ballot.requests import MANAGER, GetNodeInfo, copy_address
 from otp.copies.copy_requests import MoveWriter
+from tests.earlier import code_of
 from tests.ports import ports_in_a_row
 from tests.system.elections.clusters import SECONDS_MAX, wait_for_nodes
 from tests.system.elections.polls import Poll, until
@@ -53,16 +54,7 @@ log: none
 @pytest.fixture
 def earlier(tmp_path: Path) -> Path:
     """A folder with the code of the earlier commit."""
-    archive = tmp_path / "earlier.tar"
-    command = ["git", "archive", f"--output={archive}", EARLIER, "otp", "ballot"]
-    try:
-        subprocess.run([*command, "supervisors.yaml"], cwd=ROOT, check=True, capture_output=True)
-    except (FileNotFoundError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git, and the commit {EARLIER[:8]} in the history of this folder")
-    folder = tmp_path / "earlier"
-    folder.mkdir()
-    subprocess.run(["tar", "-xf", archive, "-C", folder], check=True)
-    return folder
+    return code_of(EARLIER, tmp_path)
 
 
 class MixedCluster:

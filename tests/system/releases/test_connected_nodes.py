@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -20,28 +20,36 @@ from tests.system.releases.projects import Project
 NAMES = "abc"
 
 
-@pytest.fixture
-def projects(otp_disk_path):
+@contextmanager
+def connected(folder, prepare):
+    """Yields three running projects. `prepare` writes the code of one, and returns its children."""
     ports = free_ports(len(NAMES))
     peers = {name: f"127.0.0.1:{port}" for name, port in zip(NAMES, ports, strict=True)}
-    network = {"peers": peers, "authkey_file": str(key_file(otp_disk_path))}
-    records = str(otp_disk_path / "records.sqlite")
-    durable = {"dir": "data", "shards": 2, "copies": 3, "records_file": records}
+    network = {"peers": peers, "authkey_file": str(key_file(folder))}
     projects = {}
     with ExitStack() as cleanup:
         for name in NAMES:
-            runs = cleanup.enter_context(tempfile.TemporaryDirectory())
-            project = Project(otp_disk_path / name, runs)
+            project = Project(folder / name, cleanup.enter_context(tempfile.TemporaryDirectory()))
             cleanup.callback(project.stop)
-            busy_shop.write(project, 1)
-            project.run(
-                busy_shop.worker("carts", "Cart"),
-                busy_shop.worker("accounts", "Account", durable=durable),
-                busy_shop.worker("rooms", "Room", per_key={"idle": "1h"}),
-                busy_shop.worker("pool", "Member", pool={"size": 2}),
-                node={"name": name, "listen": peers[name], **network},
-            )
+            project.run(*prepare(project), node={"name": name, "listen": peers[name], **network})
             projects[name] = project
+        yield projects
+
+
+@pytest.fixture
+def projects(otp_disk_path):
+    def prepare(project):
+        busy_shop.write(project, 1)
+        return (
+            busy_shop.worker("carts", "Cart"),
+            busy_shop.worker("accounts", "Account", durable=durable),
+            busy_shop.worker("rooms", "Room", per_key={"idle": "1h"}),
+            busy_shop.worker("pool", "Member", pool={"size": 2}),
+        )
+
+    records = str(otp_disk_path / "records.sqlite")
+    durable = {"dir": "data", "shards": 2, "copies": 3, "records_file": records}
+    with connected(otp_disk_path, prepare) as projects:
         yield projects
 
 

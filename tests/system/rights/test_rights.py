@@ -20,7 +20,7 @@ from otp.core.frames import CALL, MSGPACK, REMOTE, Envelope
 from otp.core.messages import NODE
 from otp.durable.backup.importing import import_file
 from otp.durable.backup.lines import lines_of
-from otp.durable.operations import BeginImport, DropCall, GetImport, ListOverdue
+from otp.durable.requests import BeginImport, DropCall, GetImport, ListOverdue
 from otp.durable.rows import Call, Calls, Later
 from otp.durable.shard import Shard
 from otp.tasks.runner import PoolRunner, Runner
@@ -66,12 +66,13 @@ ALLOWED = {
     "Front": {
         ALL: "ListKeys CountShards GetHealth GetNodeFigures",
         NONE: "ListOverdue DropCall GetImport BeginImport ImportRows EndImport CopyReady "
+        "ListStates ListFailed SettleFailed EraseKeys TakeSnapshot ReadSnapshot "
         "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost",
     },
     "Shard": {
-        ALL: "GetCopy GetFigures",
+        ALL: "GetCopy GetFigures GetVersion",
         (PEER,): "Prepare Fetch Append Adopt WriterHeartbeat HandOver Leave Promise Refuse NoCopy "
-        "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed",
+        "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard",
         NONE: "Calls Wake FilesDeleted CheckRecord ReplaceCopies MoveWriter StartCopy Down NodeUp "
         "NodeLost",
     },
@@ -231,7 +232,7 @@ def test_an_imported_call_has_only_the_listed_rights(node, errors, tmp_path):
         return node.get_state("imported/0")["later"] == 0
 
     eventually(all_are_answered_or_dropped, within=SECONDS)
-    found.update(re.findall(r"key '(.*?)' to .*? will not be retried: (.*)", errors.new()))
+    found.update(re.findall(r"key '(.*?)' to .*? is kept as failed: (.*)", errors.new()))
     for key, (receiver, kind, cls) in types.items():
         # A row is always a call in plain msgpack, whatever the type usually is.
         is_disguised = kind != CALL or codec.dump(example(cls))[0] != MSGPACK

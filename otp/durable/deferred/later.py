@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from copy import deepcopy
+from datetime import timedelta
 from typing import Any, NamedTuple
 
 from otp.core import codec
@@ -28,6 +29,9 @@ class Planned(NamedTuple):
     at: float
     timeout: float
     once: bool
+    is_undelayed: bool
+    retry: bool = False
+    name: str = ""
 
 
 Shown = tuple[Address, str, dict[str, Any], float]
@@ -42,7 +46,8 @@ class _LaterHandle:
 
     def _plan(self, name: str, arguments: dict[str, Any], body: bytes, timeout: float) -> None:
         to, at = wire_address(self._to), time.time() + self._after
-        planned = Planned(to, body, at, max(timeout, ATTEMPT_SECONDS), is_durable(self._cls))
+        timeout = max(timeout, ATTEMPT_SECONDS)
+        planned = Planned(to, body, at, timeout, is_durable(self._cls), not self._after)
         # A copy, since the method may go on to change a list that it has passed.
         self._note((self._to, name, deepcopy(arguments), self._after), planned)
 
@@ -89,18 +94,24 @@ class _LaterActor(_LaterHandle):
 
 
 def later_handle(
-    cls: type, to: Address, key: str | None, after: float, note: Callable[[Shown, Planned], None]
+    cls: type,
+    to: Address,
+    key: str | None,
+    after: float | timedelta,
+    note: Callable[[Shown, Planned], None],
 ) -> Any:
     """Returns a handle that passes its calls to `note`. Raises TypeError and ValueError."""
     is_server = isinstance(cls, type) and issubclass(cls, GenServer)
     if not (is_server or is_actor(cls)):
         text = "is not an otp.Durable, otp.Actor or otp.GenServer; write later(Class, address)"
         raise TypeError(f"later: {cls!r} {text}")
-    if not (isinstance(after, int | float) and 0 <= after < float("inf")):
-        raise ValueError(f"later: `after` is {after!r}; use 0 or more seconds")
+    if isinstance(after, timedelta):
+        after = after.total_seconds()
+    if not (isinstance(after, int | float) and abs(after) < float("inf")):
+        raise ValueError(f"later: `after` is {after!r}; use a number of seconds, or a timedelta")
     to = address_of("later", cls, to, key)
     if wire_address(to).startswith("<"):
         raise ValueError(
             f"later: the pid {to} is only valid until its process exits; use a path or a name"
         )
-    return (LaterServer if is_server else _LaterActor)(cls, to, after, note)
+    return (LaterServer if is_server else _LaterActor)(cls, to, max(after, 0), note)

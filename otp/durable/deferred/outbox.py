@@ -12,7 +12,9 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, deque
+from collections.abc import Callable
 
+from otp.durable.deferred import failed
 from otp.durable.rows import Answered, Later
 from otp.durable.table import Table
 
@@ -43,10 +45,15 @@ def _receiver(later: Later) -> str:
 
 
 class Outbox:
-    """The calls for later that have become due."""
+    """The calls for later that have become due.
 
-    def __init__(self, table: Table) -> None:
+    `now` is always the time of day, which only decides when a delayed call is due. Pauses follow
+    `clock`, which never jumps.
+    """
+
+    def __init__(self, table: Table, clock: Callable[[], float]) -> None:
         self._table = table
+        self._clock = clock
         self._failures: dict[_Name, int] = {}  # of all that are queued, sent or paused
         self._queues: dict[str, deque[_Name]] = {}
         self._paused: list[tuple[float, _Name]] = []  # a heap
@@ -56,28 +63,29 @@ class Outbox:
         self._sent_count = self._sent_bytes = 0
         self._has_more = False
 
-    @property
-    def next_at(self) -> float:
-        """When `take` may return something, even if no call has ended meanwhile."""
+    def seconds_to_wait(self, now: float) -> float:
+        """Returns when `take` may return something, even if no call has ended meanwhile."""
         if self._has_more:
             return 0.0
-        return min(self._table.next_due, self._paused[0][0] if self._paused else float("inf"))
+        pause = self._paused[0][0] - self._clock() if self._paused else float("inf")
+        return max(0.0, min(self._table.next_due - now, pause))
 
     def take(self, now: float, commit: int) -> list[Later]:
-        """Returns the calls to make now. Each must end with `answered` or `failed`."""
+        """Returns the calls to make now. Each must end with `answered` or `repeat`."""
         self._queue_due(now)
         calls, left = [], DUE_MAX
         for receiver, queue in list(self._queues.items()):
             while queue and left and self._may_send(receiver):
                 left -= 1
                 name = queue.popleft()
-                if (later := self._table.later(*name)) is None:  # its key was deleted
+                later = self._table.later(*name)  # None if it was cancelled
+                if later is None or self._table.calls.park(later):
                     del self._failures[name]
                 elif self._table.position_of(later) > commit:
-                    heapq.heappush(self._paused, (now + COMMIT_SECONDS, name))
+                    heapq.heappush(self._paused, (self._clock() + COMMIT_SECONDS, name))
                 else:
                     self._count(later, 1)
-                    self._sent_at[name] = now
+                    self._sent_at[name] = self._clock()
                     calls.append(later)
             if not queue:
                 del self._queues[receiver]
@@ -88,11 +96,11 @@ class Outbox:
     def _queue_due(self, now: float) -> None:
         table = self._table
         for _ in range(DUE_MAX):
-            if self._paused and self._paused[0][0] <= now:
+            if self._paused and self._paused[0][0] <= self._clock():
                 name = heapq.heappop(self._paused)[1]
             elif table.next_due > now:
                 return
-            elif (name := table.pop_due()) in self._failures:
+            elif (name := table.pop_due(now)) in self._failures:
                 continue
             if (later := table.later(*name)) is None:
                 self._failures.pop(name, None)
@@ -105,10 +113,10 @@ class Outbox:
         window = self._windows.get(receiver, WINDOW_FIRST) if receiver else SENT_TO_ONE_MAX
         return has_room and self._sent[receiver] < window
 
-    def _ended(self, later: Later, now: float, *, is_answered: bool) -> None:
+    def _ended(self, later: Later, *, is_answered: bool) -> None:
         receiver = _receiver(later)
         window = self._windows.get(receiver, WINDOW_FIRST)
-        seconds = now - self._sent_at.pop((later.key, later.id))
+        seconds = self._clock() - self._sent_at.pop((later.key, later.id))
         if seconds > SLOW_SHARE * later.timeout:
             self._windows[receiver] = max(window // 2, 1)
         elif is_answered and seconds <= QUICK_SHARE * later.timeout:
@@ -128,17 +136,23 @@ class Outbox:
         if not self._sent[receiver]:
             del self._sent[receiver]
 
-    def answered(self, later: Later, now: float) -> None:
-        """The receiver has run a call. It leaves the table with the next entry."""
-        self._ended(later, now, is_answered=True)
+    def answered(self, later: Later, now: float, problem: str = "") -> None:
+        """The receiver has run a call. It leaves the table, or is kept as failed if it raised."""
+        self._ended(later, is_answered=True)
         del self._failures[later.key, later.id]
-        if self._table.later(later.key, later.id) is not None:  # a timer has removed itself
+        if self._table.later(later.key, later.id) is None:  # a timer has removed itself
+            return
+        if problem:
+            failed.keep(self._table, later, problem, now)
+        else:
             self._table.write(Answered(later.key, later.id))
 
-    def failed(self, later: Later, now: float) -> int:
-        """A call has no answer, and is repeated after a pause. Returns its number of failures."""
-        self._ended(later, now, is_answered=False)
+    def repeat(self, later: Later, problem: str = "") -> int:
+        """Makes a call again after a pause. Returns its number of failures."""
+        self._ended(later, is_answered=False)
         name = (later.key, later.id)
         self._failures[name] += 1
-        heapq.heappush(self._paused, (now + pause_after(self._failures[name]), name))
+        heapq.heappush(self._paused, (self._clock() + pause_after(self._failures[name]), name))
+        if problem:
+            self._table.due_calls.failed(later.id, problem)
         return self._failures[name]

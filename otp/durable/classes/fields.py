@@ -1,8 +1,4 @@
-"""The saved fields of a durable class, and how their values become a state.
-
-A state is a map in msgpack, from the name of each field to its value. Annotations say how a value
-is read, so nothing is pickled.
-"""
+"""Finds the saved fields of a durable class, and checks their declarations."""
 
 from __future__ import annotations
 
@@ -11,17 +7,14 @@ import inspect
 import typing
 from collections.abc import Iterator
 from copy import deepcopy
-from functools import cached_property
 from typing import Any, ClassVar
 from weakref import WeakKeyDictionary
 
 import msgspec
 
 from otp.core.forms.refusal import Refusal
-from otp.core.forms.revive import converted
-from otp.core.forms.round_trip import dump, snapshot
+from otp.core.forms.round_trip import dump
 from otp.core.text import shown
-from otp.durable.rows import VALUE_BYTES_MAX, encode
 from otp.worker.methods import Hints
 
 NOT_FIELDS = frozenset({"otp", "call_timeout"})
@@ -29,8 +22,6 @@ NOT_FIELDS = frozenset({"otp", "call_timeout"})
 
 _DESCRIPTIONS = (dataclasses.Field, type(msgspec.field()))
 _MISSING = object()
-_decode = msgspec.msgpack.Decoder().decode
-_split = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 _fields: WeakKeyDictionary[type, Hints] = WeakKeyDictionary()
 
 
@@ -107,63 +98,3 @@ def _is_mutable(value: Any) -> bool:
     except TypeError:
         return not callable(value)
     return False
-
-
-class Loaded:
-    """An object that was decoded from a saved state, or a new one if there is none.
-
-    Raises ValueError if the class cannot read the state.
-    """
-
-    def __init__(self, cls: type, state: bytes | None) -> None:
-        self._cls, self._types = cls, fields_of(cls)
-        self._saved: dict[str, Any] = {} if state is None else _split(state)
-        given = {}
-        for name in self._saved.keys() & self._types.keys():
-            try:
-                given[name] = converted(_decode(self._saved[name]), self._types[name])
-            except Exception as error:  # `__post_init__` of the user's classes can raise anything
-                raise ValueError(
-                    f"{cls.__name__} cannot read the saved field {name!r} ({error}); restore the "
-                    "field's previous type, or rename the field"
-                ) from error
-        self.object: Any = cls(**given)
-        self._first_values = dict(vars(self.object))
-        self._before = self._snapshots()
-
-    def _snapshots(self) -> dict[str, object]:
-        return {n: snapshot(getattr(self.object, n), hint) for n, hint in self._types.items()}
-
-    def changed_state(self) -> bytes | None:
-        """Returns the new state, or None without a change. Raises TypeError and ValueError.
-
-        Saved fields that the class does not have stay in it.
-        """
-        cls = self._cls
-        for name in vars(self.object).keys() - self._types.keys() - {"otp"}:
-            if name[0] != "_" and not isinstance(getattr(cls, name, None), cached_property):
-                text = f"{cls.__name__}.{name} is not a field, so its value would be lost"
-                raise TypeError(f"{text}: annotate it in the class, with a default")
-        after = self._snapshots()
-        has_changed, fields = after != self._before, dict(self._saved)
-        for name, now in after.items():
-            value = getattr(self.object, name)
-            is_written = now != self._before[name] or (has_changed and name not in fields)
-            # Another value may have the same bytes, as a tuple has those of a list.
-            if not is_written and value is self._first_values.get(name):
-                continue
-            try:
-                data = dump(value, self._types[name])
-            except Refusal as refusal:
-                raise TypeError(refusal.not_saved(f"{cls.__name__}.{name}")) from None
-            if is_written:
-                fields[name] = msgspec.Raw(data)
-        if not has_changed:
-            return None
-        state = encode(fields)
-        if len(state) > VALUE_BYTES_MAX:
-            raise ValueError(
-                f"the state of {cls.__name__} would take {len(state)} bytes, but the limit is "
-                f"{VALUE_BYTES_MAX}: split it across multiple keys"
-            )
-        return state

@@ -1,0 +1,90 @@
+"""What all actions of `otp durable` share: the chosen child, and tables."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from typing import TYPE_CHECKING, Any
+
+from otp.cli.command import (
+    ask,
+    run_dir,
+)
+from otp.client.client import Client
+from otp.client.control import durable, view
+from otp.client.control.selection import Selection, find
+from otp.client.control_connection import ControlConnection
+from otp.client.keys import CountShards
+from otp.client.run_dir import socket_in
+from otp.core.errors import OtpError, Undecodable
+from otp.core.requests import NodeInfo, ProcessInfo
+from otp.core.tree import FRONT
+from otp.durable.requests import OLDER_NODE, why_refused
+
+if TYPE_CHECKING:
+    pass
+
+SHARD_SECONDS = 30.0
+"""Default of --timeout: the time for one reply of a shard."""
+
+
+def is_durable(arguments: argparse.Namespace, target: Selection) -> bool:
+    """Returns whether a child of the chosen node is durable."""
+    with closing(ControlConnection.of(run_dir(arguments))) as control:
+        return durable.is_durable(control, target)
+
+
+def client_of(arguments: argparse.Namespace) -> Client:
+    return Client(socket_in(arguments.run_dir, "mailroom.sock"))
+
+
+class OlderNode(OtpError):
+    """A front or shard does not know the request."""
+
+
+class Child:
+    """The durable child that PATH names."""
+
+    def __init__(self, client: Client, target: Selection, seconds: float) -> None:
+        self.client, self.target, self.seconds = client, target, seconds
+
+    def ask(self, request: Any) -> Any:
+        """Returns the reply of the front. Raises OtpError."""
+        try:
+            return self.client.call(f"{self.target.address}/{FRONT}", request, timeout=self.seconds)
+        except Undecodable as error:
+            if why_refused(error) == OLDER_NODE:
+                raise OlderNode(OLDER_NODE) from None
+            raise
+
+    def shards(self) -> range:
+        return range(self.ask(CountShards()))
+
+
+@contextmanager
+def chosen_child(arguments: argparse.Namespace) -> Iterator[Child]:
+    target = target_of(arguments, ask(arguments, NodeInfo()))
+    with closing(client_of(arguments)) as client:
+        yield Child(client, target, arguments.timeout or SHARD_SECONDS)
+
+
+def target_of(arguments: argparse.Namespace, rows: Sequence[ProcessInfo]) -> Selection:
+    target = find(rows, arguments.path)
+    if not is_durable(arguments, target):
+        raise OtpError(f"{arguments.path} is not a durable child; `otp durable` lists them")
+    if not any(row.path == f"{target.row.path}/{FRONT}" and row.state == "running" for row in rows):
+        raise OtpError(f"{arguments.path} is not running; see `otp ps {arguments.path}`")
+    return target
+
+
+def table(headings: Sequence[str], rows: Sequence[Sequence[str]], left: int) -> list[str]:
+    """The first `left` columns are aligned to the left, the others to the right."""
+    cells = [[view.one_line(cell, None) for cell in row] for row in (headings, *rows)]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    return [
+        "  ".join(
+            f"{cell:{'<' if n < left else '>'}{widths[n]}}" for n, cell in enumerate(row)
+        ).rstrip()
+        for row in cells
+    ]

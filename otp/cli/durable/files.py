@@ -1,0 +1,85 @@
+"""Backups, exports and imports."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections import Counter
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from functools import partial
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from otp.cli.command import (
+    complain,
+    print_answer,
+)
+from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of
+from otp.client.control import durable
+from otp.client.control_connection import ControlConnection
+from otp.core.errors import OtpError
+from otp.durable.backup import archive
+from otp.durable.backup.export import open_folders, write_file
+from otp.durable.backup.importing import import_file
+from otp.durable.backup.lines import Counts, lines_of
+
+if TYPE_CHECKING:
+    pass
+
+
+def export(arguments: argparse.Namespace) -> None:
+    def warn(text: str) -> None:
+        complain(0, f"otp durable: warning: {text}")
+
+    with ExitStack() as stack:
+        counted = Counter[type]()
+        lines = lines_of(*open_folders(arguments.export, warn, stack), counted)
+        if arguments.output is None:
+            sys.stdout.buffer.writelines(lines)
+            sys.stdout.buffer.flush()
+        else:
+            write_file(arguments.output, lines)
+            counts = Counts.of(counted)
+            print_answer(arguments, msgspec.structs.asdict(counts), f"exported {counts}")
+
+
+def load(arguments: argparse.Namespace) -> None:
+    with chosen_child(arguments) as child, open(arguments.source, "rb") as file:
+        counts = import_file(file, child.target.address, child.ask, hold=arguments.hold)
+    held = f"loaded {counts}; to finish the import, repeat this command without --hold"
+    line = held if arguments.hold else f"imported {counts}"
+    print_answer(arguments, msgspec.structs.asdict(counts), line)
+
+
+def back_up(arguments: argparse.Namespace) -> None:
+    summary = _with_all_children(arguments, archive.back_up, arguments.backup)
+    pause = f"calls paused for {summary.pause * 1000:.0f} ms"
+    _print_summary(arguments, summary, f"saved {arguments.backup}; {pause}")
+
+
+def restore(arguments: argparse.Namespace) -> None:
+    summary = _with_all_children(arguments, archive.restore, arguments.restore)
+    _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
+
+
+def _with_all_children(
+    arguments: argparse.Namespace, action: Callable[..., archive.Summary], file: str
+) -> archive.Summary:
+    with closing(ControlConnection.of(arguments.run_dir)) as control:
+        children, stopped = durable.all_children(control)
+    if stopped:
+        text = f"{stopped[0]} has durable data, but is not running"
+        raise OtpError(f"{text}; start it, since a backup covers all durable children")
+    if not children:
+        raise OtpError("this node has no durable child; choose another with --name")
+    with closing(client_of(arguments)) as client:
+        call = partial(client.call, timeout=arguments.timeout or SHARD_SECONDS)
+        return action(call, [*children], file)
+
+
+def _print_summary(arguments: argparse.Namespace, summary: archive.Summary, last: str) -> None:
+    children = {path: msgspec.structs.asdict(one) for path, one in summary.children.items()}
+    lines = [f"{path}: {counts}" for path, counts in summary.children.items()]
+    print_answer(arguments, msgspec.structs.asdict(summary) | {"children": children}, *lines, last)

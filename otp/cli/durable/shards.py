@@ -1,0 +1,83 @@
+"""Shows the shards and the keys of durable children."""
+
+from __future__ import annotations
+
+import argparse
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from itertools import islice
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from otp.cli.command import (
+    ask,
+    print_answer,
+    print_lines,
+)
+from otp.cli.durable.child import chosen_child, table, target_of
+from otp.client.control import durable, view
+from otp.client.control_connection import ControlConnection
+from otp.core.errors import OtpError
+from otp.core.requests import NodeInfo, ProcessInfo
+
+if TYPE_CHECKING:
+    from otp.telemetry.durable_health import Health
+
+LINES_AT_ONCE = 1000
+"""So many keys are printed together."""
+
+
+def show(arguments: argparse.Namespace) -> None:
+    rows: list[ProcessInfo] = ask(arguments, NodeInfo())
+    with closing(ControlConnection.of(arguments.run_dir)) as control:
+        targets = (
+            [target_of(arguments, rows)] if arguments.path else durable.running(control, rows, rows)
+        )
+        replies = durable.ask_health(control, targets)
+    answers, lines = [], list[str]()
+    for target, health in zip(targets, replies, strict=True):
+        if isinstance(health, OtpError):
+            raise health
+        path, problems = target.row.path, health.problems()
+        answers.append({"path": path, **msgspec.to_builtins(health), "problems": problems})
+        texts = (*problems, health.note, *_data_remarks(health))
+        remarks = [view.one_line(text, None) for text in texts if text]
+        lines += ["", path, *_shard_table(health), *remarks]
+    print_answer(arguments, answers, *(lines[1:] or ["no durable child is running"]))
+
+
+def _data_remarks(health: Health) -> Iterator[str]:
+    if count := sum(shard.failed for shard in health.shards):
+        yield f"failed calls: {count}; see --failed"
+    if count := sum(shard.unreadable for shard in health.shards):
+        yield f"keys that could not be read: {count}; see --check"
+    for shard in health.shards:
+        for node, why in shard.erasing.items():
+            yield f"shard {shard.shard}: an erasure is not finished, since node {node} {why}"
+
+
+def _shard_table(health: Health) -> list[str]:
+    rows = [
+        (
+            str(shard.shard),
+            f"{shard.writer or '-'}{' (busy)' * shard.busy}",
+            f"{len(shard.complete)} of {health.copies}",
+            ",".join(shard.complete) or "-",
+            *map(str, (shard.keys, shard.bytes, shard.overdue)),
+        )
+        for shard in health.shards
+    ]
+    return table(("SHARD", "WRITER", "COPIES", "NODES", "KEYS", "BYTES", "OVERDUE"), rows, left=4)
+
+
+def keys(arguments: argparse.Namespace) -> None:
+    def line(key: str) -> str:
+        is_plain = not arguments.json and key.isprintable() and not key.startswith('"')
+        return key if is_plain else json.dumps(key, ensure_ascii=not key.isprintable())
+
+    with chosen_child(arguments) as child:
+        keys = child.client.keys(child.target.address, timeout=child.seconds)
+        while lines := [line(key) for key in islice(keys, LINES_AT_ONCE)]:
+            print_lines(*lines)

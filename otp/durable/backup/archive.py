@@ -1,0 +1,145 @@
+"""The file of `otp durable --backup`, which later versions must read.
+
+It is a zip archive with `backup.json`, and an ordinary export `PATH.jsonl` for each child.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from functools import partial
+from io import BufferedReader, BufferedWriter
+from typing import Any, cast
+from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
+
+import msgspec
+
+from otp.core.errors import OtpError
+from otp.core.tree import FRONT
+from otp.durable.backup import live
+from otp.durable.backup.export import replacing
+from otp.durable.backup.importing import Source, restore_together
+from otp.durable.backup.lines import Counts, lines_of
+
+FORMAT = 1
+MANIFEST = "backup.json"
+MANIFEST_BYTES_MAX = 1 << 20
+UNPACKED_BYTES_MAX = 32 << 30
+"""The size of all files in a backup. Shards keep their rows in memory, so real ones are smaller."""
+_BUFFER_BYTES = 1 << 20
+_ANOTHER = "copy the whole file again, or use another backup"
+
+
+class _Format(msgspec.Struct):
+    """The part of the manifest that every format has."""
+
+    otp_durable_backup: int
+
+
+class _Manifest(_Format):
+    time: datetime
+    children: list[str]
+
+
+class Summary(msgspec.Struct):
+    """The moment of a backup, its contents by child, and how long it has paused calls."""
+
+    time: datetime
+    children: dict[str, Counts]
+    pause: float = 0.0
+
+
+def back_up(call: live.Call, children: Sequence[str], path: str) -> Summary:
+    """Replaces the file once the new one is complete. Raises OtpError."""
+
+    def attempt() -> Summary:
+        file.seek(0)
+        file.truncate()
+        with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as archive:
+            return _fill(archive, call, children)
+
+    try:
+        with replacing(path) as file:
+            return live.with_attempts(attempt)
+    except OtpError as error:
+        raise OtpError(f"no backup was made: {error}") from None
+    except OSError as error:
+        text = f"no backup was made: cannot write {path}: {error.strerror}"
+        raise OtpError(f"{text}; check that disk, or choose another") from None
+
+
+def _fill(archive: ZipFile, call: live.Call, children: Sequence[str]) -> Summary:
+    snapshots, pause = live.common_moment(call, live.answering_shards(call, children))
+    summary = Summary(datetime.now(UTC), {}, pause)
+    archive.writestr(MANIFEST, msgspec.json.encode(_Manifest(FORMAT, summary.time, [*children])))
+    for child in children:
+        own = [(shard, id) for shard, id in snapshots.items() if shard.child == child]
+        rows = (row for shard, id in own for row in live.rows_in_snapshot(call, shard, id))
+        counted = Counter[type]()
+        member = archive.open(f"{child}.jsonl", "w", force_zip64=True)
+        with BufferedWriter(cast("Any", member), _BUFFER_BYTES) as buffered:
+            buffered.writelines(lines_of(child, rows, counted))
+        summary.children[child] = Counts.of(counted)
+    if problem := _size_problem(archive):  # nobody should learn that only in a restore
+        raise live.Hopeless(f"it {problem}; use --export instead")
+    return summary
+
+
+def _size_problem(archive: ZipFile) -> str:
+    """`zipfile` never unpacks more than the sizes that the archive declares."""
+    size = sum(member.file_size for member in archive.infolist())
+    if size <= UNPACKED_BYTES_MAX:
+        return ""
+    return f"unpacks to {size:,} bytes, but the limit is {UNPACKED_BYTES_MAX >> 30} GiB"
+
+
+def restore(call: live.Call, children: Sequence[str], path: str) -> Summary:
+    """Checks the whole backup, and then fills empty children. Raises OtpError and OSError."""
+    with open(path, "rb") as file, _reporting_damage(path), ZipFile(file) as archive:
+        manifest = _manifest(archive, path)
+        sources = []
+        for child in manifest.children:
+            if child not in children:
+                text = f"the backup has data of {child}, which is no durable child of this node"
+                raise OtpError(f"{text}; add it to the tree, with an empty `dir`")
+            live.require_current(call, child)
+            member = BufferedReader(cast("Any", archive.open(f"{child}.jsonl")), _BUFFER_BYTES)
+            sources.append(Source(member, child, partial(call, f"{child}/{FRONT}")))
+        return Summary(manifest.time, restore_together(sources))
+
+
+@contextmanager
+def _reporting_damage(path: str) -> Iterator[None]:
+    try:
+        yield
+    except OtpError:
+        raise
+    except (BadZipFile, zlib.error, EOFError, ValueError, RuntimeError, OSError) as error:
+        text = f"{path} is truncated, damaged or not a backup ({error})"
+        raise OtpError(f"{text}; {_ANOTHER}. The file of --export needs --import") from None
+
+
+def _manifest(archive: ZipFile, path: str) -> _Manifest:
+    if problem := _size_problem(archive):
+        raise OtpError(f"{path} {problem}; if you trust it, unzip it and use --import")
+    # The other methods unpack a whole block at once, however large that is.
+    if any(one.compress_type not in (ZIP_STORED, ZIP_DEFLATED) for one in archive.infolist()):
+        raise ValueError("it is not compressed with deflate")
+    names = archive.namelist()
+    if MANIFEST not in names:
+        raise ValueError(f"it has no {MANIFEST}")
+    with archive.open(MANIFEST) as file:
+        text = file.read(MANIFEST_BYTES_MAX)
+    if (number := msgspec.json.decode(text, type=_Format).otp_durable_backup) != FORMAT:
+        problem = f"{path} has format {number}, but this version of otp reads {FORMAT}"
+        raise OtpError(f"{problem}; use the version that wrote it, or a later one")
+    manifest = msgspec.json.decode(text, type=_Manifest)
+    if not 0 < len(set(manifest.children)) == len(manifest.children):
+        raise ValueError(f"{MANIFEST} must list each child once")
+    for child in manifest.children:
+        if f"{child}.jsonl" not in names:
+            raise ValueError(f"it has no {child}.jsonl")
+    return manifest

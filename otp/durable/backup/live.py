@@ -1,0 +1,115 @@
+"""Reads the rows of running children. See `snapshots` for why they are from one moment."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, NamedTuple, TypeVar
+
+from otp.client.keys import CountShards, ListStates
+from otp.core.errors import CallTimeout, NotRunning, OtpError, Undecodable
+from otp.core.tree import FRONT
+from otp.durable.requests import ListFailed, ReadSnapshot, ResumeShard, TakeSnapshot, why_refused
+from otp.durable.rows import UserRow
+from otp.durable.snapshots import PAUSE_SECONDS_MAX
+
+T = TypeVar("T")
+
+ATTEMPTS_MAX = 5
+RETRY_SECONDS = 1.0
+"""The time between two attempts, in which the calls that have waited are answered."""
+
+Call = Callable[..., Any]
+"""`Client.call`, with a default timeout."""
+
+
+class Hopeless(OtpError):
+    """Another attempt would fail in the same way."""
+
+
+class ShardId(NamedTuple):
+    child: str
+    number: int
+
+    @property
+    def front(self) -> str:
+        return f"{self.child}/{FRONT}"
+
+
+def with_attempts(attempt: Callable[[], T]) -> T:
+    """Repeats a reading that a crash or a slow method has spoiled. Raises OtpError."""
+    for _ in range(ATTEMPTS_MAX - 1):
+        try:
+            return attempt()
+        except (Hopeless, NotRunning):
+            raise
+        except OtpError:
+            time.sleep(RETRY_SECONDS)
+    return attempt()
+
+
+def answering_shards(call: Call, children: Sequence[str]) -> list[ShardId]:
+    """Returns all shards once each has answered, so that a dead one pauses no others."""
+    counts = {child: call(f"{child}/{FRONT}", CountShards()) for child in children}
+    shards = [ShardId(child, number) for child in children for number in range(counts[child])]
+    for shard in shards:
+        try:
+            call(shard.front, ListStates(shard.number, "", 0))
+        except Undecodable as error:
+            raise Hopeless(f"{shard.child}: {why_refused(error)}") from None
+        except CallTimeout:
+            text = f"shard {shard.number} of {shard.child} is not answering"
+            raise Hopeless(f"{text}; see `otp status`") from None
+    return shards
+
+
+def require_current(call: Call, child: str) -> None:
+    """Raises OtpError for a writer of 0.2, which would drop the newer fields of imported calls."""
+    front = f"{child}/{FRONT}"
+    for number in range(call(front, CountShards())):
+        try:
+            call(front, ListFailed(number))
+        except Undecodable as error:
+            raise Hopeless(f"{child}: {why_refused(error)}") from None
+
+
+def common_moment(call: Call, shards: Sequence[ShardId]) -> tuple[dict[ShardId, str], float]:
+    """Returns a snapshot of each shard, and the longest pause in seconds."""
+
+    def take(shard: ShardId) -> Any:
+        return call(shard.front, TakeSnapshot(shard.number, pause=True), timeout=PAUSE_SECONDS_MAX)
+
+    def resume(shard: ShardId, id: str, node: str) -> Any:
+        address = f"{shard.child}/{shard.number}" + (f"@{node}" if node else "")
+        return call(address, ResumeShard(id), timeout=PAUSE_SECONDS_MAX)
+
+    with ThreadPoolExecutor(len(shards)) as threads:
+        taken = {shard: threads.submit(take, shard) for shard in shards}
+        paused = {shard: one.result() for shard, one in taken.items() if one.exception() is None}
+        resumed = [threads.submit(resume, shard, *reply) for shard, reply in paused.items()]
+    pauses = [one.result() for one in resumed]
+    if len(paused) < len(shards) or None in pauses:
+        raise OtpError(
+            f"the shards did not all pause within {PAUSE_SECONDS_MAX:g} s; "
+            "look for crashes and slow methods with `otp durable`"
+        )
+    return {shard: id for shard, (id, _) in paused.items()}, max(pauses)
+
+
+def rows_in_snapshot(
+    call: Call, shard: ShardId, id: str, *, only_calls: bool = False
+) -> Iterator[UserRow]:
+    start = 0
+    while True:
+        rows, start = call(shard.front, ReadSnapshot(shard.number, id, start, only_calls))
+        yield from rows
+        if not start:
+            return
+
+
+def current_rows(call: Call, child: str, *, only_calls: bool = False) -> Iterator[UserRow]:
+    """Yields the rows of a child without pausing it, so each shard has its own moment."""
+    for shard in answering_shards(call, [child]):
+        id, _ = call(shard.front, TakeSnapshot(shard.number, pause=False))
+        yield from rows_in_snapshot(call, shard, id, only_calls=only_calls)

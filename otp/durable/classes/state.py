@@ -1,0 +1,145 @@
+"""Turns a saved state into an object of today's class, and its changes into the next state.
+
+A state maps the name of each field to its value in msgpack. Annotations say how a value is read, so
+nothing is pickled. Whatever the class does not know is written again unchanged.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import Any
+
+import msgspec
+
+from otp.core.forms.flatten import Flattener
+from otp.core.forms.refusal import Refusal
+from otp.core.forms.revive import converted
+from otp.core.forms.round_trip import dump, snapshot
+from otp.durable.classes.fields import fields_of
+from otp.durable.classes.nested import Differences
+from otp.durable.rows import VALUE_BYTES_MAX, Fields, encode, join_state, split_state
+
+_decode = msgspec.msgpack.Decoder().decode
+_SIMPLE = frozenset({int, float, str, bool, type(None)})
+
+
+def read_object(cls: Any, state: bytes) -> Any:
+    """Returns an object whose changes nobody saves. Raises ValueError."""
+    return _object_of(cls, _fields_for(cls, state)[0])
+
+
+def _fields_for(cls: Any, state: bytes) -> tuple[Fields, bool]:
+    """Returns the saved fields in the version of the class, and whether they were upgraded."""
+    version, fields = split_state(state)
+    if version == cls._otp_version:
+        return fields, False
+    if version > cls._otp_version:
+        raise ValueError(
+            f"the state has version {version}, but {cls.__name__} has version {cls._otp_version}; "
+            f"deploy the newer class, or a version {version + 1} whose `upgrade` converts it back"
+        )
+    return _upgraded(cls, fields, version), True
+
+
+def _upgraded(cls: Any, fields: Fields, version: int) -> Fields:
+    title = f"the upgrade of {cls.__name__} from version {version}"
+    try:
+        new = cls._otp_upgrade({name: _decode(raw) for name, raw in fields.items()}, version)
+    except Exception as error:  # the user's function can raise anything
+        problem = f"{title} raised {type(error).__name__}: {error}"
+        raise ValueError(f"{problem}; the state is unchanged, so fix that function") from error
+    if not (isinstance(new, dict) and all(isinstance(name, str) for name in new)):
+        raise ValueError(f"{title} returned a {type(new).__name__}; return the dict of all fields")
+    try:
+        return {name: msgspec.Raw(encode(Flattener().flatten(one))) for name, one in new.items()}
+    except Exception as error:  # so can the `dump` of an added type
+        problem = error.problem if isinstance(error, Refusal) else str(error)
+        raise ValueError(f"{title} returned a value that cannot be saved: {problem}") from error
+
+
+def _object_of(cls: Any, saved: Fields) -> Any:
+    given = {}
+    for name, hint in fields_of(cls).items():
+        if name in saved:
+            try:
+                given[name] = converted(_decode(saved[name]), hint)
+            except Exception as error:  # `__post_init__` of the user's classes can raise anything
+                raise ValueError(
+                    f"{cls.__name__} cannot read the saved field {name!r} ({error}); restore the "
+                    "field's previous type, or convert it with `version` and `upgrade`"
+                ) from error
+    return cls(**given)
+
+
+class Loaded:
+    """An object that was decoded from a saved state, or a new one if there is none.
+
+    Raises ValueError if the class cannot read the state.
+    """
+
+    def __init__(self, cls: Any, state: bytes | None) -> None:
+        self._cls = cls
+        self._types = fields_of(cls)
+        self._saved, self._is_upgraded = ({}, False) if state is None else _fields_for(cls, state)
+        self.object: Any = _object_of(cls, self._saved)
+        self._first_values = dict(vars(self.object))
+        self._before = self._snapshots()
+        self._nested: Differences | None = None
+        for name, value in self._first_values.items():
+            if type(value) not in _SIMPLE and name in self._saved and name in self._types:
+                self._compare(name, value)
+
+    def _snapshots(self) -> dict[str, object]:
+        return {n: snapshot(getattr(self.object, n), hint) for n, hint in self._types.items()}
+
+    def _compare(self, name: str, value: Any) -> None:
+        now = self._before[name]
+        saved = bytes(self._saved[name])
+        if saved == (now[0] if isinstance(now, tuple) else now):
+            return
+        self._nested = self._nested or Differences()
+        title = f"{self._cls.__name__}.{name}"
+        if self._nested.note(title, value, _decode(saved), self._types[name]):
+            self._before[name] = None  # even a read saves it, or the next would see another value
+
+    def differences(self) -> Differences:
+        """Returns how the class differs from the saved state, at all levels."""
+        found = self._nested or Differences()
+        title = self._cls.__name__
+        found.unknown.update(f"{title}.{name}" for name in self._saved.keys() - self._types.keys())
+        found.new.update(f"{title}.{name}" for name in self._types.keys() - self._saved.keys())
+        return found
+
+    def changed_state(self) -> bytes | None:
+        """Returns the new state, or None without a change. Raises TypeError and ValueError."""
+        cls = self._cls
+        for name in vars(self.object).keys() - self._types.keys() - {"otp"}:
+            if name[0] != "_" and not isinstance(getattr(cls, name, None), cached_property):
+                text = f"{cls.__name__}.{name} is not a field, so its value would be lost"
+                raise TypeError(f"{text}: annotate it in the class, with a default")
+        after = self._snapshots()
+        has_changed = self._is_upgraded or after != self._before
+        fields = dict(self._saved)
+        for name, now in after.items():
+            value = getattr(self.object, name)
+            is_written = now != self._before[name] or (has_changed and name not in fields)
+            # Another value may have the same bytes, as a tuple has those of a list.
+            if not is_written and value is self._first_values.get(name):
+                continue
+            try:
+                data = dump(value, self._types[name])
+            except Refusal as refusal:
+                raise TypeError(refusal.not_saved(f"{cls.__name__}.{name}")) from None
+            if is_written:
+                if self._nested is not None:
+                    data = self._nested.with_unknown(value, data, self._types[name])
+                fields[name] = msgspec.Raw(data)
+        if not has_changed:
+            return None
+        state = join_state(cls._otp_version, fields)
+        if len(state) > VALUE_BYTES_MAX:
+            raise ValueError(
+                f"the state of {cls.__name__} would take {len(state)} bytes, but the limit is "
+                f"{VALUE_BYTES_MAX}: split it across multiple keys"
+            )
+        return state

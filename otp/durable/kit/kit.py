@@ -1,0 +1,223 @@
+"""Runs durable actors without a node, on a clock that the test moves."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from datetime import datetime, timedelta
+from functools import partial
+from itertools import count
+from types import SimpleNamespace
+from typing import Any, TypeVar, cast
+
+from otp.core import codec
+from otp.core.frames import MSGPACK, Failure
+from otp.core.importer import is_actor, is_durable
+from otp.core.messages import Address, parse_via
+from otp.core.system import extras
+from otp.durable.commands import ShardCommands
+from otp.durable.deferred.attempt import Attempt
+from otp.durable.deferred.outbox import Outbox
+from otp.durable.kit.receivers import deliver
+from otp.durable.operations import described
+from otp.durable.requests import OverdueCall
+from otp.durable.rows import Answer, Call, Later
+from otp.durable.runner import NoLimits, Runner
+from otp.durable.table import Table
+from otp.worker.gen_server import GenServer
+from otp.worker.handles import Handle, HandleOwner, Invocation
+
+R = TypeVar("R")
+
+REMEMBER_SECONDS = 24 * 3600.0
+_ROUNDING_SECONDS = 1e-6
+ROUNDS_MAX = 10_000
+"""A longer chain of deferred calls without any delay counts as endless."""
+
+
+class _CountingRunner(Runner):
+    """Calls with equal times are sorted by their ids, and a test must not depend on chance."""
+
+    _numbers = count()
+
+    def _new_id(self) -> str:
+        return f"{next(self._numbers):032x}"
+
+
+class _Shard:
+    """All keys of one child. Every change counts as committed at once."""
+
+    def __init__(self, path: str, cls: Any, clock: Callable[[], float]) -> None:
+        self.cls = cls
+        self.table = Table(0, REMEMBER_SECONDS, clock())
+        self.commands = ShardCommands(self.table, _CountingRunner(cls, path, NoLimits()), clock)
+        self.outbox = Outbox(self.table, clock)
+
+    def due_calls(self, now: float) -> list[Later]:
+        self.table.next_entry()
+        return self.outbox.take(now, self.table.position)
+
+
+class DurableKit:
+    """Runs durable actors in a test's own process, with real encoding, rollback and retries.
+
+    `children` maps each path to a durable class, or to an object of an actor or server that
+    receives deferred calls. Only `advance` makes those calls. The clock starts at `now`, and
+    methods see it in `time.time()` and `datetime.now()`.
+    """
+
+    now: float
+    """The kit's time, in seconds since 1970."""
+
+    def __init__(self, children: Mapping[str, Any], *, now: float | datetime | None = None) -> None:
+        try:
+            import time_machine
+        except ImportError:
+            command = extras.install_command("testing")
+            raise ImportError(f"DurableKit needs the package time-machine: {command}") from None
+        self._travel = time_machine.travel
+        start = now.timestamp() if isinstance(now, datetime) else now
+        self.now = float(int(time.time()) if start is None else start)
+        self._shards: dict[str, _Shard] = {}
+        self._objects: dict[str, Any] = {}
+        for path, child in children.items():
+            self.deploy(path, child)
+
+    def deploy(self, path: str, child: Any) -> None:
+        """Gives a path another class or object. Its states and deferred calls stay."""
+        if is_durable(child):
+            for problem in child._otp_durable_problems():
+                raise TypeError(problem)
+            shard = _Shard(path, child, lambda: self.now)
+            if path in self._shards:
+                shard.table.fold(row for _, row in self._shards[path].table.snapshot())
+            self._shards[path] = shard
+        elif isinstance(child, GenServer):
+            self._objects[path] = child
+            vars(child).setdefault("ref", self.ref)
+        elif is_actor(type(child)) and not is_durable(type(child)):
+            self._objects[path] = child
+            handles = {"ref": self.ref, "aio_ref": partial(self._handle, True)}
+            vars(child).setdefault("otp", SimpleNamespace(cancelled=False, **handles))
+        else:
+            text = "use the class of a durable actor, or an object of an actor or server"
+            raise TypeError(f"DurableKit: {path!r} is {child!r}; {text}")
+
+    # ------------------------------------------------------------ calls
+
+    def ref(
+        self,
+        cls: type[R],
+        to: Address,
+        *,
+        timeout: float | None = None,
+        key: str | None = None,
+        request_id: str | None = None,
+    ) -> R:
+        """Returns a handle for a durable key, as a node does. Nothing times out."""
+        return cast("R", self._handle(False, cls, to, key=key, request_id=request_id))
+
+    def _handle(self, awaits: bool, cls: type, to: Address, **options: Any) -> Handle:
+        async def awaited(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+            return function(*args, **kwargs)
+
+        if not is_durable(cls):
+            raise TypeError(
+                f"ref: {cls!r} is not durable; in a DurableKit, use its object directly"
+            )
+        call = partial(awaited, self._call) if awaits else self._call
+        send = partial(awaited, self._cast) if awaits else self._cast
+        owner = HandleOwner(call, send, lambda _: None, self._cast, awaits)
+        return Handle(owner, cls, to, **{"timeout": None, **options})
+
+    def _call(self, to: str, request: Invocation, *, timeout: float) -> Any:
+        answer = self._answer(to, request.dump("")[1])
+        if answer.failure is not None:
+            raise codec.to_exception(answer.failure, what=f"call {request.name}", to=to)
+        return request.load(MSGPACK, answer.body)
+
+    def _cast(self, to: Any, request: Invocation) -> None:
+        self._answer(to, request.dump("")[1])
+
+    def _answer(self, to: str, body: bytes) -> Answer:
+        via = parse_via(to)
+        assert via is not None, "every durable address has a key"
+        with self._at_now():
+            return self._shard(via.group).commands.answer(Call(0, via.key, body), self.now)[0]
+
+    def _shard(self, path: str) -> _Shard:
+        if path not in self._shards:
+            raise LookupError(f"the kit has no durable child {path!r}; add it to DurableKit(...)")
+        return self._shards[path]
+
+    @contextmanager
+    def _at_now(self) -> Iterator[None]:
+        with self._travel(self.now, tick=False):
+            yield
+
+    # ------------------------------------------------------------ results
+
+    def state(self, path: str, key: str) -> Any:
+        """Returns a copy of a key's object, or None if it has no state."""
+        shard = self._shard(path)
+        state = shard.table.state(key)
+        with self._at_now():
+            return None if state is None else shard.cls._otp_load(key, state)
+
+    @property
+    def failed(self) -> list[OverdueCall]:
+        """The calls that have raised without `retry`: `key`, `to`, `method`, `error` and more."""
+        tables = [shard.table for shard in self._shards.values()]
+        return [described(table, one.key, one.id) for table in tables for one in table.calls.failed]
+
+    @property
+    def overdue(self) -> list[OverdueCall]:
+        """The calls that are being retried, or that wait behind such a call."""
+        return [
+            described(table, *call)
+            for table in (shard.table for shard in self._shards.values())
+            for call in table.due_calls.overdue(table.due_calls.count_overdue(self.now))
+        ]
+
+    # ------------------------------------------------------------ time
+
+    def advance(self, seconds: float | timedelta = 0, **units: float) -> None:
+        """Lets time pass, and makes each deferred call at its own time.
+
+        It takes the keywords of `timedelta`. Without arguments, it makes the calls that are due.
+        """
+        span = seconds if isinstance(seconds, timedelta) else timedelta(seconds=seconds)
+        end = self.now + (span + timedelta(**units)).total_seconds()
+        if end < self.now:
+            raise ValueError("advance: the clock cannot run backwards")
+        while True:
+            self._settle()
+            waits = [shard.outbox.seconds_to_wait(self.now) for shard in self._shards.values()]
+            if not waits or self.now + min(waits) > end + _ROUNDING_SECONDS:
+                break
+            self.now += min(waits)
+        self.now = end
+
+    def _settle(self) -> None:
+        for _ in range(ROUNDS_MAX):
+            due = [(at, one) for at, s in self._shards.items() for one in s.due_calls(self.now)]
+            if not due:
+                return
+            for path, call in due:
+                to = call.to or f"via:{path}:{call.key}"
+                attempt = Attempt.of(self._deliver(to, call), to)
+                if attempt.is_final(call):
+                    self._shards[path].outbox.answered(call, self.now, attempt.problem)
+                else:
+                    self._shards[path].outbox.repeat(call, attempt.problem)
+        raise RuntimeError(f"key {call.key!r} keeps making deferred calls without any delay")
+
+    def _deliver(self, to: str, call: Later) -> Failure | None:
+        path = via.group if (via := parse_via(to)) else to
+        if via and path in self._shards:
+            return self._answer(to, call.body).failure
+        if path not in self._objects:
+            raise LookupError(f"key {call.key!r} calls {path!r}; add it to DurableKit(...)")
+        with self._at_now():
+            return deliver(self._objects[path], call.body)

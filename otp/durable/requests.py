@@ -1,0 +1,155 @@
+"""The requests for a shard as a whole, such as listing its keys or taking a snapshot.
+
+The front queues an `Operation` like a call with an empty key. So it finds the writer, is repeated
+after a crash, and is answered only after a commit or a confirmed read. The front accepts every
+`Operation` from the node's user alone, unless its table of rights opens one.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from otp.client.keys import ListKeys, ListStates
+from otp.core.errors import Undecodable
+from otp.core.messages import Request
+from otp.durable.rows import UserRow
+
+OLDER_NODE = "a node runs an older version of otp; upgrade all nodes first"
+
+
+class OverdueCall(msgspec.Struct, frozen=True):
+    """A deferred call that is overdue or has failed.
+
+    `to` is empty for a timer. `due` is when it was due, or when it failed. `arguments` is the
+    beginning of a JSON object.
+    """
+
+    id: str
+    key: str
+    to: str
+    method: str
+    due: float
+    error: str
+    arguments: str = ""
+
+
+class ListOverdue(Request[tuple[int, list[OverdueCall]]], frozen=True, tag="otp.ListOverdue"):
+    """Returns the number of overdue calls of a shard, and the first of them."""
+
+    shard: int
+
+
+class DropCall(Request[OverdueCall | None], frozen=True, tag="otp.DropCall"):
+    """Removes a call for later and returns it. None: the shard has no such call."""
+
+    shard: int
+    id: str
+
+
+class ListFailed(Request[tuple[int, list[OverdueCall]]], frozen=True, tag="otp.ListFailed"):
+    """Returns the number of discarded calls, and the next failed ones after this time and id."""
+
+    shard: int
+    after: tuple[float, str] | None = None
+
+
+class SettleFailed(Request[int], frozen=True, tag="otp.SettleFailed"):
+    """Retries or drops failed calls, given by key and id. Returns how many it has settled.
+
+    Large calls may not all fit into one entry, so repeat the request until it returns 0.
+    """
+
+    shard: int
+    calls: list[tuple[str, str]]
+    retry: bool
+
+
+class EraseKeys(Request[tuple[int, int]], frozen=True, tag="otp.EraseKeys"):
+    """Returns how many of the keys had a state, and the position of the erasure."""
+
+    shard: int
+    keys: list[str]
+    dry_run: bool = False
+
+
+class TakeSnapshot(Request[tuple[str, str]], frozen=True, tag="otp.TakeSnapshot"):
+    """Returns the id of a new snapshot, and the writer's node, which is "" for a single copy."""
+
+    shard: int
+    pause: bool
+
+
+class ResumeShard(Request[float | None], frozen=True, tag="otp.ResumeShard"):
+    """See `Snapshots.resume`. It goes to the writer itself, since the front's queue is paused."""
+
+    id: str
+
+
+class ReadSnapshot(Request[tuple[list[UserRow], int]], frozen=True, tag="otp.ReadSnapshot"):
+    """See `Snapshots.page`."""
+
+    shard: int
+    id: str
+    start: int
+    only_calls: bool = False
+
+
+class GetVersion(Request[int], frozen=True, tag="otp.GetVersion"):
+    """Asks the process of a shard for the version of its class."""
+
+
+class ImportState(msgspec.Struct, frozen=True):
+    """The reply to each step of an import: the last import of a shard, and its contents."""
+
+    file: str
+    is_finished: bool
+    is_empty: bool
+    is_restoring: bool = False
+
+    def is_loading(self, file: str) -> bool:
+        """Returns whether the shard takes the rows of this file."""
+        return self.file == file and not self.is_finished
+
+
+class GetImport(Request[ImportState], frozen=True, tag="otp.GetImport"):
+    """Changes nothing."""
+
+    shard: int
+
+
+class BeginImport(Request[ImportState], frozen=True, tag="otp.BeginImport"):
+    """Takes an empty shard out of service, unless another import has done so."""
+
+    shard: int
+    file: str
+
+
+class ImportRows(Request[ImportState], frozen=True, tag="otp.ImportRows"):
+    """Saves rows, if the shard is loading this file."""
+
+    shard: int
+    file: str
+    rows: list[UserRow]
+
+
+class EndImport(Request[ImportState], frozen=True, tag="otp.EndImport"):
+    """Puts a shard into service again. With `undo`, only an empty one, which forgets the file.
+
+    With `is_restoring`, the shard keeps all ids until it gets this request again without it.
+    """
+
+    shard: int
+    file: str
+    undo: bool = False
+    is_restoring: bool = False
+
+
+ImportStep = GetImport | BeginImport | ImportRows | EndImport
+Reading = ListKeys | ListStates | ListOverdue | ListFailed | TakeSnapshot | ReadSnapshot | GetImport
+"""The operations that change no row, so their replies need not be saved."""
+Operation = Reading | DropCall | SettleFailed | EraseKeys | ImportStep
+
+
+def why_refused(error: Undecodable) -> str:
+    """Returns the reason of a front or shard. An older one only says that the type is invalid."""
+    return OLDER_NODE if "Invalid value 'otp." in error.problem else error.problem

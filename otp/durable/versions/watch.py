@@ -1,0 +1,79 @@
+"""The part of a shard that asks the other copies for their versions: see `agreement`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from otp.core.errors import Undecodable
+from otp.durable.requests import GetVersion
+from otp.durable.shard_copy import ShardCopy
+from otp.durable.survey import ask_all
+from otp.durable.versions.agreement import decide
+from otp.replication.events import HandOverTo
+from otp.worker.gen_server import GenServer
+
+ASK_SECONDS = 0.2
+"""The time between two rounds of questions."""
+ANSWER_SECONDS_MAX = 1.0
+
+_Versions = dict[str, int | None]
+
+
+class VersionWatch:
+    """Sends its requests as `server`, whose class has the version `own`."""
+
+    def __init__(self, server: GenServer, copy: ShardCopy, own: int) -> None:
+        self._server = server
+        self._copy = copy
+        self._own = own
+        self._ask_at = 0.0
+        self._rounds = 0
+        copy.commands.version = own
+
+    @property
+    def is_undecided(self) -> bool:
+        return self._copy.table.notes.version != self._own and self._copy.commands.writes
+
+    def follow(self) -> None:
+        """Begins the next round, if it is time. Call it while the version `is_undecided`."""
+        if time.monotonic() >= self._ask_at:
+            self._ask_at = float("inf")
+            self._ask(self._copy.other_members, self._decide)
+
+    def _decide(self, versions: _Versions) -> None:
+        self._ask_at = time.monotonic() + ASK_SECONDS
+        self._rounds += 1
+        if not self.is_undecided or versions.keys() != {*self._copy.other_members}:
+            return
+        table = self._copy.table
+        agrees, nodes = decide(self._own, table.notes.version, versions, is_empty=not table.keys)
+        if agrees:
+            table.write(replace(table.notes, version=self._own))
+        elif nodes:  # in turns, since one of them may still be catching up
+            self._copy.take(HandOverTo(nodes[self._rounds % len(nodes)]))
+
+    def move_writer(self, node: str) -> None:
+        """Hands over to a node, unless it would only hand the shard back."""
+        self._ask([node], partial(self._move_if_equal, node))
+
+    def _move_if_equal(self, node: str, versions: _Versions) -> None:
+        if versions[node] == self._own:
+            self._copy.take(HandOverTo(node))
+
+    def _ask(self, nodes: Iterable[str], then: Callable[[_Versions], None]) -> None:
+        def ended(replies: dict[str, Any]) -> None:
+            then({node: _version_in(reply) for node, reply in replies.items()})
+
+        addresses = {node: f"{self._server.path}@{node}" for node in nodes}
+        ask_all(self._server, addresses, GetVersion(), ANSWER_SECONDS_MAX, ended)
+
+
+def _version_in(reply: object) -> int | None:
+    if isinstance(reply, Undecodable):  # otp 0.2 has no versions
+        return 1
+    return reply if isinstance(reply, int) else None

@@ -1,0 +1,102 @@
+"""The steps for durable children in an update that loads code.
+
+Their data is checked before anything changes. A child whose `version` rises is left out of the
+trial: its first call saves a state that the old code cannot read, so there is no way back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from functools import partial
+
+from otp.core.code.data_check import Verdict
+from otp.core.tree import WireSupervisor, walk
+from otp.spec.diff import overlap
+from otp.supervisor.known_release import Release
+from otp.supervisor.updates.code_update import UNCHANGED, CodeUpdate, Member, members
+from otp.supervisor.updates.data_check import DataChecker, shards_of
+from otp.supervisor.updates.deploy_plan import is_within, path_of
+from otp.supervisor.updates.swap import NewCode
+from otp.supervisor.updates.update import Ended, Steps
+
+OVERRIDE = "--skip-data-check overrides this"
+
+
+class DurableUpdate(CodeUpdate):
+    """The base of deploys, rollbacks, and restarts and reloads with new code."""
+
+    skips_data_check = False
+
+    def _prepare(self, new: Release, tree: WireSupervisor) -> Steps[list[str]]:
+        """Imports and checks a release. Returns the addresses whose version rises."""
+        yield from self._import(new, tree)
+        rising: list[str] = []
+        for address, child in list(self._durable_children(new, tree)):
+            if (yield from self._check_child(address, child, new)):
+                below = ["/".join(path) for path in self.paths]
+                is_whole = is_within(address, below)
+                rising += [address] if is_whole else [a for a in below if is_within(a, [address])]
+        return rising
+
+    def _durable_children(
+        self, new: Release, tree: WireSupervisor
+    ) -> Iterator[tuple[str, WireSupervisor]]:
+        """Yields the existing children that get other code in this update, with their new specs."""
+        declared = {address: spec for address, spec, _ in walk(self._supervisors.tree)}
+        running = self._supervisors.all(filter(None, [self._find(())]))
+        added = {one.address: one.spec for one in running if one.address not in declared}
+        before = {**declared, **added}
+        for address, child in {**added, **{at: spec for at, spec, _ in walk(tree)}}.items():
+            if not (isinstance(child, WireSupervisor) and child.durable and address in before):
+                continue
+            shards = shards_of(child)
+            releases = {self._releases.of(spec, f"{address}/{spec.id}") for spec in shards}
+            changes = None not in releases and (releases != {new} or child != before[address])
+            if changes and any(overlap(path_of(address), path) for path in self.paths):
+                yield address, child
+
+    def _check_child(self, address: str, child: WireSupervisor, new: Release) -> Steps[bool]:
+        """Returns whether the version rises."""
+        self._report(step="checking")
+        shown = self._shown(path_of(address))
+        running = self._find(path_of(address))
+        old = running.spec.durable if running else None
+        has_data = old is not None and child.durable is not None and old.dir == child.durable.dir
+        if running is None:
+            self._warn(f"{shown} is not running, so its data was not checked")
+        with closing(DataChecker(self._spawner, self._supervisors)) as checker:
+            reads_data = has_data and not self.skips_data_check
+            start = partial(checker.start, address, child, new, reads_data=reads_data)
+            verdict: Verdict | str = yield from self._load(start)
+        if isinstance(verdict, str):
+            raise Ended(f"the check of {shown} failed: {verdict}; {UNCHANGED}")
+        if verdict.problem:
+            raise Ended(f"{shown}: {verdict.problem}; {UNCHANGED} ({OVERRIDE})")
+        return verdict.version_rises
+
+    def _shards_in(self, rising: Sequence[str]) -> list[Member]:
+        found = (one for one in members(self._find(())) if is_within(one.address, rising))
+        return [one for one in found if self._releases.includes(one.spec)]
+
+    def _announce_upgrades(self, rising: Sequence[str]) -> None:
+        for shard in self._shards_in(rising):
+            self._list(shard.shown, "upgrade")
+        self._report()
+
+    def _commit_upgrades(self, rising: Sequence[str], new: Release) -> None:
+        """From now on, even a crash starts the new code."""
+        for address in rising:
+            self._releases.table.pin(address, new)
+
+    def _upgrade(self, rising: Sequence[str]) -> Steps[None]:
+        """Replaces the shards after `_commit_upgrades`. It cannot be cancelled or undone."""
+        for shard in self._shards_in(rising):
+            self._report(step="upgrading")
+            if shard.process is not None:
+                try:
+                    yield from self._swap(shard.process, NewCode(can_go_back=False))
+                except Ended as ended:
+                    text = "its version has risen, so it keeps the new code: deploy a fix"
+                    raise Ended(f"{ended}; {text}", ended.state) from None
+            self._count(shard.shown, "upgrade")

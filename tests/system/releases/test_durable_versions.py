@@ -1,0 +1,124 @@
+"""Code is checked against durable data before it is loaded, and a new version comes last."""
+
+import pytest
+
+import otp
+from otp.core.requests import CancelUpdate
+from otp.testing import eventually
+from tests.system.help import PATIENCE_SECONDS
+from tests.system.releases.projects import BROKEN_MODEL
+from tests.system.releases.test_changed_shapes import calls_to
+from tests.system.releases.test_connected_nodes import await_health, connected
+
+pytestmark = pytest.mark.long
+
+ORDER = """
+def upgrade(saved, version):
+    {upgrade}
+    return {{"{field}": saved.popitem()[1]}}
+
+
+class Order(otp.Durable{keywords}):
+    {field}: int = 0
+
+    def add(self) -> list[int]:
+        self.{field} += 1
+        return [VERSION, self.{field}]
+"""
+MODEL = {"id": "model", "start": "shop:Model"}
+
+
+def order(field, version=1, upgrade="pass"):
+    keywords = f", version={version}, upgrade=upgrade" * (version > 1)
+    return ORDER.format(field=field, keywords=keywords, upgrade=upgrade)
+
+
+def orders(**options):
+    return {"id": "orders", "start": "shop:Order", "durable": {"dir": "d", "shards": 2, **options}}
+
+
+@pytest.fixture
+def add(project):
+    project.code(1, order("count"))
+    project.run(orders(), MODEL)
+    add = project.actor("orders", "7").add
+    assert add() == [1, 1]
+    return add
+
+
+def test_nothing_loads_a_class_that_does_not_fit(project, add):
+    node = project.node
+    project.code(2, order("total"))
+    project.tree(orders() | {"env": {"CHANGED": "1"}}, MODEL)
+    for load in (
+        node.deploy,
+        lambda: node.deploy(dry_run=True),
+        lambda: node.restart("orders", new_code=True),
+    ):
+        with pytest.raises(otp.OtpError, match=r"key '7'.*like a rename.*nothing was changed"):
+            load()
+    assert "like a rename" in project.otp("reload", "--new-code").stderr
+    assert (add(), project.versions("model")) == ([1, 2], [1])
+
+    project.code(3, order("total", 2, "os.abort()"))
+    assert "the check of shop/orders failed" in project.deploy().problem
+    project.code(4, order("total", 2, "time.sleep(600)"))
+    info = project.wait(project.begin(), "checking")
+    project.ask(CancelUpdate(info.id))
+    assert project.wait(info).state == "cancelled"
+
+    project.code(5, order("total"))
+    assert project.otp("deploy", "--skip-data-check").returncode == 0
+    assert add() == [5, 1]
+
+
+def test_a_new_version_runs_only_after_the_commit(project, add):
+    with calls_to(project.actor("orders", "busy")):
+        project.code(2, order("total", 2) + BROKEN_MODEL)
+        assert project.deploy().state == "failed"
+        assert add() == [1, 2]
+        project.code(3, order("total", 2))
+        first, *_, last, _ = project.otp("deploy").stdout.splitlines()
+    assert "cannot be rolled back" in first
+    assert last == "shop/orders    2 of 2 replaced, with a new version"
+    for shard in "01":
+        project.node.kill(f"orders/{shard}")
+    assert add() == [3, 3]
+    assert "the state has version 2" in project.rollback().problem
+
+    project.code(4, order("count", 3))
+    project.node.restart("orders", new_code=True)
+    assert add() == [4, 4]
+    assert project.rollback(skip_data_check=True).state == "done"
+    with pytest.raises(otp.Undecodable):
+        add()
+    assert "unreadable_key" in [one.kind for one in project.node.status().warnings]
+
+
+def test_three_nodes_keep_the_old_version_until_all_have_the_new_one(otp_disk_path):
+    def prepare(project):
+        project.code(1, order("count"))
+        return [orders(copies=3, records_file=str(otp_disk_path / "records"))]
+
+    def says(text):
+        return any(text in one.text for one in a.node.status().warnings)
+
+    with connected(otp_disk_path, prepare) as projects:
+        a, b, c = projects.values()
+        await_health(a)
+        keys = [a.actor("orders", key) for key in "abcd"]
+        with calls_to(b.actor("orders", "busy")):
+            for count, (project, lacking) in enumerate(((a, "b, c;"), (b, "c;")), 1):
+                project.code(2, order("total", 2))
+                assert project.deploy().state == "done"
+                eventually(lambda text=f"missing on {lacking}": says(text), within=PATIENCE_SECONDS)
+                eventually(lambda: a.node.status().ok, within=PATIENCE_SECONDS)
+                assert [key.add() for key in keys] == [[1, count]] * len(keys)
+            c.code(2, order("total", 2))
+            assert c.deploy().state == "done"
+            await_health(a)
+            assert [key.add() for key in keys] == [[2, 3]] * len(keys)
+        c.stop()  # the log remembers that it has the class
+        a.node.restart("orders")
+        b.node.restart("orders")
+        assert [key.add() for key in keys] == [[2, 4]] * len(keys)
