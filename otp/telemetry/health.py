@@ -179,8 +179,13 @@ def _undeployed_code(facts: Facts) -> Findings:
     releases = facts.releases
     if releases.is_deploying or not releases.running:
         return
-    if releases.link and releases.link_target != releases.folder:
-        cause = f"{releases.link} leads to {releases.link_target or 'nothing'}"
+    effect = f"start other code than {releases.running}"
+    if releases.link and not releases.link_target:
+        effect = "fail"
+        cause = f"{releases.link} leads to no folder"
+        remedy = f"restore {releases.folder} and the link"
+    elif releases.link and releases.link_target != releases.folder:
+        cause = f"{releases.link} leads to {releases.link_target}"
         remedy = "restore the link"
     elif releases.on_disk not in ("", releases.running):
         cause = "the files have changed"
@@ -188,7 +193,7 @@ def _undeployed_code(facts: Facts) -> Findings:
     else:
         return
     root = next((row for row in reversed(facts.rows) if row.type == "supervisor"), facts.rows[0])
-    text = f"a reboot would start other code than {releases.running}: {cause}"
+    text = f"a reboot would {effect}: {cause}"
     yield root.path.partition("/")[0], 0.0, f"{text}; {remedy}, or use `otp deploy`"
 
 

@@ -71,8 +71,8 @@ def as_node_names(control: ControlConnection, file: str) -> str:
         releases = os.path.dirname(os.path.realpath(origin.release))
         if folder != real and os.path.dirname(folder) == releases:
             raise OtpError(
-                f"{file} belongs to another release; use `otp deploy {shlex.quote(folder)}`, "
-                "with --dry-run to see the changes first"
+                f"{file} belongs to another release; specify {mark.file} for the running one, or "
+                f"switch with `otp deploy {shlex.quote(folder)}` (--dry-run shows the changes)"
             )
     return file
 

@@ -4,6 +4,11 @@ from __future__ import annotations
 
 import msgspec
 
+NO_LINK = (
+    "to deploy a folder, start the node with a symbolic link as its `release`, such as "
+    "`node: {release: current}`"
+)
+
 
 class CodeError(Exception):
     """Code cannot be saved or loaded. The text has the cause and the next step."""

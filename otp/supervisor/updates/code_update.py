@@ -113,6 +113,7 @@ class CodeUpdate(SwapUpdate):
         self._deploy = info
         self._rows: dict[tuple[str, DeployAction], DeployedChild] = {}
         self._crash = ""  # the first failure of the new code
+        self._crashed_path = ""
         self._has_passed = False  # the trial is over, so a crash is an ordinary one
         self._older: set[int] = set()  # the serials of the processes from before the trial
         self._rebuilding = ""  # the address of the child that `_introduce` is replacing
@@ -192,7 +193,9 @@ class CodeUpdate(SwapUpdate):
             if is_dynamic(above.spec) and not process.has_started:
                 return  # its caller gets the error, and may have passed a bad key or argument
             what = "exited during the trial" if process.has_started else "did not start"
-            self._crash = self._crash or f"{process.path} {what}: {reason.text or reason}"
+            if not self._crash:
+                self._crash = f"{process.path} {what}: {reason.text or reason}"
+                self._crashed_path = process.path
             rollout.revert()
 
         self._older = {*self._spawner.processes}
@@ -220,6 +223,7 @@ class CodeUpdate(SwapUpdate):
         if self._find(()) is None:
             raise Ended("the tree was stopped or restarted in the meantime")
         if self._crash:
+            self._set(child=self._crashed_path)  # by now, it may be another child's turn
             raise Ended(self._crash)
 
     def _shared_trial(self, rollout: Rollout, tree: WireSupervisor) -> Steps[None]:

@@ -42,7 +42,7 @@ def describe_releases(
     if is_deploying:  # differences are expected until it ends
         respond(info)
         return
-    target = releases.link and os.path.realpath(releases.link)
+    target = os.path.realpath(releases.link) if os.path.isdir(releases.link) else ""
     others = {path: release.name for path, release in used if release.name != info.running}
     info = replace(info, mixed=others, link_target=target)
     if compare and has_code:

@@ -50,6 +50,7 @@ def test_the_file_of_another_release_is_not_reloaded(project, releases):
     other = releases / "2/supervisors.yaml"
     done = project.otp("reload", str(other))
     assert done.returncode == 1 and f"`otp deploy {other.parent}`" in done.stderr
+    assert FILE in done.stderr  # a shell that was in the link has stayed in the old release
     with pytest.raises(otp.OtpError, match="another release"):
         node.reload(other)
     with pytest.raises(otp.OtpError, match="is a file"):

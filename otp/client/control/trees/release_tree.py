@@ -17,7 +17,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import option_notes
 from otp.client.origin import OTP_VERSION, Origin
 from otp.core import importer
-from otp.core.code.release import Code, CodeError, Project, moved
+from otp.core.code.release import NO_LINK, Code, CodeError, Project, moved
 from otp.core.code.saving import locate
 from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.requests import Declared
@@ -40,15 +40,16 @@ def read_release_tree(
 ) -> ReleaseTree:
     """Returns the checked tree of the release in `folder`, or of the files that are there.
 
-    `tree` replaces the node's FILE. Raises OtpError, but leaves it to the node to refuse a deploy
-    that it is not set up for.
+    `tree` replaces the node's FILE. Raises OtpError.
     """
     declared, _ = declared_by(control, as_started=True)
     origin = Origin.of(declared.fixed)
-    if origin is None or (folder and not origin.release):
+    if origin is None:
         return ReleaseTree()
     try:
         _require_peer(control, origin)
+        if folder:
+            _require_link(origin.release, folder)
         code = locate(Project(origin.path, (), origin.release, origin.python), folder)
         environ = origin.before_imports(node_environ(control))
         setting = _setting(origin, code, environ)
@@ -79,6 +80,13 @@ def _require_peer(control: ControlConnection, origin: Origin) -> None:
     if origin.otp_version != OTP_VERSION:
         text = f"the node runs otp {origin.otp_version}, but this is otp {OTP_VERSION}"
         raise CodeError(f"{text}: restart the node to upgrade it")
+
+
+def _require_link(release: str, folder: str) -> None:
+    # The node would refuse this too, but then warn of a failed update.
+    is_fixed = os.path.isdir(release) and not os.path.islink(release)
+    if not release or (is_fixed and os.path.realpath(release) != os.path.realpath(folder)):
+        raise CodeError(NO_LINK)
 
 
 def _setting(origin: Origin, code: Code, environ: dict[str, str]) -> Setting:
