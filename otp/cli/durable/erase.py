@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from otp.cli.command import (
     UsageError,
+    complain,
     print_answer,
 )
 from otp.cli.durable.child import Child, chosen_child
@@ -47,6 +48,9 @@ def erase(arguments: argparse.Namespace) -> None:
         for node, folder in health.shards[shard].damaged.items()
     ]
     lines = [f"erased {total} key{'s' * (total != 1)}, of which {count} had a state"]
+    if count < total:
+        text = "a key without a state was deleted earlier, or is misspelled; compare with --keys"
+        complain(0, f"otp durable: warning: {text}")
     lines += ["{folder} on {node} may still have them; delete it".format(**one) for one in damaged]
     print_answer(arguments, {"count": count, "damaged": damaged}, *lines)
 

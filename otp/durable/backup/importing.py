@@ -45,6 +45,7 @@ class Source:
         self.child = child
         self.ask = ask
         self.digest = ""
+        self._is_packed = False
 
     def check(self) -> Counts:
         """Reads the whole file. Raises OtpError."""
@@ -62,14 +63,16 @@ class Source:
         except ValueError as error:
             raise OtpError(f"{self._file.name}, {error}") from None
         except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+            if not self._is_packed:
+                raise  # the archive around this file is damaged
             problem = "is truncated" if isinstance(error, EOFError) else f"is damaged ({error})"
             raise OtpError(f"{self._file.name}, the gzip file {problem}; {COPY_AGAIN}") from None
 
     def _lines(self) -> Iterator[bytes]:
         self._file.seek(0)
-        is_packed = self._file.read(len(_GZIP_START)) == _GZIP_START
+        self._is_packed = self._file.read(len(_GZIP_START)) == _GZIP_START
         self._file.seek(0)
-        source = gzip.GzipFile(fileobj=self._file, mode="rb") if is_packed else self._file
+        source = gzip.GzipFile(fileobj=self._file, mode="rb") if self._is_packed else self._file
         hash = sha256()
         for line in iter(partial(source.readline, LINE_BYTES_MAX + 1), b""):
             hash.update(line)

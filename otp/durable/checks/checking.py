@@ -9,8 +9,10 @@ import msgspec
 
 from otp.core.messages import parse_via
 from otp.durable.backup import live
+from otp.durable.classes.nested import Differences
 from otp.durable.classes.state import Loaded
-from otp.durable.rows import Later, State
+from otp.durable.commands import Invoked
+from otp.durable.rows import Later, State, split_map
 from otp.durable.runner import NoLimits, Runner
 
 FINDINGS_MAX = 20
@@ -62,11 +64,8 @@ class ClassCheck:
             text = f"{min(found.misread)} was saved as text, but would be read as bytes"
             self._refuse(f"{text}; convert it with `version` and `upgrade`", row.key)
         elif unknown and found.new:
-            self._refuse(
-                f"it has {unknown}, but lacks {', '.join(sorted(found.new))}, which looks like a "
-                "rename; move or delete the old value with `version` and `upgrade`",
-                row.key,
-            )
+            advice = "move or delete the old value with `version` and `upgrade`"
+            self._refuse(f"it {_rename(found)}; {advice}", row.key)
         elif unknown:
             _count(self.report.notes, f"{unknown} is kept, but no longer used", row.key)
 
@@ -77,16 +76,31 @@ class ClassCheck:
             return
         self.report.calls += 1
         try:
-            self._runner.decode(row.body)
+            _check_arguments(self._runner.decode(row.body), row.body)
         except ValueError as error:
             state = "failed" if row.has_failed else "pending"
             advice = "you have retried or dropped it" if row.has_failed else "it has run"
-            text = f"a {state} call from {sender}: {error}; keep the old method until {advice}"
+            text = f"a {state} call from {sender}: {error}; keep the old names until {advice}"
             self._refuse(text, row.key)
 
     def _refuse(self, text: str, key: str) -> None:
         self.report.errors += 1
         _count(self.report.problems, text, key)
+
+
+def _check_arguments(call: Invoked, body: bytes) -> None:
+    """Raises ValueError if a renamed field inside an argument would silently get its default."""
+    found = Differences()
+    for name, raw in split_map(body).items():
+        if name in call.arguments and (hint := call.method.argument_types.get(name)) is not None:
+            found.note(name, call.arguments[name], msgspec.msgpack.decode(raw), hint)
+    if found.unknown and found.new:
+        raise ValueError(f"an argument of {call.method.name} {_rename(found)}")
+
+
+def _rename(found: Differences) -> str:
+    unknown, new = (", ".join(sorted(names)) for names in (found.unknown, found.new))
+    return f"has {unknown}, but lacks {new}, which looks like a rename"
 
 
 def _count(findings: list[Finding], text: str, key: str) -> None:

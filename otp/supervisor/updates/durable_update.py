@@ -6,12 +6,14 @@ trial: its first call saves a state that the old code cannot read, so there is n
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from functools import partial
 
 from otp.core.code.data_check import Verdict
-from otp.core.tree import WireSupervisor, walk
+from otp.core.code.release import moved
+from otp.core.tree import DurableConfig, WireSupervisor, walk
 from otp.spec.diff import overlap
 from otp.supervisor.known_release import Release
 from otp.supervisor.updates.code_update import UNCHANGED, CodeUpdate, Member, members
@@ -62,7 +64,9 @@ class DurableUpdate(CodeUpdate):
         shown = self._shown(path_of(address))
         running = self._find(path_of(address))
         old = running.spec.durable if running else None
-        has_data = old is not None and child.durable is not None and old.dir == child.durable.dir
+        has_data = bool(
+            old and child.durable and self._keeps_folder(shown, old, child.durable, new)
+        )
         if running is None:
             self._warn(f"{shown} is not running, so its data was not checked")
         with closing(DataChecker(self._spawner, self._supervisors)) as checker:
@@ -74,6 +78,24 @@ class DurableUpdate(CodeUpdate):
         if verdict.problem:
             raise Ended(f"{shown}: {verdict.problem}; {UNCHANGED} ({OVERRIDE})")
         return verdict.version_rises
+
+    def _keeps_folder(
+        self, shown: str, old: DurableConfig, new: DurableConfig, release: Release
+    ) -> bool:
+        """Even an unchanged `dir` becomes another folder if it leads through the release link."""
+        link = self._releases.link
+        folder = release.code.folder
+        before = os.path.realpath(old.dir)
+        after = os.path.realpath(moved(new.dir, link, folder) if link else new.dir)
+        if before == after:
+            return True
+        if link and after.startswith(f"{folder}/") and not self.skips_data_check:
+            raise Ended(
+                f"{shown} would leave its data behind in {before}; stop the node, and move `dir` "
+                f"out of the release folder; {UNCHANGED} ({OVERRIDE})"
+            )
+        self._warn(f"{shown} changes its `dir` to {after}, and its data stays in {before}")
+        return False
 
     def _shards_in(self, rising: Sequence[str]) -> list[Member]:
         found = (one for one in members(self._find(())) if is_within(one.address, rising))

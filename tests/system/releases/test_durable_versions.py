@@ -1,5 +1,7 @@
 """Code is checked against durable data before it is loaded, and a new version comes last."""
 
+import shutil
+
 import pytest
 
 import otp
@@ -122,3 +124,24 @@ def test_three_nodes_keep_the_old_version_until_all_have_the_new_one(otp_disk_pa
         a.node.restart("orders")
         b.node.restart("orders")
         assert [key.add() for key in keys] == [[2, 4]] * len(keys)
+
+
+@pytest.mark.parametrize("is_in_release", [True, False])
+def test_data_inside_a_release_folder_is_not_left_behind(project, is_in_release):
+    folders = [project.release(number, order("count")) for number in (1, 2)]
+    if is_in_release:
+        project.tree(orders(), node={"release": "."})
+        for folder in folders:
+            shutil.copy(project.folder / "supervisors.yaml", folder)
+        project.run(options=("current/supervisors.yaml",))
+    else:
+        project.run(orders(dir="current/d"))
+    assert project.actor("orders", "7").add() == [1, 1]
+    assert "would leave its data behind" in project.otp("deploy", "releases/2").stderr
+    assert project.actor("orders", "7").add() == [1, 2]
+
+
+def test_failed_trials_are_no_crash_loop(project, add):
+    project.code(2, order("count") + BROKEN_MODEL)
+    assert project.deploy().state == "failed"
+    assert [row.crashes for row in project.node.processes() if row.path == "shop/model"] == [0]

@@ -176,6 +176,19 @@ def test_the_check_finds_states_that_do_not_fit(cls, saved, text):
     ]
 
 
+def test_the_check_finds_a_rename_inside_an_argument():
+    class Info(pydantic.BaseModel):
+        address: str = ""
+
+    class Notes(otp.Durable):
+        def note(self, info: Info) -> None: ...
+
+    check = ClassCheck(Notes, "c")
+    for key, info in (("same", {"address": "a"}), ("added", {}), ("renamed", {"contact": "a"})):
+        check.add_call("c", Later(key, "id", 0.0, "", encode({"type": "note", "info": info}), 60.0))
+    assert [(one.key, one.count) for one in check.report.problems] == [("renamed", 1)]
+
+
 def test_the_check_tries_the_calls_of_all_children_to_this_one():
     check = ClassCheck(Customer, "c")
     for sender, to in (("c", ""), ("other", "via:c:k"), ("other", ""), ("c", "mailer")):
