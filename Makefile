@@ -59,7 +59,7 @@ help:
 	@echo 'make pictures     render the pictures of README.md from the real programs'
 	@echo 'make bench        measure against floors and peers in the same run; restart and recovery first'
 	@echo 'make simulate     simulate replication with network faults and crashes, for SEEDS=2000 seeds'
-	@echo 'make chaos        32 nodes on machines of their own, with faults under load for 10 minutes; needs root'
+	@echo 'make chaos        break elections, then durable actors, on simulated machines for 10 minutes each; needs root'
 	@echo 'make upgrade      lock the newest versions of all packages, then run all tests with them'
 	@echo 'make clean        remove .venv and all caches'
 	@echo 'PYTHON=python3.12 make test uses another Python (3.11 or later).'
@@ -158,6 +158,8 @@ soak: $(READY)
 		|| failed="$$failed fuzzer"; \
 	$(BIN)/python -m tests.chaos --seed $$seed --nodes 8 --minutes $(SOAK_MINUTES) \
 		|| [ $$? -eq 77 ] || failed="$$failed chaos"; \
+	$(BIN)/python -m tests.chaos.durable --seed $$seed --minutes $(SOAK_MINUTES) \
+		|| [ $$? -eq 77 ] || failed="$$failed durable-chaos"; \
 	echo "failed:$${failed:- nothing}; to repeat this run: make soak SEED=$$seed"; \
 	[ -z "$$failed" ]
 
@@ -208,6 +210,7 @@ simulate: $(READY)
 
 chaos: $(READY)
 	$(BIN)/python -m tests.chaos --nodes 32 --minutes 10 $(ARGS)
+	$(BIN)/python -m tests.chaos.durable --minutes 10 $(DURABLE_ARGS)
 
 clean:
 	rm -rf .venv $(LOWEST) .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache build dist docs/_build

@@ -17,8 +17,10 @@ import otp
 from ballot.actors.bedtime import Bedtime, TryToSleep
 from ballot.actors.commands import FOLD_BYTES_MAX, FOLD_ENTRIES_MAX
 from ballot.actors.election_copy import READERS_MAX, ElectionCopy, adopt_from_journal
+from ballot.actors.hung_writer import AskWriter, ask_writer
 from ballot.actors.ledger import UnknownEvent, decode_all
 from ballot.actors.plugins import installed
+from ballot.actors.repair import JournalRepair
 from ballot.authorization import Officers, read_token
 from ballot.election import messages as m
 from ballot.requests import (
@@ -169,6 +171,9 @@ class Copy(CopyServer):
         self._confirm_seconds, self._reads_journal = CONFIRM_SECONDS_MAX, False
         self.register(COPIES, key)
         super().__init__(copy, ADDRESSES)
+        self._repair = JournalRepair(self)
+        if on_disk and not alone:
+            ask_writer(self)
 
     # ------------------------------------------------------------ messages
 
@@ -194,12 +199,14 @@ class Copy(CopyServer):
         return otp.NoReply
 
     def handle_info(
-        self, message: CopyNotice | _ShowMetrics | TryToSleep | Sleeps | EndReader
+        self, message: CopyNotice | _ShowMetrics | TryToSleep | Sleeps | EndReader | AskWriter
     ) -> None:
         if isinstance(message, _ShowMetrics):
             self._show_metrics()
         elif isinstance(message, TryToSleep):
             self._bedtime.attempt()
+        elif isinstance(message, AskWriter):
+            ask_writer(self)
         elif isinstance(message, Sleeps):
             self._told(message)
         elif isinstance(message, EndReader):
@@ -219,6 +226,7 @@ class Copy(CopyServer):
             self._epoch, self._read_until = epoch, 0.0
         if self._untold_until and time.monotonic() > self._untold_until:
             self._untold_until = 0.0
+        self._repair.follow()
         self._bedtime.plan()
 
     # ------------------------------------------------------------ sleep

@@ -7,6 +7,7 @@ import asyncio
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from importlib.util import find_spec
 from itertools import count, takewhile
 from typing import Any
 
@@ -35,7 +36,7 @@ from ballot.cli.web import node_file
 from ballot.client import CommandTimeout
 from ballot.cluster.growth import too_few_nodes
 from ballot.cluster.node import NodeFile, expiry_warning
-from ballot.cluster.records import CoordinationError
+from ballot.cluster.records import CoordinationError, EtcdOptions
 from ballot.cluster.recovery import needed
 from ballot.cluster.topology import COPIES
 from ballot.cluster.versions import site_version
@@ -132,6 +133,7 @@ async def _show_all(
         for name, seconds in clocks.items()
     ]
     wrong += certificate_warnings(asked)
+    wrong += await asyncio.to_thread(etcd_warnings, file.etcd)
     shown = {
         "nodes": nodes,
         "elections": answer,
@@ -167,6 +169,19 @@ async def _site_versions(file: NodeFile) -> tuple[dict[str, Any], list[Table | s
         answer[name] = {"address": url, "version": number}
         table.add_row(escape(name), escape(url), number or "[red]does not answer[/]")
     return answer, ["", table] if sites else []
+
+
+def etcd_warnings(options: EtcdOptions | None) -> list[str]:
+    """Returns a line for each silent member. If all are, this user may just lack the key."""
+    if options is None or find_spec("etcd3gw") is None:
+        return []
+    from otp.copies.etcd_members import silent_members
+
+    silent = silent_members(options)
+    if len(silent) == len(options.endpoints):
+        return []
+    advice = "start that member, or replace it if its disk is lost"
+    return [f"etcd does not answer at {escape(url)}; {advice}" for url in silent]
 
 
 def certificate_warnings(nodes: Mapping[str, NodeAnswer | None]) -> list[str]:

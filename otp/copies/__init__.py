@@ -12,11 +12,14 @@ MODULES.
 log_user       the words and addresses of the user of a log
 copy_requests  requests to copies, managers and the record store
 store          the entries and the state of one copy, in LMDB
+log_check      finds damaged entries in the background
+probe          tries a log in a forked process, since damage can crash its reader
 log_copy       performs the effects of the state machines
 copy_server    the process around a copy
 connections    lanes between copies
 records        the record store, its rules, and its SQLite file
 etcd           the record store of several machines
+etcd_members   which members of etcd answer
 coordination   the process of each node that serves the record store
 directory      all records and nodes, and which log moves next
 sleeping_files the files of copies without a process

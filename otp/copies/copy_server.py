@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from otp.copies.connections import Connections
@@ -26,6 +27,7 @@ from otp.copies.copy_requests import (
 )
 from otp.copies.log_copy import CopyDismissed, CopyReplaced, CopyStopped, LogCopy, OutsideEffect
 from otp.copies.log_user import Addresses, Wording
+from otp.copies.probe import is_opened_again_soon, refuse_if_fatal
 from otp.copies.store import (
     DAMAGED_SUFFIX,
     Fenced,
@@ -34,12 +36,14 @@ from otp.copies.store import (
     StoreCorrupt,
     StoreError,
     StoreFull,
+    WrongCopy,
     set_aside,
 )
 from otp.core.errors import Stop
 from otp.core.messages import NOCONNECTION, Down, NodeLost, NodeUp, Reason, Request
 from otp.replication import events as r
 from otp.replication.messages import Join, WholeLogMessage
+from otp.replication.writer import WriterMachine
 from otp.worker.gen_server import From, GenServer
 
 T = TypeVar("T")
@@ -54,8 +58,10 @@ RECORD_SECONDS_MAX = 60.0
 def open_store(path: str, key: str, wording: Wording, *, sync: bool = False) -> Store:
     """Opens the copy of `key` in a folder. A damaged copy is replaced by an empty one (R8)."""
     try:
+        if is_opened_again_soon(Path(path)):
+            refuse_if_fatal(Path(path), key, wording, time.sleep)
         return Store(path, key=key, wording=wording, sync=sync)
-    except StoreCorrupt as error:
+    except (StoreCorrupt, WrongCopy) as error:
         print(error, file=sys.stderr)
         set_aside(path)
         return Store(path, key=key, wording=wording, sync=sync)
@@ -65,7 +71,8 @@ class CopyServer(GenServer):
     """The process of a copy, and its `Outside`. Any copy may become the writer.
 
     A subclass creates the copy, and handles the calls. An idle copy has no timer, since a node may
-    have hundreds.
+    have hundreds. A subclass may run without a copy at first, and call `__init__` when it gets one;
+    until then, it must not use the handlers of this class.
     """
 
     def __init__(self, copy: LogCopy, addresses: Addresses) -> None:
@@ -131,6 +138,8 @@ class CopyServer(GenServer):
         """Processes all received messages in one step: one save, one frame to each copy."""
         refilling = not self.store.state().voter
         self._guard(partial(self.copy.step, time.monotonic()))
+        if isinstance(machine := self.copy.machine, WriterMachine):
+            machine.save_seconds = self.store.save_seconds
         if refilling and self.store.state().voter:
             shutil.rmtree(self._damaged, ignore_errors=True)
         if self.copy.busy:

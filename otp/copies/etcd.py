@@ -86,7 +86,7 @@ class EtcdRecords(Records):
 
     def __init__(self, options: EtcdOptions, wording: Wording = PLAIN) -> None:
         self._make_room = wording.full_etcd
-        self._members = deque((url, _connect(options, url)) for url in options.endpoints)
+        self._members = deque((url, connect(options, url)) for url in options.endpoints)
         """The first one gets all requests until it fails."""
         self._cluster, self._revision = "", 0
         prefix = options.prefix.strip("/")
@@ -304,7 +304,7 @@ def _decode(items: list[Json], kind: type[T]) -> _Found[T]:
     return _Found(int(item["mod_revision"]), stored.change, value)
 
 
-def _connect(options: EtcdOptions, endpoint: str) -> Etcd3Client:
+def connect(options: EtcdOptions, endpoint: str) -> Etcd3Client:
     """Returns a client for one member. It connects at the first request."""
     scheme, host, port = split_endpoint(endpoint)
     timeouts: Any = (options.connect_timeout, options.request_timeout)

@@ -274,6 +274,9 @@ class LogCopy(ABC):
                 raise CopyStopped(reason)
             case r.Follow(messages):
                 self._follow(messages)
+            case r.WentBack(position):
+                text = f"this copy has gone back in time: it has lost entry {position}"
+                self._outside.log(f"{text}, and is refilled; never restore an old folder")
             case r.Replaced():
                 text = f"the record of {self.key} has a newer copy of {self.node}"
                 self.commands.stop(text)

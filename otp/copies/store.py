@@ -6,13 +6,16 @@ reboot only with `sync`. Open the store after a fork: a child must not inherit L
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
+import resource
 import shutil
 import tempfile
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, NoReturn, TypeVar
@@ -48,12 +51,14 @@ DAMAGED_SUFFIX: Final = "~damaged"  # no key ends like this
 _STATE: Final = b"state"
 _KEY: Final = b"key"
 _FIRST: Final = b"first"  # only a trimmed log has it
+_CHANGES: Final = b"changes"  # counts the transactions of a synced log; version 0.2 ignores it
 _CHECK_LIMITS: Final = "check the permissions, and the limits for memory and open files"
 
 T = TypeVar("T")
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_id = msgspec.msgpack.Decoder(EntryId).decode
+_decode_note = msgspec.msgpack.Decoder(tuple[bytes, bytes]).decode
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 
 
@@ -73,7 +78,7 @@ class _Meta(msgspec.Struct, frozen=True, array_like=True):
 _decode_meta = msgspec.msgpack.Decoder(_Meta).decode
 
 
-def _pack(value: _Meta | EntryId) -> bytes:
+def _pack(value: _Meta | EntryId | tuple[bytes, bytes]) -> bytes:
     """Encodes a value with a hash: a changed bit could raise `commit` or take back a promise."""
     packed = _encode(value)
     return sha256(packed).digest() + packed
@@ -104,6 +109,10 @@ class StoreCorrupt(StoreError):
     """The copy is damaged: move it aside and start again, then the writer refills an empty copy."""
 
 
+class WrongCopy(StoreError):
+    """The log has another name. In a folder that is named after its log, that is damage."""
+
+
 class Fenced(StoreError):
     """This copy has accepted a newer epoch; the old writer must stop."""
 
@@ -126,6 +135,12 @@ class Store:
     `StoreCorrupt`, or `StoreError` without enough space. With `sync`, each change is on the disk
     when `apply` returns.
     """
+
+    repair: Callable[[int, StoreCorrupt], Entry] | None = None
+    """Is called for a damaged entry. It returns an intact one, or raises a `StoreError`."""
+    save_seconds = 0.0
+    """How long the last transaction took."""
+    _changes = 0
 
     def __init__(
         self,
@@ -171,10 +186,35 @@ class Store:
 
     def read(self, position: int) -> Entry:
         """Returns one entry and checks its hash. Raises `StoreCorrupt`."""
+        try:
+            return self._checked(position)
+        except StoreCorrupt as damage:
+            if self.repair is None:
+                raise
+            return self.repair(position, damage)
+
+    def if_intact(self, position: int) -> Entry | None:
+        """Returns one entry, or None if it is damaged. It repairs nothing."""
+        with suppress(StoreCorrupt):
+            return self._checked(position)
+        return None
+
+    def _checked(self, position: int) -> Entry:
         entry = self._get(position)
-        if not intact(entry):
+        # A flipped bit can make the epoch negative, which cannot even be hashed.
+        if entry.epoch < 0 or not intact(entry):
             self._corrupt(f"entry {position} does not match its hash")
         return entry
+
+    def touch_all_pages(self) -> None:
+        """Looks up every entry and rehearses a change, so that damage shows as a crash."""
+        state = self._state
+        for position in range(state.first.position + 1, state.last.position + 1):
+            self.if_intact(position)
+        txn = self._env.begin(write=True)
+        txn.put(_log_key(state.last.position + 1), bytes(1 << 16), db=self._log, append=True)
+        txn.put(_STATE, b"", db=self._meta)
+        txn.abort()
 
     def scan(self, start: int | None = None, stop: int | None = None) -> Iterator[Entry]:
         """Yields the entries from `start` to `stop` (inclusive), and checks each.
@@ -229,6 +269,15 @@ class Store:
         state = CopyState(last, save.promised, save.voter, save.incarnation, save.commit, first)
         self._transact(lambda txn: self._write(txn, save, state))
         self._state = state
+
+    def replace_entry(self, entry: Entry) -> None:
+        """Overwrites a damaged entry. The caller has made sure that it is the same one."""
+        self._transact(lambda txn: txn.put(_log_key(entry.position), _encode(entry), db=self._log))
+        self._checked(entry.position)  # its page may be beyond repair
+
+    def time_a_save(self) -> None:
+        """Updates `save_seconds` of a synced log, without changing its contents."""
+        self._transact(lambda txn: None)
 
     @property
     def is_deleted(self) -> bool:
@@ -287,7 +336,7 @@ class Store:
 
     def _entry_id(self, position: int) -> EntryId:
         first = self._state.first
-        return first if position == first.position else self._get(position).id
+        return first if position == first.position else self.read(position).id
 
     def _write(self, txn: lmdb.Transaction, save: Save, state: CopyState) -> None:
         before = self._state
@@ -305,10 +354,16 @@ class Store:
             txn.put(_STATE, _pack(_Meta.of(state)), db=self._meta)
 
     def _transact(self, change: Callable[[lmdb.Transaction], object]) -> None:
+        began = time.monotonic()
         while True:
             try:
                 with self._env.begin(write=True) as txn:
                     change(txn)
+                    if self._sync:
+                        txn.put(_CHANGES, _log_key(self._changes + 1), db=self._meta)
+                if self._sync:
+                    self._note_change()
+                self.save_seconds = time.monotonic() - began
                 return
             except lmdb.MapFullError:
                 self._grow()
@@ -316,6 +371,34 @@ class Store:
                 self._corrupt(f"the log cannot be changed ({error})")
             except lmdb.Error as error:
                 raise self._full(error) from error
+
+    def _note_change(self) -> None:
+        """Notes the number of transactions in the lock file.
+
+        LMDB chooses between its last two transactions by a number without a checksum, so one
+        flipped bit can undo the last one. The note is written after the commit and never synced: it
+        may lag behind, but is never ahead. It names the inode, since copying a live folder can
+        pair an older log with a newer note.
+        """
+        self._changes += 1
+        with suppress(OSError):
+            os.pwrite(self._lock, self._note(self._changes), 0)
+
+    def _note(self, changes: int) -> bytes:
+        return _pack((_log_key(self._inode), _log_key(changes)))
+
+    def _check_changes(self, saved: bytes | None) -> None:
+        if saved is None:
+            return
+        self._changes = int.from_bytes(saved[-7:], "big")
+        note = None
+        with suppress(OSError):
+            note = _unpack(os.pread(self._lock, len(self._note(0)), 0), _decode_note)
+        if note is not None and note[0] == _log_key(self._inode) and note[1] > saved:
+            self._corrupt(
+                "it has lost its last changes, because its header is damaged or the file is an old "
+                f"one (deleting {LOCK_NAME} accepts that loss)"
+            )
 
     def _grow(self) -> None:
         if self._map_bytes >= MAP_BYTES_MAX:
@@ -329,10 +412,15 @@ class Store:
 
     def _full(self, error: lmdb.Error) -> StoreError:
         # On a full tmpfs, the commit of LMDB raises "Input/output error", not MapFullError.
+        free = _free_bytes(self.path)
+        remedy = self._wording.without_space
+        has_room = free > FREE_BYTES_MIN + _file_bytes(self._data) and not _limits_file_size()
+        if has_room and any(os.strerror(one) in str(error) for one in (errno.EIO, errno.EROFS)):
+            remedy = "the disk is not full, so check its health with `dmesg`, and any quota"
         return StoreFull(
             self.path,
-            f"a change could not be saved ({error}); {_free_bytes(self.path)} bytes are free",
-            f"{self._wording.without_space}; earlier changes are safe",
+            f"a change could not be saved ({error}); {free} bytes are free",
+            f"{remedy}; earlier changes are safe",
         )
 
     # --- opening -------------------------------------------------------------------------------
@@ -375,6 +463,9 @@ class Store:
         needed = _needed_bytes(env)
         self._truncated = bool(env.info()["last_txnid"]) and _file_bytes(self._data) < needed
         if self._truncated:
+            if needed > MAP_BYTES_MAX:
+                env.close()
+                self._corrupt("its header has an impossible size")
             os.truncate(self._data, needed)
         self._inode = _inode(self._data)
         return env
@@ -385,6 +476,7 @@ class Store:
             with self._env.begin() as txn:
                 owner, raw = txn.get(_KEY, db=self._meta), txn.get(_STATE, db=self._meta)
                 raw_first = txn.get(_FIRST, db=self._meta)
+                self._check_changes(txn.get(_CHANGES, db=self._meta))
                 with txn.cursor(db=self._log) as cursor:
                     end = int.from_bytes(cursor.key(), "big") if cursor.last() else 0
         except (lmdb.DiskError, lmdb.MapFullError) as error:
@@ -392,13 +484,15 @@ class Store:
         except lmdb.Error as error:
             self._corrupt(f"the log cannot be read ({error})")
         if raw is None:
+            if owner is not None or end:
+                self._corrupt("the state is missing")
             return self._create(key)
         if owner != key.encode():
             other = (owner or b"").decode(errors="replace")
-            raise StoreError(
+            raise WrongCopy(
                 self.path,
                 f"it is a copy of {self._wording.one} {other}, not of {key}",
-                "choose another folder",
+                "choose another folder; if it is the right one, its log is damaged",
             )
         return self._restore(raw, raw_first, end)
 
@@ -449,6 +543,7 @@ class StoppedStore(Store):
 
     def _open(self) -> lmdb.Environment:
         env = self._open_read_only(self.path)
+        self._inode = _inode(self._data)
         self._truncated = _file_bytes(self._data) < _needed_bytes(env)
         if not self._truncated:
             return env
@@ -617,6 +712,10 @@ def _file_bytes(path: str) -> int:
         return os.path.getsize(path)
     except FileNotFoundError:
         return 0
+
+
+def _limits_file_size() -> bool:
+    return resource.getrlimit(resource.RLIMIT_FSIZE)[0] != resource.RLIM_INFINITY
 
 
 def _free_bytes(path: str) -> int:

@@ -29,6 +29,7 @@ requests       the requests for a whole shard: keys, calls, snapshots, an import
 operations     carries them out (pure)
 shard_copy     keeps the table equal to the log, as a follower or as the writer
 shard          the process of a shard
+care/          damaged logs, and writers whose disk hangs
 call_queue     the calls of a front for one shard: batches, retries, crashes (pure)
 writer_search  the node that gets the next batch (pure)
 front          the process of the front

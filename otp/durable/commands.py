@@ -344,7 +344,9 @@ class ShardCommands:
         if not self._may_trim or upto <= self.first:
             return []
         self._may_trim = False
-        return [r.Trim(min(upto, self.first + TRIM_ENTRIES_MAX))]
+        end = min(upto, self.first + TRIM_ENTRIES_MAX)
+        # A trim reads its last entry, so it must not end among damaged ones.
+        return [r.Trim(max(end, min(upto, self.table.damaged_before)))]
 
     def _next_batch(self) -> Batch:
         self.proposed += 1

@@ -34,7 +34,10 @@ SINGLE = "single"
 LOCK_SECONDS, LOCK_PAUSE_SECONDS = 2.0, 0.02
 """How long a process waits for a lock: those of a killed node need a moment to exit."""
 
-RESTORE = "restore the whole folder from a backup, or delete it to start without any data"
+RESTORE = (
+    "restore the whole folder from a backup, or move it away to start without any data, "
+    "and then run `otp durable --restore`"
+)
 REFILL = "delete the folder, and the other nodes will rebuild it"
 WORDING = Wording(
     one="shard",
@@ -96,6 +99,14 @@ def shard_folder(config: DurableConfig, number: int) -> Path:
 def has_logs(config: DurableConfig) -> bool:
     """Returns whether the folder has the log of any shard."""
     return any(Path(config.dir).glob("shard-[0-9]*"))
+
+
+def known_nodes(config: DurableConfig) -> tuple[str, ...]:
+    """Returns the nodes of the group as last saved, which needs no record store."""
+    try:
+        return msgspec.json.decode(Path(config.dir, LAYOUT_FILE).read_bytes(), type=Layout).nodes
+    except (OSError, ValueError):
+        return ()
 
 
 def refuse(config: DurableConfig, problem: str, remedy: str) -> NoReturn:

@@ -13,19 +13,21 @@ import msgspec
 from otp.client.keys import CountShards, ListKeys
 from otp.copies.copy_requests import CopyReady, RecordsChanged, Wake
 from otp.core import codec
-from otp.core.errors import CallTimeout, OtpError, Overloaded, ServerDown
+from otp.core.errors import CallTimeout, NodeDown, OtpError, Overloaded, ServerDown
 from otp.core.frames import CALL, CAST, MSGPACK, REPLY, Envelope, Failure
 from otp.core.messages import NodeLost, NodeUp, Reason
-from otp.core.tree import RECORDS, DurableConfig
+from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.call_queue import CallQueue, Waiting
 from otp.durable.commands import not_run
-from otp.durable.health import GetNodeFigures
+from otp.durable.health import CopyTrouble, GetNodeFigures
 from otp.durable.requests import Operation
 from otp.durable.rows import (
     LATER_ID,
     VALUE_BYTES_MAX,
     Answer,
+    Calls,
     KnownRecords,
+    Relay,
     Retry,
     encode,
     shard_of,
@@ -42,6 +44,9 @@ PAUSE_SECONDS = 0.02
 """The pause before a batch is sent again."""
 ATTEMPT_SECONDS_MAX = 600.0
 """The timeout of a batch. Usually the shard replies or exits long before."""
+ABANDON_SECONDS = 1.8
+"""How long a batch waits at a node that is not the recorded writer. A healthy one refuses it
+sooner, while one whose disk hangs neither answers nor exits."""
 REPEAT_SECONDS_MAX = SESSION_SECONDS / 2
 """No call is repeated for longer, whatever its timeout: its saved answer must still be there."""
 CAST_SECONDS = 60.0
@@ -72,11 +77,16 @@ class _Shard:
         self.path, self.queue, self.search = path, CallQueue(front), WriterSearch(node)
         self.problem = ""
         self.send_at = 0.0
+        self.sent_at = 0.0
+        self.attempt = 0  # the reply to any other attempt is ignored
 
-    @property
-    def address(self) -> str:
-        """The process that gets the next batch."""
-        return f"{self.path}@{self.search.node}"
+    def addressed(self, batch: Calls) -> tuple[str, Calls | Relay]:
+        """Returns the process that gets the next batch, and the request for it."""
+        search = self.search
+        if not search.relay:
+            return f"{self.path}@{search.node}", batch
+        group, _, number = self.path.rpartition("/")
+        return f"{group}/{FRONT}@{search.relay}", Relay(int(number), search.node, batch)
 
 
 class Front(GenServer):
@@ -84,6 +94,7 @@ class Front(GenServer):
 
     _otp_rights: ClassVar[Rights] = {
         **grant(Senders.NOBODY_ELSE, Operation),
+        **grant(Senders.FRONTS, Relay),
         **grant(Senders.ANYONE, ListKeys | CountShards | GetHealth | GetNodeFigures),
     }
 
@@ -91,7 +102,7 @@ class Front(GenServer):
         group, session = self.path.rpartition("/")[0], secrets.token_hex(16)
         self._shards = [_Shard(f"{group}/{n}", session, self.node) for n in range(config.shards)]
         self._survey = Survey(self, config)
-        self._away: set[str] = set()
+        self._away = self._survey.away
         self._calls: dict[tuple[str, int], Waiting] = {}  # by caller and reference
         self._cancelled: list[tuple[str, int]] = []
         self._wakes = False
@@ -126,7 +137,9 @@ class Front(GenServer):
             self._calls[envelope.frm, envelope.ref] = waiting
 
     def handle_call(
-        self, request: Operation | CountShards | GetHealth | GetNodeFigures, sender: From[Any]
+        self,
+        request: Operation | Relay | CountShards | GetHealth | GetNodeFigures,
+        sender: From[Any],
     ) -> Any:
         """Takes the requests for the child as a whole."""
         match request:
@@ -136,20 +149,54 @@ class Front(GenServer):
                 self._survey.ask_group(sender.reply)
             case GetNodeFigures():
                 self._survey.ask_node(sender.reply)
-            case _ if 0 <= request.shard < len(self._shards):
-                self._add(request.shard, "", encode(request), sender._envelope)
-            case _:
+            case _ if not 0 <= request.shard < len(self._shards):
                 self._reply(sender._envelope, not_run(f"there is no shard {request.shard}"))
+            case Relay():
+                self._relay(request, sender)
+            case _:
+                self._add(request.shard, "", encode(request), sender._envelope)
         return NoReply
 
-    def handle_cast(self, message: CopyReady | RecordsChanged | KnownRecords) -> None:
+    def _relay(self, request: Relay, sender: From[Any]) -> None:
+        """The reply comes back this way, too. A crash keeps its reason, which blames a call."""
+
+        def ended(reply: Any, error: Exception | None) -> None:
+            if isinstance(error, ServerDown):
+                failure = Failure("serverdown", str(error.reason), error.reason)
+                self._reply(sender._envelope, Answer(failure=failure))
+            else:
+                sender.reply(reply if error is None else Retry(""))
+
+        if request.node not in self._survey.known.nodes:
+            return sender.reply(Retry(""))
+        address = f"{self._shards[request.shard].path}@{request.node}"
+        try:
+            self.send_request(address, request.batch, ended, timeout=ATTEMPT_SECONDS_MAX)
+        except Overloaded as error:
+            ended(None, error)
+
+    def handle_cast(self, message: CopyReady | RecordsChanged | KnownRecords | CopyTrouble) -> None:
         """A shard has started, or is about to write: the next attempt need not wait."""
+        if isinstance(message, CopyTrouble):
+            self._survey.note_trouble(message)
+            return
         if isinstance(message, KnownRecords):
             self._survey.known = message
         known = self._survey.known
         members = known.members or [()] * len(self._shards)
         for shard, nodes in zip(self._shards, members, strict=True):
             shard.send_at, shard.search.others = 0.0, (*nodes, *known.nodes)
+            if nodes and nodes[0] != shard.search.node and not known.problem:
+                self._abandon_if_stuck(shard, nodes[0])
+
+    def _abandon_if_stuck(self, shard: _Shard, writer: str) -> None:
+        """The batch may still run there. Its session keeps each call from counting twice."""
+        now = time.monotonic()
+        if shard.queue.sent and now - shard.sent_at >= ABANDON_SECONDS:
+            shard.attempt += 1
+            shard.queue.failed(None, now)
+            shard.search.found()
+            shard.search.missed("" if writer in self._away else writer, self._away)
 
     def handle_info(self, message: Wake | SurveyDue | NodeUp | NodeLost) -> None:
         match message:
@@ -159,6 +206,9 @@ class Front(GenServer):
                 self._wakes = False
             case NodeUp(node):
                 self._away.discard(node)
+                for shard in self._shards:
+                    if shard.search.node == node:
+                        shard.search.relay = ""
             case NodeLost(node):
                 self._away.add(node)
 
@@ -174,9 +224,10 @@ class Front(GenServer):
             if shard.problem:
                 self._explain_timeouts(shard, now)
             if now >= shard.send_at and (batch := queue.next_batch(now)) is not None:
-                then = partial(self._batch_ended, shard)
+                shard.sent_at = now
+                then = partial(self._batch_ended, shard, shard.attempt)
                 try:
-                    self.send_request(shard.address, batch, then, timeout=ATTEMPT_SECONDS_MAX)
+                    self.send_request(*shard.addressed(batch), then, timeout=ATTEMPT_SECONDS_MAX)
                 except Overloaded as error:
                     then(None, error)
             self._send_answers(queue)
@@ -185,7 +236,13 @@ class Front(GenServer):
                 self._wakes = True
                 self.send_after(PAUSE_SECONDS, Wake())
 
-    def _batch_ended(self, shard: _Shard, reply: Any, error: Exception | None) -> None:
+    def _batch_ended(
+        self, shard: _Shard, attempt: int, reply: Any, error: Exception | None
+    ) -> None:
+        if attempt != shard.attempt:
+            return
+        if isinstance(error, NodeDown):
+            shard.search.unreachable()
         if isinstance(reply, list):
             shard.problem = ""
             shard.search.found()
@@ -260,7 +317,7 @@ class Front(GenServer):
         queue.failed(None, time.monotonic())  # the callback of its batch does not run any more
         while (now := time.monotonic()) < deadline and (batch := queue.next_batch(now)):
             try:
-                reply = self.call(shard.address, batch, timeout=deadline - now)
+                reply = self.call(*shard.addressed(batch), timeout=deadline - now)
             except OtpError:
                 reply = None
             if isinstance(reply, list):

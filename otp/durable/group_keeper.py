@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from msgspec.structs import replace
 
@@ -56,8 +56,11 @@ from otp.spec.etcd import EtcdOptions
 from otp.worker.gen_server import From
 from otp.worker.rights import Rights, Senders, grant
 
+if TYPE_CHECKING:
+    from otp.copies.etcd_members import MemberWatch
+
 SCAN_SECONDS = 2.0
-"""The interval in which it repeats what has failed."""
+"""How often the keeper retries failed joins, starts of copies, and moves."""
 GREETING_SECONDS = 5.0
 """The time for the reply of another node."""
 CLAIM_SECONDS = 3.5
@@ -107,9 +110,14 @@ class GroupKeeper(Coordinator):
         self._is_stale, self._problem = True, ""
         self._waited_with = self._logged = ""  # the problem at the last scan, and in the log
         try:
-            super().__init__(self._store(), manager=self.path, wording=GROUP_WORDING)
+            super().__init__(store := self._store(), manager=self.path, wording=GROUP_WORDING)
         except CoordinationError as error:
             refuse(config, f"record store {error.path}: {error.problem}", error.remedy)
+        self._etcd: MemberWatch | None = None
+        if isinstance(store, EtcdOptions) and len(store.endpoints) > 1:
+            from otp.copies import etcd_members
+
+            self._etcd = etcd_members.MemberWatch(store)
         self.handle_drained()
         self.send_interval(SCAN_SECONDS, _Scan())
 
@@ -306,7 +314,9 @@ class GroupKeeper(Coordinator):
             elif shard_folder(self._config, self._numbers[key]).exists():
                 self.send(self._shard(key), CheckRecord())
         members = [records[key].members for key in self._numbers if key in records]
-        known = KnownRecords(self._layout.nodes, members, self._problem)
+        known = KnownRecords(
+            self._layout.nodes, members, self._problem, self._etcd.away if self._etcd else ()
+        )
         self.cast(f"{self._group}/{FRONT}", known)
 
     def _move_shards(self) -> None:

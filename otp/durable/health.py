@@ -6,10 +6,25 @@ from collections.abc import Mapping
 
 import msgspec
 
-from otp.core.messages import Request
+from otp.core.messages import Message, Request
 from otp.replication.messages import majority
 from otp.replication.progress import IN_FLIGHT_MAX
 from otp.telemetry.durable_health import CANNOT_SCRUB, ShardHealth
+
+SLOW_SAVE_SECONDS = 2.0
+SLOW_FACTOR = 4
+"""A disk is sick if a save takes longer than that, and this many times as long as on another."""
+
+
+def is_much_slower(seconds: float, others: float) -> bool:
+    return seconds > max(SLOW_SAVE_SECONDS, SLOW_FACTOR * others)
+
+
+class CopyTrouble(Message, frozen=True, tag="otp.CopyTrouble"):
+    """From a shard to the front of its node: why its copy has stopped, or cannot start."""
+
+    shard: int
+    problem: str
 
 
 class CopyFigures(msgspec.Struct, frozen=True):
@@ -40,6 +55,14 @@ class CopyFigures(msgspec.Struct, frozen=True):
     scrub_problem: str = ""
     set_aside: str = ""
     """The folder of a damaged predecessor, if that still exists."""
+    problem: str = ""
+    """Why it cannot count as a complete copy, with advice."""
+    records_problem: str = ""
+    save_seconds: float = 0.0
+    stalled: list[str] = []
+    """The followers that save nothing of what this writer sends."""
+    away: list[str] = []
+    """The nodes to which its own node has lost the connection."""
 
 
 class GetFigures(Request[CopyFigures | None], frozen=True, tag="otp.GetFigures"):
@@ -76,8 +99,16 @@ def shard_health(
             missing[node] = "is not responding"
         elif not one.has_log or one.position < best.position - IN_FLIGHT_MAX:
             missing[node] = "is catching up"
+        elif writer is not None and node in copies[writer].away:
+            missing[node] = f"has no connection to {writer}"
+        elif writer in answering and node in best.stalled:
+            missing[node] = "stays behind; check its disk and its network"
+        elif is_much_slower(one.save_seconds, best.save_seconds):
+            missing[node] = "has a slow disk"
+    missing |= {node: f"reports: {one.problem}" for node, one in copies.items() if one.problem}
     overdue = copies[writer].overdue if writer else 0
-    if len(answering.keys() | {writer}) < majority(needed):
+    running = {node for node, one in answering.items() if one.has_log or not one.problem}
+    if len(running | {writer}) < majority(needed):
         writer = None  # an idle one has not noticed yet that it cannot commit
     complete = sorted(copies.keys() - missing.keys())
     version = max((one.version for one in answering.values()), default=1)

@@ -196,6 +196,14 @@ class Calls(Request[list[Answer] | Retry], frozen=True, tag="otp.DurableCalls"):
     calls: list[Call]
 
 
+class Relay(Request[list[Answer] | Retry], frozen=True, tag="otp.DurableRelay"):
+    """Asks another front to pass a batch to the shard on `node`, around a broken link."""
+
+    shard: int
+    node: str
+    batch: Calls
+
+
 class KnownRecords(Message, frozen=True, tag="otp.DurableRecords"):
     """From `records` to the front of its node, if there are several copies.
 
@@ -206,3 +214,5 @@ class KnownRecords(Message, frozen=True, tag="otp.DurableRecords"):
     nodes: tuple[str, ...]
     members: list[tuple[str, ...]]
     problem: str
+    away_members: tuple[str, ...] = ()
+    """The members of etcd that do not answer."""

@@ -7,11 +7,13 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, ClassVar, TypeVar
 
 import msgspec
 
+from otp.client.keys import CountShards
 from otp.copies.copy_requests import (
     COPY_FILE,
     CopyStatus,
@@ -22,15 +24,34 @@ from otp.copies.copy_requests import (
     StartCopy,
 )
 from otp.copies.copy_server import RECORD_SECONDS_MAX, CopyNotice, CopyServer
-from otp.copies.log_copy import CopyDismissed, CopyReplaced, CopyStopped, OutsideEffect
+from otp.copies.log_check import LogCheck
+from otp.copies.log_copy import (
+    CopiesDiffer,
+    CopyDismissed,
+    CopyReplaced,
+    CopyStopped,
+    OutsideEffect,
+)
 from otp.copies.log_user import Addresses, Wording
+from otp.copies.probe import refuse_if_fatal
 from otp.copies.records import CoordinationError
-from otp.copies.store import DAMAGED_SUFFIX, Store, StoreBusy, StoreCorrupt, StoreError, set_aside
+from otp.copies.store import (
+    DAMAGED_SUFFIX,
+    Store,
+    StoreBusy,
+    StoreCorrupt,
+    StoreError,
+    WrongCopy,
+    set_aside,
+)
 from otp.core import codec
 from otp.core.errors import Overloaded, Stop
 from otp.core.frames import CALL, ERROR, SAVED, Envelope
-from otp.core.messages import Reason, Via, wire_address
+from otp.core.messages import NODE, Reason, Via, parse_via, wire_address
+from otp.core.requests import Whereis
 from otp.core.tree import FRONT, RECORDS, DurableConfig
+from otp.durable.care.repair import FoundEntry, GetEntry, PeerRepair, find_entry
+from otp.durable.care.writer_watch import LOOK_SECONDS, LookDue, WriterWatch
 from otp.durable.classes.fields import fields_of
 from otp.durable.deferred.attempt import Attempt
 from otp.durable.deferred.failed import count_discarded
@@ -44,13 +65,14 @@ from otp.durable.folder import (
     RESTORE,
     SINGLE,
     WORDING,
+    known_nodes,
     log_key,
     refuse,
     shard_folder,
 )
-from otp.durable.health import CopyFigures, GetFigures
+from otp.durable.health import CopyFigures, CopyTrouble, GetFigures
 from otp.durable.requests import GetVersion, ResumeShard
-from otp.durable.rows import Calls, Later, Retry
+from otp.durable.rows import LATER_ID, Calls, Later, Retry
 from otp.durable.runner import Runner
 from otp.durable.shard_copy import ShardCopy
 from otp.durable.versions.watch import ASK_SECONDS, VersionWatch
@@ -70,6 +92,12 @@ OLDER_RECORDS = msgspec.structs.replace(
     no_quorum="the record store is older than the logs, so no copy may take over; export the "
     "folders of all nodes with `otp durable --export`, and import them with a new record store",
 )
+FORKED = (
+    "an old folder was probably restored. Keep this one, which may have changes that the others "
+    "lack: stop all nodes, and compare what `otp durable --export` finds in each folder"
+)
+CHECK_SHARE = 0.004
+"""The share of one core that all shards of a child together spend on checking their logs."""
 _IDLE = ("idle", 0, 0, 0, "")
 """The end of the `CopyStatus` of a process without a copy."""
 FAILURES_BETWEEN_LOGS = 60
@@ -103,11 +131,13 @@ class Shard(CopyServer):
 
     copy: ShardCopy
     _versions: VersionWatch | None = None
+    _problem = ""
+    """Why the copy cannot start, or which damage it has yet to repair."""
     _otp_class: ClassVar[type[Durable]]
     _otp_rights: ClassVar[Rights] = {
         **grant(Senders.ANYONE, GetCopy | GetFigures | GetVersion),
         **grant(Senders.FRONTS, Calls),  # a batch can contain the steps of an import
-        **grant(Senders.NODES, AnyCopyMessage | ResumeShard),
+        **grant(Senders.NODES, AnyCopyMessage | ResumeShard | GetEntry),
     }
 
     @classmethod
@@ -128,8 +158,10 @@ class Shard(CopyServer):
         if number == 0:  # all shards have the same class
             for warning in self._otp_class._otp_durable_warnings():
                 print(f"otp: warning: {warning}", file=sys.stderr)
-        if self._is_single or shard_folder(config, number).exists():
+        if self._is_single:
             self._start_copy()
+        elif shard_folder(config, number).exists():
+            self._try_to_start_copy()
         else:
             self.cast(self._records, RecordsChanged())  # it sends `StartCopy` if one is needed
 
@@ -162,12 +194,38 @@ class Shard(CopyServer):
         self._has_copy = True
         if not is_single:
             self._versions = VersionWatch(self, copy, self._otp_class._otp_version)
+            self._writer_watch = WriterWatch(self, copy, self._otp_class, self.log)
+            self.send_after(LOOK_SECONDS, LookDue())
+        self._log_check = LogCheck(copy.store, CHECK_SHARE / config.shards)
+        copy.outbox.divide(self._group, config.shards)
+        self._counted = {self._group}  # the children whose number of shards was asked for
         self._scrubber = Scrubber(copy.store, self.log)
         super().__init__(copy, addresses)
 
+    def _try_to_start_copy(self) -> None:
+        """One of several copies never fails the start of its node. `StartCopy` tries it again."""
+        try:
+            self._start_copy()
+        except Stop as error:
+            if self._process.shutting_down:
+                raise
+            if str(error) != self._problem:
+                self.log(str(error))
+            self._problem = str(error)
+            self._report(self._problem)
+        else:
+            self._problem = ""
+
+    def _report(self, problem: str) -> None:
+        """Leaves the reason for a missing copy with the front, which outlives this process."""
+        self.cast(f"{self._group}/{FRONT}", CopyTrouble(self._number, problem))
+
     def _open_log(self, wording: Wording) -> Store:
-        folder, deadline = shard_folder(self._config, self._number), time.monotonic() + LOCK_SECONDS
+        folder = shard_folder(self._config, self._number)
+        deadline = time.monotonic() + LOCK_SECONDS
         while True:
+            if self._needs_probe():
+                refuse_if_fatal(folder, self.key, wording, self._process.pause)
             try:
                 return Store(folder, key=self.key, wording=wording, sync=True)
             except StoreBusy:
@@ -175,14 +233,24 @@ class Shard(CopyServer):
                     raise
             self._process.pause(LOCK_PAUSE_SECONDS)
 
+    def _needs_probe(self) -> bool:
+        """Callers wait for the restart of a single copy, so only its first start probes."""
+        return not self._is_single or self.call(NODE, Whereis(f"{self._group}/{FRONT}")) is None
+
     def _open_replaceable_log(self) -> Store:
-        """Opens one of several copies. A damaged one is replaced by an empty one."""
+        """Opens one of several copies. If it is beyond repair, an empty one replaces it."""
+        file = shard_folder(self._config, self._number) / COPY_FILE
+        if file.exists() and not file.stat().st_size:  # LMDB takes that for a new log
+            self.log(f"{file} is empty, so it is refilled; check the disk")
         try:
-            return self._open_log(GROUP_WORDING)
-        except StoreCorrupt as error:
+            store = self._open_log(GROUP_WORDING)
+        except (StoreCorrupt, WrongCopy) as error:
             self.log(str(error))
-            set_aside(str(shard_folder(self._config, self._number)))
-            return self._open_log(GROUP_WORDING)
+            set_aside(str(file.parent))
+            store = self._open_log(GROUP_WORDING)
+        nodes = partial(known_nodes, self._config)
+        store.repair = PeerRepair(self, store, self._config.copies, nodes, self.log)
+        return store
 
     def _open_only_log(self) -> Store:
         """Opens the log, if it is the one that the record knows. No other copy could repair it."""
@@ -220,13 +288,19 @@ class Shard(CopyServer):
     # ------------------------------------------------------------ messages
 
     def handle_call(
-        self, request: Calls | GetCopy | GetFigures | GetVersion | ResumeShard, sender: From[Any]
+        self,
+        request: Calls | GetCopy | GetFigures | GetVersion | GetEntry | ResumeShard,
+        sender: From[Any],
     ) -> Any:
         if isinstance(request, GetVersion):
             return self._otp_class._otp_version
         if isinstance(request, ResumeShard):
             return self.copy.commands.snapshots.resume(request.id) if self._has_copy else None
+        if isinstance(request, GetEntry):
+            return find_entry(self.store, request.position) if self._has_copy else FoundEntry()
         if isinstance(request, GetFigures):
+            if self._has_copy:  # the front asks regularly, which saves a timer
+                self._guard(self._check_log)
             return self._figures() if self._has_copy else None
         if isinstance(request, GetCopy):
             return self._status() if self._has_copy else CopyStatus("follower", self.node, *_IDLE)
@@ -239,14 +313,35 @@ class Shard(CopyServer):
         if self._has_copy:
             self.copy.take(message)
 
-    def handle_info(self, message: CopyNotice | StartCopy) -> None:
-        if isinstance(message, MoveWriter) and self._versions is not None:
-            self._versions.move_writer(message.node)
+    def handle_info(self, message: CopyNotice | StartCopy | LookDue) -> None:
+        if isinstance(message, LookDue):
+            self._guard(self._writer_watch.look)
+            self.send_after(LOOK_SECONDS, message)
+        elif isinstance(message, MoveWriter) and self._has_copy and not self._is_single:
+            self._writer_watch.move_writer(message.node)
         elif not isinstance(message, StartCopy):
             if self._has_copy:
                 super().handle_info(message)
         elif not self._has_copy:
-            self._start_copy()
+            self._try_to_start_copy()
+
+    def _check_log(self) -> None:
+        """Continues the background check. Damage is repaired from memory, or from another copy."""
+        self._problem = ""
+        if (position := self._log_check.find_damage()) is None:
+            return
+        if self._is_single:
+            self._problem = f"entry {position} of its log is damaged; check the disk"
+        else:
+            try:
+                self.store.read(position)
+            except StoreError as error:
+                if isinstance(error, StoreCorrupt) and not self.copy.commands.writes:
+                    raise
+                self._problem = str(error)
+        if self._problem and self.copy.commands.writes:
+            self.log(f"entry {position} is damaged, so the log is rewritten; check the disk")
+            self.copy.table.replace_entry(position)
 
     def handle_drained(self) -> None:
         """Runs a step of the copy, then makes the calls for later that are due."""
@@ -278,6 +373,8 @@ class Shard(CopyServer):
 
     def _call_later(self, later: Later) -> None:
         process, to = self._process, later.to or wire_address(Via(self._group, later.key))
+        if LATER_ID.encode() in later.body and (via := parse_via(to)) is not None:
+            self._count_shards(via.group)
         call = _LaterCall(next(process.refs), to, later, self._later_ended)
         process.calls.add(call)
         ttl = codec.ttl_ms(later.timeout)
@@ -287,6 +384,20 @@ class Shard(CopyServer):
         except Overloaded as error:
             process.calls.pop(call.ref)
             call.failed(error)
+
+    def _count_shards(self, child: str) -> None:
+        """Tells the outbox how a receiver is divided, so that one silent shard delays no others."""
+
+        def counted(shards: int, error: Exception | None) -> None:
+            if error is None:
+                self.copy.outbox.divide(child, shards)
+            else:
+                self._counted.discard(child)
+
+        if child not in self._counted:
+            with suppress(Overloaded):
+                self.send_request(f"{child}/{FRONT}", CountShards(), counted)
+                self._counted.add(child)
 
     def _later_ended(self, call: _LaterCall) -> None:
         later, error = call.request, call.error
@@ -337,6 +448,10 @@ class Shard(CopyServer):
             unreadable=len(self.copy.commands.unreadable),
             version=self._otp_class._otp_version,
             agreed=table.notes.version,
+            problem=self._problem,
+            save_seconds=self.store.save_seconds,
+            stalled=self.copy.stalled_followers,
+            records_problem=OLDER_RECORDS.no_quorum if self.copy.wording is OLDER_RECORDS else "",
             erased=table.notes.erased,
             scrubbed=self._scrubber.position,
             scrub_problem=self._scrubber.problem,
@@ -364,6 +479,10 @@ class Shard(CopyServer):
             return action()
         except (StoreError, CopyStopped, CopyReplaced, CopyDismissed) as error:
             problem = str(error) or "this copy is no longer needed"
+            if isinstance(error, CopiesDiffer):
+                problem = f"{problem}; {FORKED}"
+            if isinstance(error, CopiesDiffer | StoreError) and not isinstance(error, StoreCorrupt):
+                self._report(problem)
             self.log(problem)
             self.copy.commands.stop(problem)
             if not self._is_single:

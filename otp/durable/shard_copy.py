@@ -24,7 +24,7 @@ from otp.replication.messages import Batch, Record, events_of
 TICK_SECONDS, WRITER_TICK_SECONDS = 0.02, 0.2
 """The time between two ticks, and that for a writer that serves."""
 FOLD_BYTES = 256 << 10
-"""So much of the log is read in one step."""
+"""The maximum number of log bytes that one step applies."""
 STEP_SECONDS_MAX = 0.05
 """For the timeouts of the log, no step lasts longer. Otherwise a slow method or a slow disk would
 look like followers that do not reply."""
@@ -93,6 +93,13 @@ class ShardCopy(LogCopy):
         machine = self.machine
         return [] if isinstance(machine, FollowerMachine) else [*machine.followers.progress]
 
+    @property
+    def stalled_followers(self) -> list[str]:
+        """The nodes that lack entries of this writer, and have saved none for a while."""
+        if isinstance(self.machine, FollowerMachine):
+            return []
+        return [node for node, one in self.machine.followers.progress.items() if one.is_stalled]
+
     def step(self, now: float) -> None:
         began = self._clock()
         super().step(now - self._stood_still)
@@ -129,7 +136,6 @@ class ShardCopy(LogCopy):
         if isinstance(self.machine, FollowerMachine):
             self.machine.candidate.behind = self.visible - table.position > BEHIND_ENTRIES
             commands.committed(self.visible)
-            table.expire(self._outside.clock_ms() / 1000)
             self._inputs += commands.trims()
         elif commands.writes:
             self.check_complete()

@@ -16,13 +16,15 @@ from msgspec.structs import replace
 from otp.core.errors import CallTimeout, Overloaded
 from otp.core.messages import Message
 from otp.core.tree import FRONT, DurableConfig
-from otp.durable.health import CopyFigures, GetFigures, GetNodeFigures, shard_health
+from otp.durable.health import CopyFigures, CopyTrouble, GetFigures, GetNodeFigures, shard_health
 from otp.durable.rows import KnownRecords
 from otp.telemetry.durable_health import Health
 from otp.worker.gen_server import GenServer
 
 SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
 """The time for the reply of a shard to its own front, and for that of a front."""
+TROUBLE_SECONDS = 15.0
+"""How long the last words of a copy count. A lasting cause repeats them at each restart."""
 METRICS_SECONDS, UNWELL_METRICS_SECONDS = 10.0, 2.0
 """The time between two surveys for the metrics: if all is well, and otherwise."""
 
@@ -40,8 +42,13 @@ class Survey:
         self.known = KnownRecords(own, [own] * config.shards if config.copies == 1 else [], "")
         self._group = server.path.rpartition("/")[0]
         self._last = [CopyFigures()] * config.shards
+        self.away: set[str] = set()
+        self._troubles: dict[int, tuple[str, float]] = {}
         self._health = Health(config.copies, [], "")
         server.send_after(UNWELL_METRICS_SECONDS, SurveyDue())
+
+    def note_trouble(self, trouble: CopyTrouble) -> None:
+        self._troubles[trouble.shard] = (trouble.problem, time.monotonic() + TROUBLE_SECONDS)
 
     def refresh(self) -> None:
         """Sets the metrics, and then the timer."""
@@ -67,7 +74,10 @@ class Survey:
             return replace(self._last[number], is_silent=True)
         figures = reply if isinstance(reply, CopyFigures) else None
         self._last[number] = figures or CopyFigures()
-        return figures
+        if figures is not None:
+            return replace(figures, away=sorted(self.away))
+        problem, until = self._troubles.get(number, ("", 0.0))
+        return CopyFigures(problem=problem) if time.monotonic() < until else None
 
     def ask_group(self, then: Callable[[Health], None]) -> None:
         """Passes the health of the child to `then`."""
@@ -87,8 +97,11 @@ class Survey:
             return (reply[number] if number < len(reply) else None) or "is not running a copy"
 
         shards, needed = [], self._config.copies
+        note = self.known.problem
         for number in range(self._config.shards):
             members = {node: copy_on(node, number) for node in self._members(number)}
+            copies = [one for one in members.values() if isinstance(one, CopyFigures)]
+            note = note or max((one.records_problem for one in copies), default="")
             writer = self.known.members[number][0] if self.known.members else ""
             shards.append(shard_health(number, needed, writer, members))
         now = time.time()
@@ -96,8 +109,9 @@ class Survey:
         health = Health(
             needed,
             shards,
-            self.known.problem,
-            note_since=(self._health.note_since or now) if self.known.problem else 0.0,
+            note,
+            note_since=(self._health.note_since or now) if note else 0.0,
+            away_members=self.known.away_members,
             overdue_since=(self._health.overdue_since or now) if is_overdue else 0.0,
         )
         self._health = health

@@ -13,6 +13,7 @@ from __future__ import annotations
 import heapq
 from collections import OrderedDict
 from collections.abc import Container, Iterable, Iterator
+from itertools import takewhile
 from typing import Any
 
 from otp.durable.call_index import CallIndex
@@ -85,6 +86,8 @@ class Table:
         self._due: list[tuple[float, str, str]] = []  # a heap, which keeps removed calls
         self._swept_due: list[tuple[float, str, str]] = []  # replaces it after the sweep
         self._sweep_upto = 0  # 0 without a sweep
+        self.damaged_before = 0
+        """Some entry before this position cannot be read from the log."""
         self._mark, self._mark_position = Mark(0), 0
 
     # ------------------------------------------------------------ reading
@@ -148,6 +151,7 @@ class Table:
                 _schedule(self._swept_due, row)
             elif isinstance(row, Mark):
                 self._due, self._swept_due = self._swept_due, []
+                self._forget_upto(row.upto)
         self.log_bytes += ENTRY_BYTES
         self.position += 1
 
@@ -227,7 +231,7 @@ class Table:
     def expire(self, now: float) -> bool:
         """Forgets some request ids and sessions whose time is over. Returns whether none is left.
 
-        That needs no entry: each copy does it by itself, and the next sweep leaves them out.
+        Only the writer does this. Its next sweep leaves them out, which tells the followers.
         """
         for _ in range(EXPIRED_MAX):
             if not self._ends or self._ends[0][0] > now or self._keeps_ids:
@@ -238,6 +242,19 @@ class Table:
             else:
                 self._remove(name)
         return False
+
+    def _forget_upto(self, position: int) -> None:
+        """Drops the ids and sessions that a sweep has left out.
+
+        A follower must never use its own clock for this: if that were ahead for a moment, a
+        repeated call would run twice after it takes over.
+        """
+        older = takewhile(lambda item: item[1][0] <= position, self._rows.items())
+        if expired := [name for name, _ in older if name[0] in (Session, Remembered)]:
+            for name in expired:
+                self._remove(name)
+            self._ends = [end for end in self._ends if end[2] in self._rows]
+            heapq.heapify(self._ends)
 
     @property
     def _keeps_ids(self) -> bool:
@@ -297,8 +314,14 @@ class Table:
     def needs_sweep(self) -> bool:
         """Whether `sweep` has something to do."""
         is_long = self.log_bytes >= max(LOG_BYTES_MIN, LOG_FACTOR * self.row_bytes)
-        has_erased = self._mark.upto < self.notes.erased <= self.position
-        return is_long or has_erased or bool(self._sweep_upto)
+        must_go = self._mark.upto < max(self.notes.erased, self.damaged_before) <= self.position
+        return is_long or must_go or bool(self._sweep_upto)
+
+    def replace_entry(self, position: int) -> None:
+        """Makes a damaged entry unnecessary, by writing all rows again from memory."""
+        if position >= self.damaged_before:
+            self.damaged_before = self.position + 1  # a log keeps the id of its last dropped entry
+            self.write(self.notes)
 
     def sweep(self) -> None:
         """Writes some of the oldest rows again if the log is too long, and at last a mark."""

@@ -149,6 +149,10 @@ class OtherNodes:
 
         If the node is not configured in `peers`, replies go to the address `listen`.
         """
+        host, _, port = listen.rpartition(":")
+        if host in ("0.0.0.0", "[::]") and endpoint.host:  # dialling that would reach this machine
+            source = endpoint.host.removeprefix("::ffff:")
+            listen = f"[{source}]:{port}" if ":" in source else f"{source}:{port}"
         if name in self._incoming:
             self.disconnect(name, "the other node has reconnected")
         endpoint.kind, endpoint.node = "node", name

@@ -83,6 +83,8 @@ R16  Only a person continues a log of which fewer than three copies are left, an
      (A program may act for this person if it has the journals of all nodes, and no node runs.)
 R17  Only committed entries are dropped. `Trimmed` removes nothing from a log that has its entry.
 R18  A writer commits nothing in its epoch after it has asked the record store to let the log sleep.
+R19  A copy that lacks an entry which it has acknowledged has an old folder, and gets it again.
+     It drops nothing, so that no writer can use this rule to remove entries.
 
 MODULES.
 messages    log entries, the configuration record, and the messages between copies

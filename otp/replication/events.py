@@ -88,6 +88,10 @@ class HandOverTo(msgspec.Struct, frozen=True):
     node: str
 
 
+class CheckFollowers(msgspec.Struct, frozen=True):
+    """Reminds each follower of what it has acknowledged, even in an idle log (R19)."""
+
+
 class Trim(msgspec.Struct, frozen=True):
     """Drops the entries of this copy up to position `upto`, if it knows them to be committed (R17).
 
@@ -99,7 +103,15 @@ class Trim(msgspec.Struct, frozen=True):
 
 
 FollowerInput = (
-    Tick | Trim | RecordRead | Registered | CopyDown | ChangeMembers | HandOverTo | AnyCopyMessage
+    Tick
+    | Trim
+    | RecordRead
+    | Registered
+    | CopyDown
+    | ChangeMembers
+    | HandOverTo
+    | CheckFollowers
+    | AnyCopyMessage
 )
 WriterInput = FollowerInput | Propose | ConfirmRead | NodeChanged
 
@@ -248,6 +260,12 @@ class Replaced(msgspec.Struct, frozen=True):
     """
 
 
+class WentBack(msgspec.Struct, frozen=True):
+    """This copy lacks an entry that it has acknowledged (R19). The writer sends it again."""
+
+    position: int
+
+
 class Dismissed(msgspec.Struct, frozen=True):
     """The machine has stopped, and this copy is not needed any more: delete it."""
 
@@ -276,6 +294,7 @@ Effect = (
     | Stopped
     | Follow
     | Replaced
+    | WentBack
     | Dismissed
     | Alarm
 )

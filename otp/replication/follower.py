@@ -128,7 +128,7 @@ class FollowerMachine:
                 self.candidate.copy_down(node, now)
             case r.Trim(upto):
                 self.copy.trim(upto)
-            case r.ChangeMembers() | r.HandOverTo():
+            case r.ChangeMembers() | r.HandOverTo() | r.CheckFollowers():
                 return  # for a writer: this copy was one when the message was sent
             case r.RecordRead(record):
                 self._record_read(record, now)
@@ -179,7 +179,8 @@ class FollowerMachine:
         return effects
 
     def _reply(self, to: str, message: AnyCopyMessage) -> None:
-        self._replies[to, message.epoch, type(message)] = r.Send((to,), message)
+        kind = r.WentBack if isinstance(message, Gap) and message.went_back else type(message)
+        self._replies[to, message.epoch, kind] = r.Send((to,), message)
 
     def _header(self, to: AnyCopyMessage) -> tuple[str, int, str, int]:
         """Returns the fields of a `FollowerMessage` that answers this message."""
@@ -304,6 +305,13 @@ class FollowerMachine:
     def _heartbeat(self, message: WriterHeartbeat, now: float) -> None:
         if not self._accepts(message, now):
             return
+        if message.acknowledged is not None:
+            # R19. Only a newer epoch removes entries, and then this message would be refused.
+            incarnation, entry = message.acknowledged
+            if incarnation == self.copy.incarnation and not self.copy.contains(entry):
+                self._last_effects.append(r.WentBack(entry.position))
+                self._reply(message.node, Gap(*self._header(message), self.copy.commit, True))
+                return
         self._commit(message.commit)
         ok = HeartbeatOk(*self._header(message), message.read, self.copy.commit)
         self._reply(message.node, ok)

@@ -323,6 +323,8 @@ class Gap(FollowerMessage, frozen=True, array_like=True, tag="gp"):
     """The copy cannot add the entries: it needs all entries after position `after` first."""
 
     after: int
+    went_back: bool = False
+    """It has lost entries that it had acknowledged (R19)."""
 
 
 class Join(FollowerMessage, frozen=True, array_like=True, tag="jo"):
@@ -346,6 +348,8 @@ class WriterHeartbeat(CopyMessage, frozen=True, array_like=True, tag="hb"):
 
     read: int
     commit: int
+    acknowledged: tuple[int, EntryId] | None = None
+    """An incarnation of the receiver, and an entry that it has acknowledged (R19)."""
 
 
 class HeartbeatOk(FollowerMessage, frozen=True, array_like=True, tag="hk"):

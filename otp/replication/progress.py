@@ -40,6 +40,9 @@ COMMIT_SECONDS = 0.1
 """Time after which followers learn what is committed, if no entry has told them. Much less would
 double the messages of a log with a few entries per second."""
 
+STALLED_SECONDS = 5.0
+"""A follower is stalled if it lacks entries, and has acknowledged none for this long."""
+
 UNANSWERED_MAX = 3
 """Questions without a reply after which the writer wants to know whether the node is away."""
 
@@ -58,6 +61,9 @@ class Progress(msgspec.Struct):
     unanswered: int = 0  # questions since its last message
     away: bool = False  # there is no connection to its node
     pause: float = RESEND_SECONDS  # between two questions
+    incarnation: int = 0  # of the copy that has acknowledged `match`
+    behind_since: float | None = None  # without any progress
+    is_stalled: bool = False
 
 
 class Followers:
@@ -194,7 +200,11 @@ class Followers:
             )
         follower.joining, follower.asked_at = False, now
         follower.commit = max(follower.commit, message.commit)
-        follower.match = max(follower.match, message.upto)
+        if message.upto > follower.match:
+            follower.match = message.upto
+            follower.incarnation = message.incarnation
+            follower.behind_since = None
+            follower.is_stalled = False
         follower.next = max(follower.next, follower.match + 1)
         if follower.next == follower.match + 1 <= self._copy.last.position:
             self._send_missing(message.node, follower)
@@ -205,13 +215,30 @@ class Followers:
         if follower is None:
             return
         follower.joining, follower.asked_at = False, now
+        if message.went_back:  # safe even if it is late: what is committed stays so
+            follower.match = follower.commit = 0
+            follower.gap = -1
         after = max(message.after, follower.match)  # the gap may be filled already
         if after >= self._copy.last.position:
             return
         if after == follower.gap and now - follower.gap_at < GAP_SECONDS:
             return  # each message after a lost one reports the same gap
         follower.gap, follower.gap_at, follower.next = after, now, after + 1
+        if message.after < follower.match:
+            self.remind([message.node])
         self._send_missing(message.node, follower)
+
+    def remind(self, nodes: Collection[str]) -> None:
+        """R19: names the last entry that each follower has acknowledged.
+
+        Only the follower can judge that. Here, a lower position may just be a late message.
+        """
+        for node in nodes:
+            follower = self.progress[node]
+            is_reachable = follower.match and not follower.away
+            if is_reachable and (entry := self._copy.entry_id(follower.match)) is not None:
+                known = (follower.incarnation, entry)
+                self.send((node,), WriterHeartbeat(*self._header, 0, self.commit, known))
 
     def _send_missing(self, node: str, follower: Progress) -> None:
         """Sends the next part of the log to a follower that lacks entries."""
@@ -263,6 +290,10 @@ class Followers:
         if now - self._heartbeat_at < COMMIT_SECONDS:
             return
         self._heartbeat_at = now
+        for follower in self.progress.values():
+            if follower.match < self._copy.last.position:
+                follower.behind_since = follower.behind_since or now
+                follower.is_stalled = now - follower.behind_since >= STALLED_SECONDS
         if read:
             self.heartbeat(read, self.progress)
         self._send_commit()

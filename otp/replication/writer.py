@@ -55,6 +55,10 @@ NO_QUORUM_SECONDS = 1.5
 """Time without a quorum after which the writer stops. Perhaps others can reach a quorum: then one
 of them takes over."""
 
+QUORUM_SAVES_MAX = 6
+"""Followers also get the time that so many saves take on the writer's disk. If all disks are slow,
+another writer would do no better."""
+
 HAND_OVER_SECONDS = 1.0
 """Time for a follower to take over. Then the writer continues."""
 
@@ -94,6 +98,7 @@ class WriterMachine:
         self.key, self.node, self._no_quorum = key, node, no_quorum
         self.copy = LocalCopy(log)
         self.stopped = False
+        self.save_seconds = 0.0  # of the last save; the process sets it
         self._effects: list[r.Effect] = []  # of the current step; the other objects add theirs
         self.followers = Followers(key=key, node=node, copy=self.copy, effects=self._effects)
         self.incarnations = dict(record.incarnations)  # the highest number seen of each node's copy
@@ -216,6 +221,8 @@ class WriterMachine:
             self._fill_new_members(item, now)
         elif isinstance(item, r.HandOverTo):
             self._start_hand_over(item, now)
+        elif isinstance(item, r.CheckFollowers):
+            self.followers.remind(self.followers.progress)
         elif isinstance(item, r.Trim):
             self._trim(item.upto)
         elif isinstance(item, r.NodeChanged):
@@ -525,5 +532,5 @@ class WriterMachine:
         idle = self.phase == "serve" and self.commit == end and not self._reads
         if idle or state != self._state:  # an idle writer gets no ticks, so its next wait is new
             self._state, self._progress_at = () if idle else state, now
-        elif now - self._progress_at >= NO_QUORUM_SECONDS:
+        elif now - self._progress_at >= NO_QUORUM_SECONDS + QUORUM_SAVES_MAX * self.save_seconds:
             raise Deposed(self._no_quorum)

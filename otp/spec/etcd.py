@@ -79,6 +79,11 @@ rules.take_rules(EtcdOptions)
 
 def split_endpoint(endpoint: str) -> tuple[str, str, int]:
     """Returns scheme, host and port. Raises `ValueError`."""
+    if "@" in endpoint:  # the message must not repeat the password
+        raise ValueError(
+            f"the endpoint {endpoint.rpartition('@')[2]!r} has a user or password, which is not "
+            "supported; remove it, and use ca, cert and key"
+        )
     try:
         url = urlsplit(endpoint)
         port = url.port or PORT

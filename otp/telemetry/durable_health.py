@@ -55,6 +55,8 @@ class Health(msgspec.Struct, frozen=True):
     note: str
     note_since: float = 0.0
     overdue_since: float = 0.0
+    away_members: tuple[str, ...] = ()
+    """The members of etcd that do not answer this node."""
 
     def problems(self) -> list[str]:
         """Returns why a writer or a copy is missing, with one line for all equal shards."""
@@ -89,6 +91,9 @@ class Health(msgspec.Struct, frozen=True):
         about = "When the problem began, in seconds since 1970, or 0 if there is none."
         for name, since in (("records_problem", self.note_since), ("overdue", self.overdue_since)):
             yield Metric(f"durable_{name}_since_seconds", since, {"group": path}, about)
+        about = "1 for each member of etcd that does not answer this node."
+        for url in self.away_members:
+            yield Metric("durable_etcd_member_away", 1, {"group": path, "member": url}, about)
         about = "The version of the class that this node still lacks."
         for node, version in {n: s.version for s in self.shards for n in s.outdated}.items():
             yield Metric("durable_missing_version", version, {"group": path, "member": node}, about)

@@ -231,14 +231,27 @@ def _counted(metric: str, one: str, many: str, rest: str) -> Callable[[Facts], F
     return rule
 
 
-def _mixed_versions(facts: Facts) -> Findings:
-    name = "durable_missing_version"
+def _members(facts: Facts, name: str) -> Iterator[tuple[str, str, float]]:
+    """Yields each child with this metric, the names in its label `member`, and the top value."""
     for path in _sums(facts, name):
         group = path.partition("/")[2]
         own = [m for m in facts.metrics if m.name == name and m.labels.get("group") == group]
-        nodes = ", ".join(sorted(one.labels.get("member", "") for one in own))
-        text = f"version {max(one.value for one in own):.0f} of its class is missing on {nodes}"
+        names = ", ".join(sorted(one.labels.get("member", "") for one in own))
+        yield path, names, max(one.value for one in own)
+
+
+def _mixed_versions(facts: Facts) -> Findings:
+    for path, nodes, version in _members(facts, "durable_missing_version"):
+        text = f"version {version:.0f} of its class is missing on {nodes}"
         yield path, 0.0, f"{text}; deploy it there, so that states can be upgraded"
+
+
+def _etcd_members(facts: Facts) -> Findings:
+    unusable = _sums(facts, "durable_records_problem")
+    for path, urls, _ in _members(facts, "durable_etcd_member_away"):
+        if path not in unusable:
+            text = f"etcd does not answer at {urls}, so another failure may stop failover"
+            yield path, 0.0, f"{text}; start that member, or replace it if its disk is lost"
 
 
 def _record_stores(facts: Facts) -> Findings:
@@ -263,6 +276,7 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "crash_loop": _crash_loops,
     "stuck_worker": _stuck_workers,
     "record_store": _record_stores,
+    "etcd_member": _etcd_members,
     "overdue_call": _overdue_calls,
     "failed_call": _counted(
         "failed_calls",

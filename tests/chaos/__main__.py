@@ -23,16 +23,13 @@ from ballot.client import Elections
 from tests.chaos.audit import Findings, audit_election
 from tests.chaos.faults import Faults
 from tests.chaos.load import ELECTIONS, REQUESTS_PER_SECOND, Gap, Voters
-from tests.chaos.machines import DISKS, NICE, enter, reason_to_skip
+from tests.chaos.machines import DISKS, EXIT_FAILED, NICE, enter_or_skip
 from tests.chaos.sleepers import EARLY, SLEEPERS, VOTING_SECONDS, Sleeper
 from tests.chaos.testbed import SETTLE_SECONDS_MAX, TOKEN, Testbed, socket_dir
 from tests.chaos.timeline import Seen, examine, explain, measure_pauses, watch
 
-EXIT_FAILED, EXIT_SKIPPED = 1, 77
 COMMANDS_PER_SECOND_MIN = 200
 """With less load, the run is void."""
-INSIDE = "CHAOS_INSIDE"
-"""Set in the namespaces."""
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -184,12 +181,7 @@ def main() -> int:
     parser.add_argument("--json", action="store_true", help="print one line of JSON")
     parser.add_argument("--logs", type=Path, metavar="DIR", help="copy the logs of all machines")
     options = parser.parse_args()
-    if INSIDE not in os.environ:
-        if reason := reason_to_skip():
-            say(f"chaos tests skipped: {reason}")
-            return EXIT_SKIPPED
-        os.environ[INSIDE] = "1"
-        enter("tests.chaos", sys.argv[1:])
+    enter_or_skip("tests.chaos")
     os.nice(-NICE)
     asyncio.run(run_and_exit(options))
     return 0

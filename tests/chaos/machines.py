@@ -47,12 +47,19 @@ BOOT: Final = 'mount -t tmpfs tmpfs /dev/shm; while :; do "$@"; sleep 0.2; done'
 """The first process of a machine. It starts its program again, as systemd does."""
 
 
+EXIT_FAILED: Final = 1
+EXIT_SKIPPED: Final = 77
+INSIDE: Final = "CHAOS_INSIDE"
+"""Set in the namespaces."""
+
 _numbers = count(1)
 
 
-def reason_to_skip() -> str:
+def reason_to_skip(**more: str) -> str:
     """Returns why there can be no machines here, or an empty text."""
-    if missing := [package for name, package in PROGRAMS.items() if shutil.which(name) is None]:
+    if missing := [
+        package for name, package in (PROGRAMS | more).items() if shutil.which(name) is None
+    ]:
         return f"a program is missing: apt-get install {' '.join(missing)}"
     tried = subprocess.run(
         [*NAMESPACES, "--net", "sh", "-ec", SWITCH], capture_output=True, text=True, check=False
@@ -67,6 +74,17 @@ def enter(module: str, arguments: Sequence[str]) -> NoReturn:
     script = f'{SWITCH}\n"$@"\nexit $?'  # the shell stays: it reaps the processes of dead machines
     command = [*NAMESPACES, "--net", "sh", "-ec", script, "sh"]
     os.execvp(command[0], [*command, sys.executable, "-m", module, *arguments])
+
+
+def enter_or_skip(module: str, **programs: str) -> None:
+    """Returns only inside the namespaces. `programs` are needed besides `PROGRAMS`."""
+    if INSIDE in os.environ:
+        return
+    if reason := reason_to_skip(**programs):
+        print(f"chaos tests skipped: {reason}", file=sys.stderr)
+        sys.exit(EXIT_SKIPPED)
+    os.environ[INSIDE] = "1"
+    enter(module, sys.argv[1:])
 
 
 class Machine:
@@ -90,8 +108,8 @@ class Machine:
         name = self.name
         commands = (
             f"netns add {name}",
-            f"link add {name} type veth peer name eth0 netns {name}",
-            f"link set {name} master switch up",
+            f"link add name {name} type veth peer name eth0 netns {name}",
+            f"link set dev {name} master switch up",
         )
         _ip("-batch", "-", text="\n".join(commands))
         inside = (f"addr add {self.address}/16 dev eth0", "link set eth0 up", "link set lo up")
@@ -109,7 +127,7 @@ class Machine:
     def switch_off(self) -> None:
         """Cuts its power: others get no packet that says so."""
         assert self._shell is not None
-        _ip("link", "del", self.name)
+        _ip("link", "del", "dev", self.name)
         self._shell.kill()  # and so all processes of the machine
         self._shell.wait()
         _ip("netns", "del", self.name)

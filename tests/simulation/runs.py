@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -101,6 +102,7 @@ def live(world: World) -> None:
         calm(world, apart=cut_off(world))
     else:
         calm(world)
+        old_folder(world)
         world.skip(LIFE_SECONDS)
         kill(world, world.writer, "killed after 21 days")
         calm(world)
@@ -362,6 +364,18 @@ def calm(world: World, apart: tuple[str, ...] = ()) -> None:
     world.probe(object())
     if not world.run(world.calm_seconds, until=lambda: settled(world, apart)):
         raise Violation(f"does not settle in {world.calm_seconds} s: {state_of(world)}")
+
+
+def old_folder(world: World) -> None:
+    """R19: a follower returns without its last entries, while its writer stays the same."""
+    if len(world.record.members) == 1:
+        return
+    node = world.record.members[-1]
+    snapshot = {name: copy.copy(value) for name, value in vars(world.stores[node]).items()}
+    calm(world)
+    kill(world, world.hosts[node], "old folder")
+    vars(world.stores[node]).update(snapshot)
+    calm(world)
 
 
 def settled(world: World, apart: tuple[str, ...]) -> bool:

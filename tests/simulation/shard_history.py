@@ -55,6 +55,7 @@ class ShardHistory(LogHistory):
         self._applied: dict[int, int] = {}  # the run of each request
         self._answers: dict[int, Answer] = {}
         self._rows: dict[Name, Any] = {}
+        self._positions: dict[Name, int] = {}  # of request ids and sessions
         self._later_ids: set[str] = set()
         self._marks = [0, 0]  # their positions
         self._needless = self._bytes_after_mark = 0
@@ -150,8 +151,10 @@ class ShardHistory(LogHistory):
                     del self._rows[State, key, ""]
             case Session(front):
                 self._rows[Session, "", front] = row
+                self._positions[Session, "", front] = position
             case Remembered(key, id):
                 self._rows[Remembered, key, id] = row
+                self._positions[Remembered, key, id] = position
             case Later(key, id):
                 if row.retry and row.has_failed:
                     raise Violation(f"{row} is no longer retried")
@@ -215,7 +218,9 @@ class ShardHistory(LogHistory):
         if len(table._ends) > len(table._rows):
             raise Violation(f"{who} keeps {len(table._ends)} ends of {len(table._rows)} rows")
 
-    def check_at_rest(self, table: Table, first: int, now: float, who: str) -> None:
+    def check_at_rest(
+        self, table: Table, first: int, now: float, who: str, *, writes: bool
+    ) -> None:
         """S4: checks a copy whose log begins after `first`. `now` is its time of day."""
         rows = {name: decode_row(data) for name, (_, data) in table._rows.items()}
         for name in rows.keys() | self._rows.keys():
@@ -223,6 +228,8 @@ class ShardHistory(LogHistory):
             if isinstance(row, Session | Remembered) and now > row.at + REMEMBER_SECONDS:
                 if isinstance(row, Remembered) and not row.digest:
                     continue  # a process that has just started keeps the ids of calls for later
+                if not writes and self._positions[name] > self._needless:
+                    continue  # only a sweep tells a follower what has expired
                 row = None
             if rows.get(name) != row:
                 raise Violation(f"{who} has other rows than the log")

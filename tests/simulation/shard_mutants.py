@@ -17,6 +17,7 @@ from otp.durable.shard_copy import ShardCopy
 from otp.durable.table import Table
 from otp.replication.events import ConfirmRead
 from otp.replication.messages import batch
+from otp.replication.progress import Followers
 from tests.simulation import mutants
 from tests.simulation.runs import Change
 
@@ -198,6 +199,20 @@ def never_expires(original: Any) -> Any:
 MUTANTS["the clock of the log runs during a method"] = (
     Change(shard_copy, "STEP_SECONDS_MAX", float("inf")),
 )
+
+
+@mutant("a follower forgets by its own clock", ShardCopy, "_fold")
+def follower_expires(original: Any) -> Any:
+    def fold(self: Any, now: float) -> None:
+        original(self, now)
+        self.table.expire(self._outside.clock_ms() / 1000)
+
+    return fold
+
+
+@mutant("nobody notices an old folder", Followers, "remind")
+def no_reminders(original: Any) -> Any:
+    return lambda self, nodes: None
 
 
 @mutant("a writer spins while its log takes no entry", ShardCopy, "_has_work")

@@ -25,6 +25,7 @@ from tests.simulation.runs import (
     lose_quorum,
     must_not_serve,
     new_members,
+    old_folder,
     result_of,
     run_with_faults,
 )
@@ -94,6 +95,7 @@ def live(world: ShardWorld) -> None:
         rest(world, apart=cut_off(world))
     else:
         rest(world)
+        old_folder(world)
         bear_slow_methods(world)
         world.skip(LIFE_SECONDS)
         kill(world, world.writer, "killed after 21 days")
@@ -177,7 +179,9 @@ def rest(world: ShardWorld, apart: tuple[str, ...] = ()) -> None:
         if node not in apart:
             host = world.hosts[node]
             first = host.state().first.position
-            world.history.check_at_rest(host.copy.table, first, host.time(), host.name)
+            world.history.check_at_rest(
+                host.copy.table, first, host.time(), host.name, writes=host.copy.role == "writer"
+            )
 
 
 def bear_slow_methods(world: ShardWorld) -> None:

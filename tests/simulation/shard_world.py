@@ -43,6 +43,7 @@ BUSY_NODES = NODES[::4]
 """Their fronts get most calls, so that batches have several."""
 FIRST_DAY = 1.8e9
 """The time of day at which a run begins."""
+FOLLOWER_AHEAD_SECONDS = 3 * 24 * 3600.0
 STEP_SECONDS = 0.001
 """The shortest time between two ticks."""
 SPINS_MAX = 10
@@ -95,6 +96,9 @@ class ShardHost(Host):
         return FIRST_DAY + self.world.skews[self.node] + self.clock()
 
     def clock_ms(self) -> int:
+        """Nothing may depend on the clock of a follower, so that one is days ahead."""
+        if hasattr(self, "copy") and self.copy.role == "follower":
+            return int((self.time() + FOLLOWER_AHEAD_SECONDS) * 1000)
         return int(self.time() * 1000)
 
     def spend(self, seconds: float) -> None:
@@ -213,6 +217,13 @@ class Delivery:
         self.world, self.front, self.node = front.world, front, node
         self.batch = replace(batch, calls=[replace(call) for call in batch.calls])  # as if encoded
         self.host: ShardHost | None = None
+        self._relay = front.search.relay or front.node
+
+    @property
+    def is_cut(self) -> bool:
+        return self.world.is_cut(self.front.node, self._relay) or self.world.is_cut(
+            self._relay, self.node
+        )
 
     def send(self) -> None:
         """A front that loses its connection cannot know whether the batch still arrives.
@@ -220,7 +231,7 @@ class Delivery:
         A connection delivers nothing twice, so only a batch that says so may have a twin.
         """
         world, rng, conditions = self.world, self.world.rng, self.world.conditions
-        if world.is_cut(self.front.node, self.node) or rng.random() < conditions.loss / 2:
+        if self.is_cut or rng.random() < conditions.loss / 2:
             self.break_off()
             return
         if rng.random() < conditions.stale * 3:
@@ -265,7 +276,7 @@ class Delivery:
 
     def _send_reply(self, reply: list[Answer] | Retry) -> None:
         world = self.world
-        if world.is_cut(self.front.node, self.node) or world.rng.random() < world.conditions.loss:
+        if self.is_cut or world.rng.random() < world.conditions.loss:
             world.count("lost reply")
             self.break_off()
         else:
@@ -306,6 +317,8 @@ class Front:
             return
         world, self.delivery = self.world, None
         if isinstance(reply, list):
+            if self.search.relay:
+                world.count("relayed")
             self.search.found()
             self.queue.answered(reply)
         else:
@@ -374,7 +387,7 @@ class ShardWorld(World):
     def cut(self, links: set[tuple[str, str]]) -> None:
         super().cut(links)
         for delivery in self._deliveries():
-            if self.is_cut(delivery.front.node, delivery.node):
+            if delivery.is_cut:
                 delivery.break_off()
 
     def _deliveries(self) -> list[Delivery]:

@@ -25,7 +25,14 @@ FAULTS = (
 )
 MOVES = (
     *("follower begins later", "writer begins later", "empty copy begins later"),
-    *("HandOver", "other members", "wipe", "cut off", "call for later ends on a follower"),
+    *(
+        "HandOver",
+        "other members",
+        "wipe",
+        "cut off",
+        "relayed",
+        "call for later ends on a follower",
+    ),
 )
 """What the long runs with several copies must show."""
 SEEDS_MAX = 400

@@ -20,7 +20,7 @@ from otp.core.errors import OtpError
 from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, WORDING, Layout, log_key
 from otp.durable.rows import Remembered, UserRow
 from otp.durable.table import Table
-from otp.replication.messages import events_of, majority
+from otp.replication.messages import EntryId, events_of, majority
 
 _WORDING = msgspec.structs.replace(WORDING, damaged="this copy cannot be exported")
 
@@ -127,10 +127,13 @@ def _best_table(logs: list[Path], number: int, layout: Layout, warn: Warn) -> Ta
         stores.sort(key=_rank)
         while stores:
             try:
-                table = _table_of(stores.pop())
+                best = stores.pop()
+                table = _table_of(best)
             except StoreError as error:
                 problems.append(str(error))
                 continue
+            for other in stores:
+                _refuse_fork(number, best, other)
             for problem in problems:
                 warn(problem)
             if (usable := len(stores) + 1) < majority(layout.copies):
@@ -144,6 +147,25 @@ def _best_table(logs: list[Path], number: int, layout: Layout, warn: Warn) -> Ta
             return table
     remedy = "add the folder of another node, or use a backup"
     raise _NoLog(f"shard {number} has no complete log: {remedy} ({'. '.join(problems)})")
+
+
+def _refuse_fork(number: int, best: StoppedStore, other: StoppedStore) -> None:
+    """The best log has all that any copy has committed, unless an old folder has voted."""
+    commit = other.state().commit
+    ids = {_id_at(best, commit), _id_at(other, commit)} - {None}
+    if commit > best.state().last.position or len(ids) > 1:
+        raise OtpError(
+            f"the logs of shard {number} have forked: {other.path} has confirmed changes that "
+            f"{best.path} lacks, probably because an old folder was restored. Export each folder "
+            "alone, compare the files, and import the one that you want"
+        )
+
+
+def _id_at(store: StoppedStore, position: int) -> EntryId | None:
+    if position == (first := store.state().first).position:
+        return first
+    entry = store.if_intact(position)
+    return None if entry is None else entry.id
 
 
 def _rank(store: StoppedStore) -> tuple[bool, int, int]:

@@ -14,8 +14,9 @@ import heapq
 from collections import Counter, deque
 from collections.abc import Callable
 
+from otp.core.messages import parse_via
 from otp.durable.deferred import failed
-from otp.durable.rows import Answered, Later
+from otp.durable.rows import Answered, Later, shard_of
 from otp.durable.table import Table
 
 PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.1, 60.0
@@ -23,7 +24,7 @@ PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.1, 60.0
 COMMIT_SECONDS = 0.005
 """The pause for a call that is due before its entry is committed."""
 SENT_MAX, SENT_BYTES_MAX, SENT_TO_ONE_MAX = 1024, 16 << 20, 64
-"""Calls that wait for an answer: in all, and from one address or one group of keys."""
+"""Calls that wait for an answer: in all, and from one address, shard or group of keys."""
 WINDOW_FIRST = 2
 """So many calls go to a receiver before it has answered one."""
 QUICK_SHARE, SLOW_SHARE = 1 / 16, 1 / 4
@@ -40,10 +41,6 @@ def pause_after(failures: int) -> float:
     return min(PAUSE_SECONDS * 2.0 ** min(failures - 1, 32), PAUSE_SECONDS_MAX)
 
 
-def _receiver(later: Later) -> str:
-    return ":".join(later.to.split(":")[:2])  # "via:GROUP" for a key
-
-
 class Outbox:
     """The calls for later that have become due.
 
@@ -58,10 +55,23 @@ class Outbox:
         self._queues: dict[str, deque[_Name]] = {}
         self._paused: list[tuple[float, _Name]] = []  # a heap
         self._sent: Counter[str] = Counter()
-        self._sent_at: dict[_Name, float] = {}
+        self._sent_at: dict[_Name, tuple[float, str]] = {}  # with the receiver that counts it
+        self._shards: dict[str, int] = {}  # of the durable children that get calls
         self._windows: dict[str, int] = {}  # of the receivers with calls that are sent or queued
         self._sent_count = self._sent_bytes = 0
         self._has_more = False
+
+    def divide(self, child: str, shards: int) -> None:
+        """From now on, each shard of this child is a receiver of its own."""
+        self._shards[child] = shards
+        for name in self._queues.pop(f"via:{child}", ()):
+            self._enqueue(name)
+
+    def _receiver(self, later: Later) -> str:
+        if (via := parse_via(later.to)) is None:
+            return later.to
+        shards = self._shards.get(via.group)
+        return f"via:{via.group}:{shard_of(via.key, shards)}" if shards else f"via:{via.group}"
 
     def seconds_to_wait(self, now: float) -> float:
         """Returns when `take` may return something, even if no call has ended meanwhile."""
@@ -84,8 +94,8 @@ class Outbox:
                 elif self._table.position_of(later) > commit:
                     heapq.heappush(self._paused, (self._clock() + COMMIT_SECONDS, name))
                 else:
-                    self._count(later, 1)
-                    self._sent_at[name] = self._clock()
+                    self._count(receiver, later, 1)
+                    self._sent_at[name] = (self._clock(), receiver)
                     calls.append(later)
             if not queue:
                 del self._queues[receiver]
@@ -102,11 +112,14 @@ class Outbox:
                 return
             elif (name := table.pop_due(now)) in self._failures:
                 continue
-            if (later := table.later(*name)) is None:
-                self._failures.pop(name, None)
-            else:
-                self._failures.setdefault(name, 0)
-                self._queues.setdefault(_receiver(later), deque()).append(name)
+            self._enqueue(name)
+
+    def _enqueue(self, name: _Name) -> None:
+        if (later := self._table.later(*name)) is None:
+            self._failures.pop(name, None)
+        else:
+            self._failures.setdefault(name, 0)
+            self._queues.setdefault(self._receiver(later), deque()).append(name)
 
     def _may_send(self, receiver: str) -> bool:
         has_room = self._sent_count < SENT_MAX and self._sent_bytes < SENT_BYTES_MAX
@@ -114,22 +127,21 @@ class Outbox:
         return has_room and self._sent[receiver] < window
 
     def _ended(self, later: Later, *, is_answered: bool) -> None:
-        receiver = _receiver(later)
+        sent_at, receiver = self._sent_at.pop((later.key, later.id))
         window = self._windows.get(receiver, WINDOW_FIRST)
-        seconds = self._clock() - self._sent_at.pop((later.key, later.id))
+        seconds = self._clock() - sent_at
         if seconds > SLOW_SHARE * later.timeout:
             self._windows[receiver] = max(window // 2, 1)
         elif is_answered and seconds <= QUICK_SHARE * later.timeout:
             self._windows[receiver] = min(window + 1, SENT_TO_ONE_MAX)
-        self._count(later, -1)
+        self._count(receiver, later, -1)
         self._forget_if_idle(receiver)
 
     def _forget_if_idle(self, receiver: str) -> None:
         if receiver not in self._sent and receiver not in self._queues:
             self._windows.pop(receiver, None)
 
-    def _count(self, later: Later, change: int) -> None:
-        receiver = _receiver(later)
+    def _count(self, receiver: str, later: Later, change: int) -> None:
         self._sent_count += change
         self._sent_bytes += change * len(later.body)
         self._sent[receiver] += change

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -56,14 +55,6 @@ class VersionWatch:
             table.write(replace(table.notes, version=self._own))
         elif nodes:  # in turns, since one of them may still be catching up
             self._copy.take(HandOverTo(nodes[self._rounds % len(nodes)]))
-
-    def move_writer(self, node: str) -> None:
-        """Hands over to a node, unless it would only hand the shard back."""
-        self._ask([node], partial(self._move_if_equal, node))
-
-    def _move_if_equal(self, node: str, versions: _Versions) -> None:
-        if versions[node] == self._own:
-            self._copy.take(HandOverTo(node))
 
     def _ask(self, nodes: Iterable[str], then: Callable[[_Versions], None]) -> None:
         def ended(replies: dict[str, Any]) -> None:

@@ -15,7 +15,7 @@ Prepare pp array key epoch node
 Fetch fe array key epoch node incarnation after
 Append ap array key epoch node prev entries commit
 Adopt ad array key epoch node incarnation prev entries commit end
-WriterHeartbeat hb array key epoch node read commit
+WriterHeartbeat hb array key epoch node read commit acknowledged
 HandOver ho array key epoch node record last
 Leave lv array key epoch node incarnation
 Promise pr array key epoch node incarnation last commit
@@ -23,7 +23,7 @@ Refuse no array key epoch node incarnation promised
 NoCopy nc array key epoch node incarnation
 FetchChunk fc array key epoch node incarnation prev known entries end
 Ack ok array key epoch node incarnation upto commit
-Gap gp array key epoch node incarnation after
+Gap gp array key epoch node incarnation after went_back
 Join jo array key epoch node incarnation after
 HeartbeatOk hk array key epoch node incarnation read commit
 PreVote pv array key epoch node
@@ -46,8 +46,8 @@ CheckRecord CheckRecord map
 FilesDeleted FilesDeleted map
 Wake Wake map
 """
-"""Each line has a class, its tag, its form in msgpack, and its fields. A map may get further
-fields with defaults: older versions ignore them."""
+"""Each line has a class, its tag, its form in msgpack, and its fields. It may get further fields
+at its end, with defaults: older versions ignore them."""
 
 
 @pytest.mark.parametrize("line", RELEASED.splitlines(), ids=lambda line: line.split()[0])

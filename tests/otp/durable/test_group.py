@@ -71,7 +71,14 @@ def placed(names, number):
 def test_a_front_follows_hints_and_then_asks_each_node_that_is_not_away():
     search = WriterSearch("a")
     search.others = "bcda"
-    asked = [(search.missed(hint, {"c"}), search.node) for hint in ("d", "c", "d", "")]
+    asked = [(search.missed(hint, {"c"}), search.node) for hint in ("d", "", "d", "")]
     assert asked == [(True, "d"), (True, "b"), (False, "a"), (True, "b")]
     search.found()
     assert (search.node, search.missed("", ()), search.node) == ("b", True, "a")
+
+
+def test_a_node_that_names_an_unreachable_writer_relays_the_batch():
+    search = WriterSearch("a")
+    search.others = "bca"
+    asked = [(search.missed(hint, {"b"}), search.relay, search.node) for hint in ("b", "b", "")]
+    assert asked == [(True, "", "c"), (True, "c", "b"), (False, "", "a")]

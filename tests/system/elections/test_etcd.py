@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from ballot.cli.status import etcd_warnings
 from ballot.client import CommandTimeout, Elections
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.records import EtcdOptions
@@ -53,6 +54,8 @@ def test_elections_continue_while_members_of_etcd_are_killed(
 
             running, orphaned = [await Poll(cluster, elections).opened() for _ in range(2)]
             await asyncio.to_thread(etcd.kill, 0)
+            (warning,) = etcd_warnings(EtcdOptions(endpoints=etcd.endpoints))
+            assert etcd.endpoints[0] in warning
             await asyncio.to_thread(kill_writer, running)
             await running.vote(BALLOTS)
             created = await Poll(cluster, elections).opened()

@@ -67,14 +67,15 @@ ALLOWED = {
         ALL: "ListKeys CountShards GetHealth GetNodeFigures",
         NONE: "ListOverdue DropCall GetImport BeginImport ImportRows EndImport CopyReady "
         "ListStates ListFailed SettleFailed EraseKeys TakeSnapshot ReadSnapshot "
-        "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost",
+        "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost Relay CopyTrouble",
     },
     "Shard": {
         ALL: "GetCopy GetFigures GetVersion",
         (PEER,): "Prepare Fetch Append Adopt WriterHeartbeat HandOver Leave Promise Refuse NoCopy "
-        "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard",
+        "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard "
+        "GetEntry",
         NONE: "Calls Wake FilesDeleted CheckRecord ReplaceCopies MoveWriter StartCopy Down NodeUp "
-        "NodeLost",
+        "NodeLost LookDue",
     },
 }
 """By receiver: who may send which types. Before you add a type, think of what it lets them do."""

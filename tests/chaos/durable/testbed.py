@@ -1,0 +1,104 @@
+"""Three machines with TLS and etcd, set up with the commands and files of the guide.
+
+Only paths are changed. `apt` and `systemctl` do nothing, since each machine runs its own services.
+"""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import yaml
+
+import otp
+from otp.copies.disks import TEST_FOLDER_VARIABLE
+from tests.chaos.durable import bank
+from tests.chaos.machines import DISKS, Machine
+
+ROOT = Path(__file__).parents[3]
+GUIDE = (ROOT / "docs/otp/several-machines.md").read_text("utf-8")
+ADDRESSES = {name: f"10.0.0.{number}" for number, name in enumerate("abcd", 1)}
+SERVICES = """
+cd "$HOME"
+[ -f etc/default/etcd ] && while :; do
+    env $(cat etc/default/etcd) etcd; sleep 1
+done >> etcd.log 2>&1 &
+while :; do LD_PRELOAD=../disk.so otp run bank.yaml; sleep 0.2; done
+"""
+PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+
+
+def block(text):
+    """Returns the guide's first block of code that has this text."""
+    return next(code for code in re.findall(r"```\w+\n(.*?)```", GUIDE, re.S) if text in code)
+
+
+def type_in(folder, commands):
+    commands = re.sub(r"/(etc|var)/", rf"{folder}/\1/", commands).replace("-o etcd ", "")
+    script = f"apt() {{ :; }}; systemctl() {{ :; }}\n{commands}"
+    done = subprocess.run(
+        ["bash", "-ec", script],
+        cwd=folder,
+        env={"PATH": PATH, "PYTHONPATH": str(ROOT)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, f"{commands}{done.stderr}"
+
+
+class Server(Machine):
+    """A machine with a node, and perhaps a member of etcd."""
+
+    def __init__(self, name):
+        self.home = DISKS / name
+        self.data = self.home / "data"
+        self.run_dir = str(self.home / "run")
+        environ = {"NAME": name, "HOME": str(self.home), "PATH": PATH, "NO_PROXY": "*"}
+        environ |= {key: str(self.home / key) for key in ("SICK_DISK", "CLOCK", "OTP_RUNS_DIR")}
+        environ |= {TEST_FOLDER_VARIABLE: str(DISKS), "PYTHONPATH": str(ROOT)}
+        super().__init__(name, ADDRESSES[name], ["sh", "-c", SERVICES], **environ)
+
+    def install(self, *, with_etcd=True):
+        shutil.rmtree(self.home, ignore_errors=True)
+        (self.home / "etc/default").mkdir(parents=True)
+        for file in ("ca.pem", f"{self.name}.pem", f"{self.name}.key"):
+            shutil.copy(DISKS / "certs" / file, self.home)
+        shutil.copy(bank.__file__, self.home)
+        tree = yaml.safe_load(block("0.0.0.0:7000")) | yaml.safe_load(block("heartbeat:"))
+        tree["node"]["run_dir"] = self.run_dir
+        (self.home / "bank.yaml").write_text(yaml.safe_dump(tree))
+        self.set("CLOCK", 0)
+        if with_etcd:
+            type_in(self.home, block("ETCD_NAME").replace("name=a", f"name={self.name}"))
+
+    def set(self, link, value):
+        """Changes `SICK_DISK` or `CLOCK`."""
+        (new := self.home / "new").symlink_to(str(value))
+        new.replace(self.home / link)
+
+    def client(self):
+        return otp.Client(f"{self.run_dir}/mailroom.sock")
+
+    def complaints(self):
+        """Returns all that `otp status --strict` objects to."""
+        with otp.connect(run_dir=self.run_dir) as node:
+            status = node.status()
+        found = [*map(str, status.durable), *(one.text for one in status.warnings)]
+        return found if found or status.ok else ["a process is not running"]
+
+
+def three_servers():
+    hosts = DISKS / "hosts"
+    hosts.write_text("".join(f"{at} {name}.example.org\n" for name, at in ADDRESSES.items()))
+    subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)  # in our namespace
+    source = ROOT / "tests/otp/durable/sick_disk.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", DISKS / "disk.so", source], check=True)
+    type_in(DISKS, block("for name in a b c; do otp certs"))
+    servers = [*map(Server, "abc")]
+    for server in servers:
+        server.install()
+        server.switch_on()
+    return servers
