@@ -206,6 +206,7 @@ PARTS: Final[dict[str, Callable[[bool], Results]]] = {
     "keys": measure_keys,
     "backups": data.measure_backups,
     "states": data.measure_states,
+    "checks": data.measure_checks,
     "change": data.measure_change,
     "kills": lambda quick: kill_results(kill_times(quick)),
 }

@@ -1,10 +1,11 @@
-"""What backups and `node.states` cost, and a plain change compared with FLOOR_PYTHON's version."""
+"""What backups, checks and `node.states` cost, and a change against FLOOR_PYTHON's version."""
 
 from __future__ import annotations
 
 import os
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -28,6 +29,7 @@ from otp.durable.requests import BeginImport, EndImport, ImportRows
 from otp.durable.rows import State, UserRow, encode, shard_of
 
 KEYS, KEYS_QUICK = 100_000, 2_000
+IDLE_SECONDS, IDLE_SECONDS_QUICK = 30, 4
 SHARDS: Final = 4
 ROUNDS: Final = 5
 BATCH: Final = 2_000
@@ -114,6 +116,17 @@ def measure_states(quick: bool) -> Results:
         calls = seconds_of(lambda: [one.deposit(0) for one in handles]) / len(handles)
     title = "durable: reading one of all states; floor: one call for each key"
     return {}, [at_most_times(title, "us", listing * 1e6, calls * 1e6, 0.05)]
+
+
+def measure_checks(quick: bool) -> Results:
+    """An upper bound: it counts all that idle shards do."""
+    keys, seconds = (KEYS_QUICK, IDLE_SECONDS_QUICK) if quick else (KEYS, IDLE_SECONDS)
+    with filled(keys) as (node, _):
+        pids = [row.pid for row in node.processes() if row.path.rpartition("/")[2].isdigit()]
+        before = own_seconds(pids)
+        time.sleep(seconds)
+        percent = 100 * (own_seconds(pids) - before) / seconds
+    return {}, [at_most(f"durable: CPU of background checks at {keys:,} keys", "%", percent, 1)]
 
 
 def measure_change(quick: bool) -> Results:
