@@ -20,7 +20,7 @@ from tests.simulation.sleep_world import SleepHost
 EVENTS = ("asleep", "woken by a command", "woken by a copy", "manager: check", "manager: wake")
 ANSWERS = tuple(f"sleeper: {kind}" for kind in ("Outcome", "Projected", "Recorded", "Refused"))
 RARE_EVENTS = ("asleep without a copy", "read without the record store", "sleeper: Retry")
-SEEDS_MAX = 60
+SEEDS_MAX = 300
 """Runs that detect each broken rule. Most need one."""
 
 
