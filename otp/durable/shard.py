@@ -36,7 +36,6 @@ from otp.copies.log_user import Addresses, Wording
 from otp.copies.probe import refuse_if_fatal
 from otp.copies.records import CoordinationError
 from otp.copies.store import (
-    DAMAGED_SUFFIX,
     Store,
     StoreBusy,
     StoreCorrupt,
@@ -433,7 +432,6 @@ class Shard(CopyServer):
 
     def _figures(self) -> CopyFigures:
         table, state, writes = self.copy.table, self.store.state(), self.copy.commands.writes
-        aside = self.store.path + DAMAGED_SUFFIX
         return CopyFigures(
             writes=writes,
             epoch=state.promised,
@@ -455,7 +453,7 @@ class Shard(CopyServer):
             erased=table.notes.erased,
             scrubbed=self._scrubber.position,
             scrub_problem=self._scrubber.problem,
-            set_aside=aside if os.path.exists(aside) else "",
+            set_aside=self._damaged if os.path.exists(self._damaged) else "",
         )
 
     def inspect_state(self) -> dict[str, int]:

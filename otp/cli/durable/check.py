@@ -9,8 +9,8 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from otp.cli.command import UsageError, complain, print_answer
-from otp.cli.durable.child import chosen_child
+from otp.cli.command import UsageError, print_answer
+from otp.cli.durable.child import chosen_child, warn
 from otp.client.control import durable
 from otp.client.control.node_code import searching, usable_origin
 from otp.client.control.older_nodes import declared_by
@@ -31,7 +31,7 @@ def check(arguments: argparse.Namespace) -> None:
         call = partial(child.client.call, timeout=child.seconds)
         report = check_running(cls, child.target.address, children, call)
     for path in stopped:
-        complain(0, f"otp durable: warning: {path} is not running, so its calls were not checked")
+        warn(f"{path} is not running, so its calls were not checked")
     lines = [*map(str, report.problems), *(f"note: {note}" for note in report.notes)]
     counts = f"states: {report.states}, deferred calls: {report.calls}"
     if not report.errors:

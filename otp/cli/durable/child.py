@@ -1,14 +1,15 @@
-"""What all actions of `otp durable` share: the chosen child, and tables."""
+"""What all actions of `otp durable` share: the chosen child, warnings and tables."""
 
 from __future__ import annotations
 
 import argparse
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from otp.cli.command import (
     ask,
+    complain,
     run_dir,
 )
 from otp.client.client import Client
@@ -22,9 +23,6 @@ from otp.core.requests import NodeInfo, ProcessInfo
 from otp.core.tree import FRONT
 from otp.durable.requests import OLDER_NODE, why_refused
 
-if TYPE_CHECKING:
-    pass
-
 SHARD_SECONDS = 30.0
 """Default of --timeout: the time for one reply of a shard."""
 
@@ -33,6 +31,10 @@ def is_durable(arguments: argparse.Namespace, target: Selection) -> bool:
     """Returns whether a child of the chosen node is durable."""
     with closing(ControlConnection.of(run_dir(arguments))) as control:
         return durable.is_durable(control, target)
+
+
+def warn(text: str) -> None:
+    complain(0, f"otp durable: warning: {text}")
 
 
 def client_of(arguments: argparse.Namespace) -> Client:

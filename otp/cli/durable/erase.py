@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING
 
 from otp.cli.command import (
     UsageError,
-    complain,
     print_answer,
 )
-from otp.cli.durable.child import Child, chosen_child
+from otp.cli.durable.child import Child, chosen_child, warn
 from otp.core.errors import OtpError, Undecodable
 from otp.durable.requests import EraseKeys
 from otp.durable.rows import shard_of
@@ -49,8 +48,7 @@ def erase(arguments: argparse.Namespace) -> None:
     ]
     lines = [f"erased {total} key{'s' * (total != 1)}, of which {count} had a state"]
     if count < total:
-        text = "a key without a state was deleted earlier, or is misspelled; compare with --keys"
-        complain(0, f"otp durable: warning: {text}")
+        warn("a key without a state was deleted earlier, or is misspelled; compare with --keys")
     lines += ["{folder} on {node} may still have them; delete it".format(**one) for one in damaged]
     print_answer(arguments, {"count": count, "damaged": damaged}, *lines)
 

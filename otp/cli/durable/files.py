@@ -8,15 +8,13 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from otp.cli.command import (
-    complain,
     print_answer,
 )
-from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of
+from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
 from otp.client.control import durable
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError
@@ -25,14 +23,8 @@ from otp.durable.backup.export import open_folders, write_file
 from otp.durable.backup.importing import import_file
 from otp.durable.backup.lines import Counts, lines_of
 
-if TYPE_CHECKING:
-    pass
-
 
 def export(arguments: argparse.Namespace) -> None:
-    def warn(text: str) -> None:
-        complain(0, f"otp durable: warning: {text}")
-
     with ExitStack() as stack:
         counted = Counter[type]()
         lines = lines_of(*open_folders(arguments.export, warn, stack), counted)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
 from typing import Any
 
 from msgspec.structs import replace
@@ -19,8 +18,6 @@ from otp.worker.gen_server import GenServer
 ASK_SECONDS = 0.2
 """The time between two rounds of questions."""
 ANSWER_SECONDS_MAX = 1.0
-
-_Versions = dict[str, int | None]
 
 
 class VersionWatch:
@@ -42,9 +39,11 @@ class VersionWatch:
         """Begins the next round, if it is time. Call it while the version `is_undecided`."""
         if time.monotonic() >= self._ask_at:
             self._ask_at = float("inf")
-            self._ask(self._copy.other_members, self._decide)
+            addresses = {node: f"{self._server.path}@{node}" for node in self._copy.other_members}
+            ask_all(self._server, addresses, GetVersion(), ANSWER_SECONDS_MAX, self._decide)
 
-    def _decide(self, versions: _Versions) -> None:
+    def _decide(self, replies: dict[str, Any]) -> None:
+        versions = {node: _version_in(reply) for node, reply in replies.items()}
         self._ask_at = time.monotonic() + ASK_SECONDS
         self._rounds += 1
         if not self.is_undecided or versions.keys() != {*self._copy.other_members}:
@@ -55,13 +54,6 @@ class VersionWatch:
             table.write(replace(table.notes, version=self._own))
         elif nodes:  # in turns, since one of them may still be catching up
             self._copy.take(HandOverTo(nodes[self._rounds % len(nodes)]))
-
-    def _ask(self, nodes: Iterable[str], then: Callable[[_Versions], None]) -> None:
-        def ended(replies: dict[str, Any]) -> None:
-            then({node: _version_in(reply) for node, reply in replies.items()})
-
-        addresses = {node: f"{self._server.path}@{node}" for node in nodes}
-        ask_all(self._server, addresses, GetVersion(), ANSWER_SECONDS_MAX, ended)
 
 
 def _version_in(reply: object) -> int | None:
