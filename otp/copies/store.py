@@ -14,8 +14,9 @@ import shutil
 import tempfile
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, NoReturn, TypeVar
@@ -44,6 +45,9 @@ READ_BYTES: Final = 1 << 20
 
 SHRINK_BYTES_MAX: Final = 4 << 20
 """Limit of a file that `shrink` writes again. In a larger one, free pages are a small part."""
+
+REWRITE_BYTES: Final = 8 << 20
+"""Limit of one transaction of `rewrite`: LMDB keeps its pages in memory."""
 
 LOCK_NAME: Final = "owner.lock"
 _READERS_FILE: Final = "lock.mdb"  # of LMDB
@@ -153,6 +157,7 @@ class Store:
         sync: bool = False,
     ) -> None:
         self.path, self._wording, self._sync = os.path.abspath(directory), wording, sync
+        self._key = key
         if not os.path.exists(self._data) and (free := _free_bytes(self.path)) < free_bytes_min:
             problem = f"{free} bytes are free, but {free_bytes_min} are needed"
             raise StoreError(self.path, problem, wording.without_space)
@@ -300,31 +305,62 @@ class Store:
         if _inode(os.path.join(self.path, LOCK_NAME)) != os.fstat(self._lock).st_ino:
             old, self._lock = self._lock, self._acquire_lock()
             os.close(old)
-        self._write_again(compact=False)
+        self._replace_file(self._env.copy)
         return True
 
     def shrink(self) -> None:
         """Gives the free pages of a small copy in RAM back. Raises `StoreError` and OSError."""
         if not (self._sync or self.is_deleted) and _file_bytes(self._data) <= SHRINK_BYTES_MAX:
-            self._write_again(compact=True)
+            self._replace_file(partial(self._env.copy, compact=True))
 
-    def compact(self) -> None:
-        """Replaces the file with one that has no dropped entries. Raises `StoreError`, OSError."""
-        self._write_again(compact=True)
+    def rewrite(self) -> None:
+        """Replaces the file with one that has no trace of dropped entries.
 
-    def _write_again(self, *, compact: bool) -> None:
+        LMDB's compacting copy is not enough: it takes pages whole, and their unused parts may hold
+        older data. Raises `StoreError` and OSError.
+        """
+        self._replace_file(partial(self._write_database, self.scan()))
+
+    def _write_database(self, entries: Iterable[Entry], folder: str) -> None:
+        """Creates a database with the state of this copy, and these entries."""
+        # The margin is for the pages that each transaction leaves behind.
+        size = _needed_bytes(self._env) + MAP_BYTES
+        env = lmdb.open(folder, map_size=size, max_dbs=2, lock=False, sync=False, meminit=True)
+        with closing(env):
+            meta = env.open_db(b"meta")
+            log = env.open_db(b"log")
+            txn = env.begin(write=True)
+            txn.put(_KEY, self._key.encode(), db=meta)
+            txn.put(_STATE, _pack(_Meta.of(self._state)), db=meta)
+            if self._state.first != START:
+                txn.put(_FIRST, _pack(self._state.first), db=meta)
+            if self._changes:
+                txn.put(_CHANGES, _log_key(self._changes), db=meta)
+            pending = 0
+            for entry in entries:
+                raw = _encode(entry)
+                txn.put(_log_key(entry.position), raw, db=log, append=True)
+                pending += len(raw)
+                if pending >= REWRITE_BYTES:
+                    txn.commit()
+                    txn = env.begin(write=True)
+                    pending = 0
+            txn.commit()
+
+    def _replace_file(self, write: Callable[[str], object]) -> None:
+        """Continues with the database that `write` creates in an empty folder."""
         restored = os.path.join(self.path, "restored")
         shutil.rmtree(restored, ignore_errors=True)  # of an earlier attempt
         os.mkdir(restored, 0o700)
         try:
-            self._env.copy(restored, compact=compact)
+            write(restored)
+            if self._sync:
+                disks.sync(Path(restored, COPY_FILE))
+            os.replace(os.path.join(restored, COPY_FILE), self._data)
         except lmdb.Error as error:
-            shutil.rmtree(restored, ignore_errors=True)
             raise self._full(error) from error
-        if self._sync:
-            disks.sync(Path(restored, COPY_FILE))
-        os.replace(os.path.join(restored, COPY_FILE), self._data)
-        os.rmdir(restored)
+        finally:
+            shutil.rmtree(restored, ignore_errors=True)
         self._sync_names()
         self._env.close()
         # A reader of the old file would keep its number of the last transaction there.

@@ -53,6 +53,8 @@ class CopyFigures(msgspec.Struct, frozen=True):
     scrubbed: int | None = None
     """The last erasure after which it has rewritten its file. None: it is too old to do so."""
     scrub_problem: str = ""
+    scrubs_fully: bool = False
+    """False in version 0.3, whose rewritten file may still have erased values."""
     set_aside: str = ""
     """The folder of a damaged predecessor, if that still exists."""
     problem: str = ""

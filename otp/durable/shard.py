@@ -455,6 +455,7 @@ class Shard(CopyServer):
             erased=table.notes.erased,
             scrubbed=self._scrubber.position,
             scrub_problem=self._scrubber.problem,
+            scrubs_fully=True,
             set_aside=self._damaged if os.path.exists(self._damaged) else "",
         )
 

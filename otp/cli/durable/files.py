@@ -29,12 +29,13 @@ from otp.durable.backup.lines import Counts, lines_of
 def export(arguments: argparse.Namespace) -> None:
     with ExitStack() as stack:
         counted = Counter[type]()
-        lines = lines_of(*open_folders(arguments.export, warn, stack), counted)
+        child, rows = open_folders(arguments.export, warn, stack)
+        lines = lines_of(child, rows, counted)
         if arguments.output is None:
             sys.stdout.buffer.writelines(lines)
             sys.stdout.buffer.flush()
         else:
-            write_file(arguments.output, lines)
+            write_file(arguments.output, child, lines)
             counts = Counts.of(counted)
             print_answer(arguments, msgspec.structs.asdict(counts), f"exported {counts}")
 

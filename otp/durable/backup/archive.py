@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from io import BufferedReader, BufferedWriter
-from typing import Any, cast
+from typing import Any, BinaryIO, cast
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
 import msgspec
@@ -30,6 +30,7 @@ MANIFEST_BYTES_MAX = 1 << 20
 UNPACKED_BYTES_MAX = 32 << 30
 """The size of all files in a backup. Shards keep their rows in memory, so real ones are smaller."""
 _BUFFER_BYTES = 1 << 20
+_DAMAGE = (BadZipFile, zlib.error, EOFError, ValueError, RuntimeError, OSError)
 _ANOTHER = "copy the whole file again, or use another backup"
 
 
@@ -53,7 +54,7 @@ class Summary(msgspec.Struct):
 
 
 def back_up(call: live.Call, children: Sequence[str], path: str) -> Summary:
-    """Replaces the file once the new one is complete. Raises OtpError."""
+    """Replaces the file once a restore can read the new one. Raises OtpError."""
 
     def attempt() -> Summary:
         file.seek(0)
@@ -61,8 +62,17 @@ def back_up(call: live.Call, children: Sequence[str], path: str) -> Summary:
         with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as archive:
             return _fill(archive, call, children)
 
+    def read_back(written: BinaryIO) -> None:
+        try:
+            with ZipFile(written) as archive:
+                for child in _manifest(archive, path).children:
+                    _source(archive, call, child).check()
+        except (OtpError, *_DAMAGE) as error:
+            text = f"a restore would refuse the new file ({error})"
+            raise OtpError(f"{text}; check the disk of {path}, or use --export") from None
+
     try:
-        with replacing(path) as file:
+        with replacing(path, read_back) as file:
             return live.with_attempts(attempt)
     except OtpError as error:
         raise OtpError(f"no backup was made: {error}") from None
@@ -106,9 +116,13 @@ def restore(call: live.Call, children: Sequence[str], path: str) -> Summary:
                 text = f"the backup has data of {child}, which is no durable child of this node"
                 raise OtpError(f"{text}; add it to the tree, with an empty `dir`")
             live.require_current(call, child)
-            member = BufferedReader(cast("Any", archive.open(f"{child}.jsonl")), _BUFFER_BYTES)
-            sources.append(Source(member, child, partial(call, f"{child}/{FRONT}")))
+            sources.append(_source(archive, call, child))
         return Summary(manifest.time, restore_together(sources))
+
+
+def _source(archive: ZipFile, call: live.Call, child: str) -> Source:
+    member = BufferedReader(cast("Any", archive.open(f"{child}.jsonl")), _BUFFER_BYTES)
+    return Source(member, child, partial(call, f"{child}/{FRONT}"))
 
 
 @contextmanager
@@ -117,7 +131,7 @@ def _reporting_damage(path: str) -> Iterator[None]:
         yield
     except OtpError:
         raise
-    except (BadZipFile, zlib.error, EOFError, ValueError, RuntimeError, OSError) as error:
+    except _DAMAGE as error:
         text = f"{path} is truncated, damaged or not a backup ({error})"
         raise OtpError(f"{text}; {_ANOTHER}. The file of --export needs --import") from None
 

@@ -6,6 +6,7 @@ import fcntl
 import os
 import tempfile
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
@@ -17,6 +18,7 @@ from otp.copies.copy_requests import COPY_FILE
 from otp.copies.disks import sync
 from otp.copies.store import DAMAGED_SUFFIX, StoppedStore, StoreBusy, StoreError
 from otp.core.errors import OtpError
+from otp.durable.backup.lines import rows_in
 from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, WORDING, Layout, log_key
 from otp.durable.rows import Remembered, UserRow
 from otp.durable.table import Table
@@ -189,14 +191,28 @@ def _table_of(store: StoppedStore) -> Table:
     return table
 
 
-def write_file(path: str, lines: Iterable[bytes]) -> None:
-    with replacing(path) as file:
+def write_file(path: str, child: str, lines: Iterable[bytes]) -> None:
+    """Saves the export of a child, if an import can read it. Raises OtpError and OSError."""
+
+    def read_back(file: BinaryIO) -> None:
+        try:
+            deque(rows_in(file, child), maxlen=0)
+        except ValueError as error:
+            raise OtpError(
+                f"{path} was not written, since an import would refuse it ({error}); check that "
+                "disk, or export without --output and correct that line"
+            ) from None
+
+    with replacing(path, read_back) as file:
         file.writelines(lines)
 
 
 @contextmanager
-def replacing(path: str) -> Iterator[BinaryIO]:
-    """Replaces a file as a whole, on the disk. Only its owner can read it. Raises OSError."""
+def replacing(path: str, read_back: Callable[[BinaryIO], object]) -> Iterator[BinaryIO]:
+    """Replaces a file as a whole, on the disk, unless `read_back` raises for the new one.
+
+    Only its owner can read it. Raises OSError.
+    """
     target = Path(os.path.realpath(path))
     if target.exists() and not target.is_file():
         raise OtpError(f"{path} is not a regular file; specify one")
@@ -209,6 +225,8 @@ def replacing(path: str) -> Iterator[BinaryIO]:
             yield file
             file.flush()
             os.fsync(descriptor)
+        with open(new, "rb") as written:
+            read_back(written)
         os.replace(new, target)
     except BaseException:
         os.unlink(new)

@@ -143,7 +143,7 @@ class _Later(_Line, tag="later"):
     id: str
     at: float
     to: str
-    timeout: Annotated[float, msgspec.Meta(gt=0)]
+    timeout: Annotated[float, msgspec.Meta(gt=0)] | None  # JSON has null for infinity
     call: msgspec.Raw
     retry: bool = False
     turn: Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)] = 0
@@ -260,7 +260,7 @@ def _row_of(line: _State | _RequestId | _Later) -> UserRow:
         line.at,
         line.to,
         body,
-        line.timeout,
+        line.timeout or float("inf"),
         is_undelayed=bool(line.turn),
         retry=line.retry,
         turn=line.turn,

@@ -9,8 +9,10 @@ from pathlib import Path
 
 from otp.copies.store import Store, StoreError
 
-MARKER_FILE = "scrubbed"
-"""Has the value of `Scrubber.position`. If it is lost, the file is just rewritten again."""
+MARKER_FILE = "rewritten"
+"""Has the value of `Scrubber.position`. If it is lost, the file is just rewritten again.
+
+The marker of version 0.3, `scrubbed`, does not count: its rewrite could leave erased values."""
 RETRY_SECONDS = 10.0
 
 
@@ -33,7 +35,7 @@ class Scrubber:
         if not is_due or time.monotonic() < self._retry_at:
             return
         try:
-            self._store.compact()
+            self._store.rewrite()
             self._marker.write_text(str(erased))
         except (StoreError, OSError) as error:
             if not self.problem:

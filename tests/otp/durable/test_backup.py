@@ -150,10 +150,12 @@ def test_the_output_is_replaced_only_by_a_whole_file(tmp_path):
         yield b"new"
         raise otp.OtpError("damaged")
 
-    write_file(str(path := tmp_path / "backup"), [b"old"])
-    with pytest.raises(otp.OtpError):
-        write_file(str(path), failing())
-    assert (list(tmp_path.iterdir()), path.read_bytes()) == ([path], b"old")
+    old = [*lines_of("c", [], Counter())]
+    write_file(str(path := tmp_path / "backup"), "c", old)
+    for bad in (failing(), lines_of("c", [State("", b"\x80")], Counter())):
+        with pytest.raises(otp.OtpError):
+            write_file(str(path), "c", bad)
+    assert (list(tmp_path.iterdir()), path.read_bytes()) == ([path], b"".join(old))
     assert path.stat().st_mode & 0o777 == 0o600
 
 

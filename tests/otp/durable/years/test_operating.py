@@ -191,6 +191,9 @@ def test_bad_backups_and_restores_change_nothing(otp_start, folder, tmp_path, mo
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     is_one_line(without_space, 1, "no backup was made: cannot write")
+    with monkeypatch.context() as patch:
+        patch.setattr("otp.durable.backup.lines.LINE_BYTES_MAX", 1000)
+        is_one_line(on(old, "durable", "--backup", file), 1, "a restore would refuse")
     old.terminate_child("/", "other")
     is_one_line(on(old, "durable", "--backup", file), 1, "root/other has durable data")
     assert ([*backups.iterdir()], file.read_bytes()) == ([file], good)
