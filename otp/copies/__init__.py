@@ -13,7 +13,7 @@ log_user       the words and addresses of the user of a log
 copy_requests  requests to copies, managers and the record store
 store          the entries and the state of one copy, in LMDB
 log_check      finds damaged entries in the background
-probe          tries a log in a forked process, since damage can crash its reader
+probe          checks and repairs the pages of a log, in a forked process
 log_copy       performs the effects of the state machines
 copy_server    the process around a copy
 connections    lanes between copies

@@ -14,7 +14,7 @@ import shutil
 import tempfile
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from hashlib import sha256
@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Final, NoReturn, TypeVar
 
 import lmdb
+import lmdb.verify
 import msgspec
 
 from otp.copies import disks
@@ -132,6 +133,21 @@ def set_aside(path: str) -> None:
         os.rename(path, path + DAMAGED_SUFFIX)
 
 
+def has_damaged_pages(folder: str) -> bool:
+    """Checks the headers, trees and free list of a closed log, which no hash covers.
+
+    The verifier reads the file without LMDB, so it cannot crash. It is stricter than LMDB, so its
+    verdict alone is no reason to give up a log.
+    """
+    data = os.path.join(folder, COPY_FILE)
+    try:
+        return bool(_file_bytes(data) and lmdb.verify.verify(data, subdir=False))
+    except (OSError, MemoryError):
+        return False
+    except Exception:  # `VerifyError`, or bytes that the verifier does not expect
+        return True
+
+
 class Store:
     """One copy. The state machines read it (`state`, `read`), and `apply` changes it.
 
@@ -206,20 +222,26 @@ class Store:
 
     def _checked(self, position: int) -> Entry:
         entry = self._get(position)
-        # A flipped bit can make the epoch negative, which cannot even be hashed.
-        if entry.epoch < 0 or not intact(entry):
+        # A flipped bit can make the epoch a number that cannot even be hashed.
+        if not 0 <= entry.epoch < 1 << 63 or not intact(entry):
             self._corrupt(f"entry {position} does not match its hash")
         return entry
 
-    def touch_all_pages(self) -> None:
-        """Looks up every entry and rehearses a change, so that damage shows as a crash."""
-        state = self._state
-        for position in range(state.first.position + 1, state.last.position + 1):
-            self.if_intact(position)
+    def rehearse_change(self) -> bool:
+        """Returns whether a change takes effect, and drops it.
+
+        One wrong flag makes LMDB crash, or keep several values for a key and return the lowest.
+        """
+        highest = b"\xff" * 64
         txn = self._env.begin(write=True)
-        txn.put(_log_key(state.last.position + 1), bytes(1 << 16), db=self._log, append=True)
-        txn.put(_STATE, b"", db=self._meta)
-        txn.abort()
+        try:
+            txn.put(_log_key(self._state.last.position + 1), bytes(1 << 16), db=self._log)
+            txn.put(_STATE, highest, db=self._meta)
+            return bool(txn.get(_STATE, db=self._meta) == highest)
+        except _DAMAGED:
+            return False
+        finally:
+            txn.abort()
 
     def scan(self, start: int | None = None, stop: int | None = None) -> Iterator[Entry]:
         """Yields the entries from `start` to `stop` (inclusive), and checks each.
@@ -277,7 +299,16 @@ class Store:
 
     def replace_entry(self, entry: Entry) -> None:
         """Overwrites a damaged entry. The caller has made sure that it is the same one."""
-        self._transact(lambda txn: txn.put(_log_key(entry.position), _encode(entry), db=self._log))
+        key = _log_key(entry.position)
+        raw = _encode(entry)
+
+        def overwrite(txn: lmdb.Transaction) -> None:
+            # LMDB would move the other entries of the page by the wrong size, and ruin them.
+            if len(txn.get(key, raw, db=self._log)) != len(raw):
+                self._corrupt(f"entry {entry.position} has the wrong size")
+            txn.put(key, raw, db=self._log)
+
+        self._transact(overwrite)
         self._checked(entry.position)  # its page may be beyond repair
 
     def time_a_save(self) -> None:
@@ -319,10 +350,21 @@ class Store:
         LMDB's compacting copy is not enough: it takes pages whole, and their unused parts may hold
         older data. Raises `StoreError` and OSError.
         """
-        self._replace_file(partial(self._write_database, self.scan()))
+        self._replace_file(self._write_database)
 
-    def _write_database(self, entries: Iterable[Entry], folder: str) -> None:
-        """Creates a database with the state of this copy, and these entries."""
+    def salvage(self) -> None:
+        """Rewrites a file with damaged pages. Raises `StoreCorrupt` unless it has the whole log."""
+        if not self._state.voter:  # damage can make a log look like a new one
+            self._corrupt("it has no complete log")
+        with self._env.begin() as txn:
+            counted = txn.stat(self._log)["entries"]
+        # No hash shows that the last entries are gone, and the copy must not vote without them.
+        if counted > self._state.last.position - self._state.first.position:
+            self._corrupt("the end of the log is missing")
+        self.rewrite()
+
+    def _write_database(self, folder: str) -> None:
+        """Creates a database with the state and the entries of this copy."""
         # The margin is for the pages that each transaction leaves behind.
         size = _needed_bytes(self._env) + MAP_BYTES
         env = lmdb.open(folder, map_size=size, max_dbs=2, lock=False, sync=False, meminit=True)
@@ -330,14 +372,8 @@ class Store:
             meta = env.open_db(b"meta")
             log = env.open_db(b"log")
             txn = env.begin(write=True)
-            txn.put(_KEY, self._key.encode(), db=meta)
-            txn.put(_STATE, _pack(_Meta.of(self._state)), db=meta)
-            if self._state.first != START:
-                txn.put(_FIRST, _pack(self._state.first), db=meta)
-            if self._changes:
-                txn.put(_CHANGES, _log_key(self._changes), db=meta)
             pending = 0
-            for entry in entries:
+            for entry in self.scan():
                 raw = _encode(entry)
                 txn.put(_log_key(entry.position), raw, db=log, append=True)
                 pending += len(raw)
@@ -345,6 +381,13 @@ class Store:
                     txn.commit()
                     txn = env.begin(write=True)
                     pending = 0
+            # The state comes last, so that no earlier transaction can pass for the whole log.
+            txn.put(_KEY, self._key.encode(), db=meta)
+            txn.put(_STATE, _pack(_Meta.of(self._state)), db=meta)
+            if self._state.first != START:
+                txn.put(_FIRST, _pack(self._state.first), db=meta)
+            if self._changes:
+                txn.put(_CHANGES, _log_key(self._changes), db=meta)
             txn.commit()
 
     def _replace_file(self, write: Callable[[str], object]) -> None:
@@ -390,7 +433,8 @@ class Store:
                 txn.delete(_log_key(position), db=self._log)
             txn.put(_FIRST, _pack(save.first), db=self._meta)
         for entry in save.entries:
-            txn.put(_log_key(entry.position), _encode(entry), db=self._log, append=True)
+            if not txn.put(_log_key(entry.position), _encode(entry), db=self._log, append=True):
+                self._corrupt(f"entry {entry.position} cannot be added, since a later key exists")
         if _Meta.of(state) != _Meta.of(before):
             txn.put(_STATE, _pack(_Meta.of(state)), db=self._meta)
 
@@ -498,7 +542,7 @@ class Store:
         except lmdb.DiskError as error:
             raise self._full(error) from error
         except lmdb.Error as error:
-            self._cannot_open(error, is_damage=isinstance(error, _DAMAGED))
+            self._cannot_open(error)
         # Access beyond the end of the file causes SIGBUS. LMDB may omit unused pages at the end, so
         # a short file is not always corrupt: extend it, then verify it.
         needed = _needed_bytes(env)
@@ -542,6 +586,8 @@ class Store:
         first = START if raw_first is None else _unpack(raw_first, _decode_id)
         if meta is None or first is None:
             self._corrupt("the state does not match its hash")
+        if end >= 1 << 64:
+            self._corrupt("the last entry has an impossible position")
         end = max(end, first.position)
         if meta.commit > end:
             self._corrupt(f"the log ends at {end}, but {meta.commit} is committed")
@@ -558,9 +604,10 @@ class Store:
         self._transact(write)
         return state
 
-    def _cannot_open(self, error: lmdb.Error, *, is_damage: bool) -> NoReturn:
+    def _cannot_open(self, error: lmdb.Error) -> NoReturn:
         problem = f"the log cannot be opened ({error})"
-        if is_damage:
+        # A wrong page count, for example, is reported as a lack of memory.
+        if isinstance(error, _DAMAGED) or has_damaged_pages(self.path):
             self._corrupt(problem)
         raise StoreError(self.path, problem, _CHECK_LIMITS) from error
 
@@ -583,6 +630,8 @@ class StoppedStore(Store):
         return self._locked(lock, fcntl.LOCK_SH)
 
     def _open(self) -> lmdb.Environment:
+        if not _file_bytes(self._data):
+            self._corrupt("the log is empty")
         env = self._open_read_only(self.path)
         self._inode = _inode(self._data)
         self._truncated = _file_bytes(self._data) < _needed_bytes(env)
@@ -593,13 +642,13 @@ class StoppedStore(Store):
             with _extended(self._data) as folder:
                 return self._open_read_only(folder)
         except lmdb.Error as error:
-            self._cannot_open(error, is_damage=_is_damage(error, self.path))
+            self._cannot_open(error)
 
     def _open_read_only(self, folder: str) -> lmdb.Environment:
         try:
             return lmdb.open(folder, max_dbs=2, readonly=True, create=False, lock=False)
         except lmdb.Error as error:
-            self._cannot_open(error, is_damage=_is_damage(error, self.path))
+            self._cannot_open(error)
 
     def _create(self, key: str) -> CopyState:
         self._corrupt("the log is empty")
@@ -706,12 +755,17 @@ _DAMAGED: Final = (
     lmdb.InvalidError,
     lmdb.PanicError,
     lmdb.VersionMismatchError,
+    lmdb.PageFullError,
+    lmdb.CursorFullError,
+    lmdb.IncompatibleError,
+    lmdb.BadTxnError,
+    lmdb.BadValsizeError,
 )
 
 
 def _is_damage(error: Exception, folder: str) -> bool:
     """Returns whether a reader has failed because of the file, not a limit or a permission."""
-    if isinstance(error, (*_DAMAGED, lmdb.NotFoundError, lmdb.IncompatibleError, lmdb.BadTxnError)):
+    if isinstance(error, (*_DAMAGED, lmdb.NotFoundError)):
         return True
     try:
         return not _file_bytes(os.path.join(folder, COPY_FILE))
