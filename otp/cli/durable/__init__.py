@@ -37,6 +37,8 @@ def _durable(arguments: argparse.Namespace) -> Any:
         raise UsageError("--hold only works with --import")
     if arguments.output is not None and option != "export":
         raise UsageError("--output only works with --export")
+    if arguments.without and option != "restore":
+        raise UsageError("--without only works with --restore")
     if option in _OF_ONE_CHILD:
         if not arguments.path:
             raise UsageError("PATH is missing: specify a durable child")
@@ -81,6 +83,8 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
         "with --import, load all data but refuse calls until you repeat the import without --hold"
     )
     parser.add_argument("--hold", action="store_true", help=text)
+    text = "with --restore, leave out the data of these children, which the node no longer has"
+    parser.add_argument("--without", metavar="PATH", nargs="+", action="extend", help=text)
     text = "with --export, write to this file (default: stdout)"
     parser.add_argument("--output", metavar="FILE", help=text)
     text = (

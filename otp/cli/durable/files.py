@@ -57,7 +57,10 @@ def back_up(arguments: argparse.Namespace) -> None:
 def restore(arguments: argparse.Namespace) -> None:
     with closing(ControlConnection.of(arguments.run_dir)) as control:
         declared, _ = declared_by(control, as_started=False)
-    summary = _with_all_children(arguments, archive.restore, arguments.restore)
+    action = partial(archive.restore, without=arguments.without or ())
+    summary = _with_all_children(arguments, action, arguments.restore)
+    for path, counts in summary.left_out.items():
+        warn(f"left out {path}, which is no durable child of this node ({counts})")
     _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
     if RunOptions.of(declared.fixed).only:
         warn(
@@ -84,4 +87,6 @@ def _with_all_children(
 def _print_summary(arguments: argparse.Namespace, summary: archive.Summary, last: str) -> None:
     children = {path: msgspec.structs.asdict(one) for path, one in summary.children.items()}
     lines = [f"{path}: {counts}" for path, counts in summary.children.items()]
-    print_answer(arguments, msgspec.structs.asdict(summary) | {"children": children}, *lines, last)
+    left_out = {path: msgspec.structs.asdict(one) for path, one in summary.left_out.items()}
+    answer = msgspec.structs.asdict(summary) | {"children": children, "left_out": left_out}
+    print_answer(arguments, answer, *lines, last)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import zlib
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
@@ -51,6 +51,8 @@ class Summary(msgspec.Struct):
     time: datetime
     children: dict[str, Counts]
     pause: float = 0.0
+    left_out: dict[str, Counts] = {}
+    """The children that a restore has skipped, since the node no longer has them."""
 
 
 def back_up(call: live.Call, children: Sequence[str], path: str) -> Summary:
@@ -106,18 +108,46 @@ def _size_problem(archive: ZipFile) -> str:
     return f"unpacks to {size:,} bytes, but the limit is {UNPACKED_BYTES_MAX >> 30} GiB"
 
 
-def restore(call: live.Call, children: Sequence[str], path: str) -> Summary:
-    """Checks the whole backup, and then fills empty children. Raises OtpError and OSError."""
+def restore(
+    call: live.Call, children: Sequence[str], path: str, without: Collection[str] = ()
+) -> Summary:
+    """Checks the whole backup, and then fills empty children. Raises OtpError and OSError.
+
+    It skips a child that the node lacks, if that has no keys or calls, or is listed in `without`.
+    """
     with open(path, "rb") as file, _reporting_damage(path), ZipFile(file) as archive:
         manifest = _manifest(archive, path)
         sources = []
+        left_out = {}
         for child in manifest.children:
-            if child not in children:
-                text = f"the backup has data of {child}, which is no durable child of this node"
-                raise OtpError(f"{text}; add it to the tree, with an empty `dir`")
-            live.require_current(call, child)
-            sources.append(_source(archive, call, child))
-        return Summary(manifest.time, restore_together(sources))
+            source = _source(archive, call, child)
+            if child in children:
+                live.require_current(call, child)
+                sources.append(source)
+            else:
+                left_out[child] = source.check()
+        _require_consent(left_out, without)
+        if not sources:
+            text = f"this node has none of the children in the backup ({', '.join(left_out)})"
+            raise OtpError(f"{text}; choose another node or another backup")
+        return Summary(manifest.time, restore_together(sources), left_out=left_out)
+
+
+def _require_consent(left_out: dict[str, Counts], without: Collection[str]) -> None:
+    """A child cannot be added to a finished restore, so a warning would come too late."""
+    for child in without:
+        if child not in left_out:
+            raise OtpError(
+                f"cannot leave out {child}; --without takes the children that the backup has, but "
+                f"this node lacks: {', '.join(left_out) or 'none'}"
+            )
+    for child, counts in left_out.items():
+        if (counts.states or counts.calls_for_later) and child not in without:
+            raise OtpError(
+                f"the backup has data of {child}, which is no durable child of this node "
+                f"({counts}); add it to the tree, with an empty `dir`, or leave out its data with "
+                f"--without {child}"
+            )
 
 
 def _source(archive: ZipFile, call: live.Call, child: str) -> Source:

@@ -227,3 +227,34 @@ def test_bad_backups_and_restores_change_nothing(otp_start, folder, tmp_path, mo
     assert "accounts: keys: 1" in restore().stdout
     assert new.status().ok
     is_one_line(restore(), 1, "already been imported")
+
+
+@pytest.mark.long
+def test_a_retired_child_is_left_out_only_if_it_is_empty_or_named(grow, module_node, tmp_path):
+    node = grow(two_children(tmp_path / "old", 1))
+    account(node).deposit(5)
+    durable(node, "--backup", tmp_path / "0.zip")
+    node.ref(Account, "other", key="k", timeout=WAIT_SECONDS).deposit(1)
+    durable(node, "--backup", tmp_path / "1.zip")
+    for keys, options in enumerate([(), ("--without", "other")]):
+        module_node.clear()
+        node = grow(bank(tmp_path / f"new-{keys}"))
+        restore = partial(on, node, "durable", "--restore", tmp_path / f"{keys}.zip")
+        is_one_line(restore("--without", "accounts"), 1, "cannot leave out accounts")
+        if keys:
+            is_one_line(restore(), 1, "--without other")
+        done = restore(*options, "--json")
+        assert json.loads(done.stdout)["left_out"]["other"]["states"] == keys
+        assert "left out other" in done.stderr
+        assert account(node).read() == 5
+
+
+@pytest.mark.long
+def test_a_file_that_version_0_3_has_rewritten_is_cleaned_at_the_start(grow, module_node, folder):
+    durable(grow(bank(folder)), "accounts", "--erase", "ann")
+    module_node.clear()
+    (folder / "shard-0/rewritten").rename(folder / "shard-0/scrubbed")
+    with (folder / "shard-0/data.mdb").open("ab") as file:
+        file.write(SECRET.encode())
+    grow(bank(folder))
+    wait_for(lambda: not files_with(folder, SECRET), ignoring=(FileNotFoundError,))
