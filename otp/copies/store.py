@@ -303,9 +303,9 @@ class Store:
         raw = _encode(entry)
 
         def overwrite(txn: lmdb.Transaction) -> None:
-            # LMDB would move the other entries of the page by the wrong size, and ruin them.
-            if len(txn.get(key, raw, db=self._log)) != len(raw):
-                self._corrupt(f"entry {entry.position} has the wrong size")
+            # Otherwise a page is damaged, and changing it could ruin its other entries.
+            if len(txn.get(key, b"", db=self._log)) != len(raw):
+                self._corrupt(f"entry {entry.position} is missing, or has the wrong size")
             txn.put(key, raw, db=self._log)
 
         self._transact(overwrite)
@@ -557,13 +557,15 @@ class Store:
 
     def _load(self, key: str) -> CopyState:
         try:
-            self._meta, self._log = self._env.open_db(b"meta"), self._env.open_db(b"log")
+            self._meta = self._env.open_db(b"meta")
             with self._env.begin() as txn:
                 owner, raw = txn.get(_KEY, db=self._meta), txn.get(_STATE, db=self._meta)
                 raw_first = txn.get(_FIRST, db=self._meta)
                 self._check_changes(txn.get(_CHANGES, db=self._meta))
-                with txn.cursor(db=self._log) as cursor:
-                    end = int.from_bytes(cursor.key(), "big") if cursor.last() else 0
+            # If its name is damaged, a copy must not go on voting with a new, empty log.
+            self._log = self._env.open_db(b"log", create=raw is None)
+            with self._env.begin(db=self._log) as txn, txn.cursor() as cursor:
+                end = int.from_bytes(cursor.key(), "big") if cursor.last() else 0
         except (lmdb.DiskError, lmdb.MapFullError) as error:
             raise self._full(error) from error
         except lmdb.Error as error:

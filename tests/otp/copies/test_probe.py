@@ -22,6 +22,8 @@ from otp.copies.store import LOCK_NAME, Store, StoreCorrupt, WrongCopy, has_dama
 from tests.otp.copies.test_store import KEY, ROOT, begin_after, grow
 
 FILES = int(os.environ.get("OTP_DAMAGED_FILES", "500"))
+RARE_SEEDS = (1212, 1729)
+"""A wrong key in a branch page, and a log that has lost its name."""
 PAGE = os.sysconf("SC_PAGE_SIZE")
 PAGE_COUNT = 136
 """Its place in each of LMDB's two headers."""
@@ -106,7 +108,7 @@ def random_bits(draw, size):
 def damage_files(folder):
     logs = [Log(folder / "small"), Log(folder / "mixed", (60, 60, 900, 2100, 9000), 50, 30)]
     fates = Counter()
-    for seed in range(FILES):
+    for seed in (*range(FILES), *RARE_SEEDS):
         print("seed", seed, file=sys.stderr)
         log = logs[seed % 2]
         log.flip(random_bits(random.Random(seed), len(log.good)))
