@@ -22,6 +22,7 @@ rows           all that is stored in a log, or sent between the processes
 table          the rows of one shard, and the trimming of its log (pure)
 commands       answers calls from the table, and replies after the commit (pure)
 deferred/      the calls of `self.otp.later`
+receipts       which of those calls a shard has run (pure)
 indexes        the sorted keys and the overdue calls of a table (pure)
 call_index     its timers, ordered calls and failed calls (pure)
 snapshots      its rows at one moment, for backups and checks (pure)

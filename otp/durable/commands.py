@@ -130,6 +130,8 @@ class ShardCommands:
         self.unreadable: set[str] = set()
         self.version = 0
         """With several copies, the version of the class: see `versions.agreement`."""
+        self.may_merge_early: Callable[[], bool] = lambda: True
+        """Whether every copy consults receipts: see `versions.receipt_support`."""
 
     @property
     def writes(self) -> bool:
@@ -192,6 +194,8 @@ class ShardCommands:
             if self._ends_turn(0, until):
                 break
         self.snapshots.expire()
+        if table.unmerged.full and self.may_merge_early():
+            table.merge_full_streams()
         if table.expire(now):  # or the sweep could rewrite an expired reply of an erased key
             table.sweep()
 
@@ -290,7 +294,7 @@ class ShardCommands:
         if invoked.is_timer:  # its row is gone if it has run, or was cancelled on its way
             return Answer() if self.table.later(key, invoked.id) is None else None
         if (first := self.table.remembered(key, invoked.id, now)) is None:
-            return None
+            return None if invoked.digest else self.table.numbered_answer(invoked.id)
         if first.digest == invoked.digest:
             return first.answer
         if first.digest == ERASED_DIGEST:

@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from otp.client.keys import KeyPage, ListKeys, ListStates, StatePage
+from otp.durable import receipts
 from otp.durable import requests as q
 from otp.durable.deferred import failed
 from otp.durable.erasure.erase import erase
@@ -137,8 +138,12 @@ def _import(step: q.ImportStep, table: Table, now: float) -> None:
     match step:
         case q.BeginImport(_, file) if state.is_finished and state.is_empty:
             table.write(replace(notes, file=file, is_finished=False, is_restoring=False))
+            table.forget_numbered_calls()
         case q.ImportRows(_, file, rows) if state.is_loading(file):
             for row in rows:
+                if receipts.is_receipt(row):
+                    table.write(receipts.union(row, table.receipt(row.id)))
+                    continue
                 # The sender of a call for later may repeat it now, however old the file is.
                 is_of_later = isinstance(row, Remembered) and not row.digest
                 table.write(replace(row, at=now) if is_of_later else row)

@@ -98,6 +98,10 @@ class GetVersion(Request[int], frozen=True, tag="otp.GetVersion"):
     """Asks the process of a shard for the version of its class."""
 
 
+class ReadsReceipts(Request[bool], frozen=True, tag="otp.ReadsReceipts"):
+    """The process of a shard answers True. One of version 0.3 or older refuses the request."""
+
+
 class CompareFields(Request[tuple[set[str], set[str]]], frozen=True, tag="otp.CompareFields"):
     """Returns the unknown and the missing fields of a state or call, for the running class."""
 

@@ -17,7 +17,8 @@ from otp.core.messages import Message, Request, replica_number
 VALUE_BYTES_MAX = 1 << 20
 """The limit for a state, for the arguments of a call, and for its answer."""
 LATER_ID, IS_TIMER = "otp.later", "otp.timer"
-"""Fields in the body of a `Later` for a durable key: its id, and True if that is its own key."""
+"""Fields in the body of a `Later` for a durable key: the id for its receiver (see `receipts`), and
+True if that is its own key."""
 RETRY = "otp.retry"
 """Is in that body only with `retry=True`. Version 0.2 refuses such a call, so it cannot lose it."""
 NEVER = 253402128000.0

@@ -71,10 +71,11 @@ from otp.durable.folder import (
     shard_folder,
 )
 from otp.durable.health import CopyFigures, CopyTrouble, GetFigures
-from otp.durable.requests import GetVersion, ResumeShard
+from otp.durable.requests import GetVersion, ReadsReceipts, ResumeShard
 from otp.durable.rows import LATER_ID, Calls, Later, Retry
 from otp.durable.runner import Runner
 from otp.durable.shard_copy import ShardCopy
+from otp.durable.versions.receipt_support import ReceiptSupport
 from otp.durable.versions.watch import ASK_SECONDS, VersionWatch
 from otp.replication import events as r
 from otp.replication.messages import AnyCopyMessage, Record
@@ -137,7 +138,7 @@ class Shard(CopyServer):
     _otp_rights: ClassVar[Rights] = {
         **grant(Senders.ANYONE, GetCopy | GetFigures | GetVersion),
         **grant(Senders.FRONTS, Calls),  # a batch can contain the steps of an import
-        **grant(Senders.NODES, AnyCopyMessage | ResumeShard | GetEntry),
+        **grant(Senders.NODES, AnyCopyMessage | ResumeShard | GetEntry | ReadsReceipts),
     }
 
     @classmethod
@@ -169,6 +170,7 @@ class Shard(CopyServer):
 
     def _start_copy(self) -> None:
         config, is_single = self._config, self._is_single
+        runner = Runner(self._otp_class, self._group, self._process.limits)
         try:
             copy = ShardCopy(
                 key=self.key,
@@ -177,7 +179,7 @@ class Shard(CopyServer):
                 outside=self,
                 owner=self.new_owner(),
                 wording=WORDING if is_single else GROUP_WORDING,
-                methods=Runner(self._otp_class, self._group, self._process.limits),
+                methods=runner,
                 remember=config.remember,
                 clock=time.monotonic,
                 is_shared=not is_single,
@@ -195,9 +197,12 @@ class Shard(CopyServer):
         if not is_single:
             self._versions = VersionWatch(self, copy, self._otp_class._otp_version)
             self._writer_watch = WriterWatch(self, copy, self._otp_class)
+            copy.commands.may_merge_early = ReceiptSupport(self, copy).is_everywhere
             self.send_after(LOOK_SECONDS, LookDue())
         self._log_check = LogCheck(copy.store, CHECK_SHARE / config.shards)
         copy.outbox.divide(self._group, config.shards)
+        self._numbers = runner.numbers
+        self._numbers.shards[self._group] = config.shards
         self._counted = {self._group}  # the children whose number of shards was asked for
         self._scrubber = Scrubber(copy.store, self.log)
         super().__init__(copy, addresses)
@@ -289,11 +294,13 @@ class Shard(CopyServer):
 
     def handle_call(
         self,
-        request: Calls | GetCopy | GetFigures | GetVersion | GetEntry | ResumeShard,
+        request: Calls | GetCopy | GetFigures | GetVersion | GetEntry | ResumeShard | ReadsReceipts,
         sender: From[Any],
     ) -> Any:
         if isinstance(request, GetVersion):
             return self._otp_class._otp_version
+        if isinstance(request, ReadsReceipts):
+            return True
         if isinstance(request, ResumeShard):
             return self.copy.commands.snapshots.resume(request.id) if self._has_copy else None
         if isinstance(request, GetEntry):
@@ -356,6 +363,10 @@ class Shard(CopyServer):
             self._scrubber.follow(erased)
         if not self.copy.table.notes.is_finished:
             return  # timers and calls to others wait for the end of the import
+        while self._numbers.to_count:
+            if (child := self._numbers.to_count.pop()) != self._group:
+                self._counted.discard(child)  # it may have been restored with another number
+                self._count_shards(child)
         for later in self.copy.due_calls(time.time()):
             self._call_later(later)
         seconds = self.copy.outbox.seconds_to_wait(time.time())
@@ -391,6 +402,7 @@ class Shard(CopyServer):
         def counted(shards: int, error: Exception | None) -> None:
             if error is None:
                 self.copy.outbox.divide(child, shards)
+                self._numbers.shards[child] = shards
             else:
                 self._counted.discard(child)
 

@@ -16,9 +16,11 @@ from collections.abc import Container, Iterable, Iterator
 from itertools import takewhile
 from typing import Any
 
+from otp.durable import receipts
 from otp.durable.call_index import CallIndex
 from otp.durable.indexes import DueCalls, SortedKeys
 from otp.durable.rows import (
+    Answer,
     Answered,
     Later,
     Mark,
@@ -41,10 +43,14 @@ SWEEP_BYTES = 64 << 10
 SESSION_SECONDS = 24 * 3600.0
 """A session ends so long after its last change. No front repeats a call for that long."""
 LATER_ID_SECONDS_MIN = 600.0
-"""The id of a call for later lasts at least so long, also from the start of the shard: its sender
-may have been stopped with it, and repeats its open calls now."""
+"""The row of a deferred call expires no sooner, also from the start of the shard: a sender without
+numbered ids may have been stopped with it, and repeats its open calls now."""
 EXPIRED_MAX = 1024
 """Request ids and sessions that one step forgets. That is more than a step can add."""
+MERGED_STREAMS_MAX = 8
+"""The streams that one step merges early."""
+_EXPIRED_AT = -1.0
+"""The time in a row that withdraws an id. The log has no other way to delete one."""
 
 Name = tuple[type, str, str]
 """Identifies a row: its class, its key, and its id."""
@@ -78,10 +84,12 @@ class Table:
         """The size of the changes since the last entry."""
         self.sorted_keys, self.due_calls = SortedKeys(), DueCalls()
         self.calls = CallIndex()
+        self.unmerged = receipts.UnmergedCalls()
         self.notes = ShardNotes("", is_finished=True)
         self._rows: OrderedDict[Name, tuple[int, bytes]] = OrderedDict()  # by position
         self._new: dict[Name, bytes] = {}
         self._ends: list[tuple[float, int, Name]] = []  # a heap: when rows expire
+        self._merged_ends = 0  # its items whose rows have gone into a receipt
         self._count = 0  # decides between equal times in a heap
         self._due: list[tuple[float, str, str]] = []  # a heap, which keeps removed calls
         self._swept_due: list[tuple[float, str, str]] = []  # replaces it after the sweep
@@ -107,6 +115,25 @@ class Table:
         row: Remembered | None = self._get((Remembered, key, id))
         return None if row is None or self.has_expired(row, now) else row
 
+    def receipt(self, stream: str) -> Remembered | None:
+        """Returns the merged calls of a stream."""
+        row = self._get((Remembered, receipts.RECEIPT_KEY, stream))
+        return row if receipts.is_receipt(row) else None
+
+    def numbered_answer(self, id: str) -> Answer | None:
+        """Returns the outcome of a deferred call that has run, but has no row under this id."""
+        if (call := receipts.parse_id(id)) is None:
+            return None
+        if call in self.unmerged:
+            return Answer()
+        if (receipt := self.receipt(call.stream)) is None:
+            return None
+        if receipts.has_bit(receipt, call.returned_bit):
+            return Answer()
+        if not call.retries and receipts.has_bit(receipt, call.raised_bit):
+            return receipts.RAISED_EARLIER
+        return None
+
     def later(self, key: str, id: str) -> Later | None:
         """Returns a call for later, unless it is answered."""
         row: Later | None = self._get((Later, key, id))
@@ -129,7 +156,8 @@ class Table:
 
     def rows_of(self, keys: Container[str]) -> list[Row]:
         """Returns all rows of these keys. Sessions have the empty key."""
-        return [self._get(name) for name in dict.keys(self._rows) if name[1] in keys]
+        rows = (self._get(name) for name in dict.keys(self._rows) if name[1] in keys)
+        return [row for row in rows if not receipts.is_receipt(row)]
 
     def snapshot(self) -> list[tuple[int, bytes]]:
         """Returns all encoded rows with their positions. It copies only pointers."""
@@ -193,6 +221,7 @@ class Table:
                     name = (Session, "", row.front)
                 else:
                     name = (Remembered, row.key, row.id)
+                    self._index_id(row)
                 if not self._remove(name):
                     self._expire_at(self._end_of(row), name)
                 self._put(name, data)
@@ -233,15 +262,35 @@ class Table:
 
         Only the writer does this. Its next sweep leaves them out, which tells the followers.
         """
+        if not self._has_end_before(now):
+            return True
+        bits: dict[str, list[int]] = {}
         for _ in range(EXPIRED_MAX):
-            if not self._ends or self._ends[0][0] > now or self._keeps_ids:
-                return True
+            if not self._has_end_before(now):
+                break
             name = heapq.heappop(self._ends)[2]
-            if (end := self._end_of(self._get(name))) > now:  # it was changed meanwhile
+            if (row := self._get(name)) is None:  # it was merged
+                continue
+            if (end := self._end_of(row)) > now:  # it was changed meanwhile
                 self._expire_at(end, name)
-            else:
-                self._remove(name)
-        return False
+                continue
+            self._forget(name)
+            if (call := receipts.call_of(row)) is None:
+                continue
+            if row.answer.failure is None:
+                bits.setdefault(call.stream, []).append(call.returned_bit)
+            elif not call.retries:
+                bits.setdefault(call.stream, []).append(call.raised_bit)
+        for stream, expired in bits.items():
+            self._merge(stream, expired)
+        return not self._has_end_before(now)
+
+    def _has_end_before(self, now: float) -> bool:
+        return bool(self._ends) and self._ends[0][0] <= now and not self._keeps_ids
+
+    def _forget(self, name: Name) -> None:
+        self._remove(name)
+        self.unmerged.discard(name[1], name[2])
 
     def _forget_upto(self, position: int) -> None:
         """Drops the ids and sessions that a sweep has left out.
@@ -252,17 +301,23 @@ class Table:
         older = takewhile(lambda item: item[1][0] <= position, self._rows.items())
         if expired := [name for name, _ in older if name[0] in (Session, Remembered)]:
             for name in expired:
-                self._remove(name)
-            self._ends = [end for end in self._ends if end[2] in self._rows]
-            heapq.heapify(self._ends)
+                self._forget(name)
+            self._prune_ends()
+
+    def _prune_ends(self) -> None:
+        self._ends = [end for end in self._ends if end[2] in self._rows]
+        heapq.heapify(self._ends)
+        self._merged_ends = 0
 
     @property
     def _keeps_ids(self) -> bool:
         return self.notes.is_restoring or not self.notes.is_finished
 
     def has_expired(self, row: Remembered, now: float) -> bool:
-        """Whether a request id no longer counts."""
-        return now >= self._end_of(row) and not self._keeps_ids
+        """Whether a request id no longer counts. A numbered call counts until it is merged."""
+        if row.at == _EXPIRED_AT:
+            return True
+        return now >= self._end_of(row) and not self._keeps_ids and not receipts.call_of(row)
 
     def _end_of(self, row: Session | Remembered) -> float:
         if isinstance(row, Session):
@@ -275,6 +330,37 @@ class Table:
     def _expire_at(self, end: float, name: Name) -> None:
         self._count += 1
         heapq.heappush(self._ends, (end, self._count, name))
+
+    # ------------------------------------------------------------ receipts
+
+    def merge_full_streams(self) -> None:
+        """Replaces the rows of numbered calls with bits, before they expire."""
+        for stream in sorted(self.unmerged.full)[:MERGED_STREAMS_MAX]:
+            self._merge(stream, self.unmerged.bits(stream, EXPIRED_MAX))
+
+    def forget_numbered_calls(self) -> None:
+        """Prepares an import: the calls that are open in its file must run, whatever ran here."""
+        for row in [self._get(name) for name in self._rows if name[0] is Remembered]:
+            if receipts.is_receipt(row):
+                self.write(receipts.new_receipt(row.id))
+            elif receipts.call_of(row):
+                self.write(Remembered(row.key, row.id, _EXPIRED_AT, b"expired", Answer()))
+
+    def _merge(self, stream: str, bits: list[int]) -> None:
+        self.write(receipts.with_bits(stream, self.receipt(stream), bits))
+        name = (Remembered, receipts.RECEIPT_KEY, stream)
+        self._new[name] = self._new.pop(name)  # followers must get it after the rows it replaces
+
+    def _index_id(self, row: Remembered) -> None:
+        if not row.digest:
+            self.unmerged.add(row)
+        elif row.at == _EXPIRED_AT:
+            self.unmerged.discard(row.key, row.id)
+        elif receipts.is_receipt(row):
+            for key, id in self.unmerged.pop_replaced_by(row, self.receipt(row.id)):
+                self._merged_ends += self._remove((Remembered, key, id))
+            if 2 * self._merged_ends > len(self._ends):
+                self._prune_ends()
 
     # ------------------------------------------------------------ calls for later
 

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from msgspec.msgpack import decode
 
 from otp.durable import table as limits
+from otp.durable.receipts import call_of, has_bit, is_receipt
 from otp.durable.rows import Answer, Answered, Later, Mark, Remembered, Session, State, decode_row
 from otp.durable.table import Name, Table
 from otp.replication.messages import Entry, events_of
@@ -155,6 +156,8 @@ class ShardHistory(LogHistory):
             case Remembered(key, id):
                 self._rows[Remembered, key, id] = row
                 self._positions[Remembered, key, id] = position
+                if is_receipt(row):
+                    self._drop_merged(row)
             case Later(key, id):
                 if row.retry and row.has_failed:
                     raise Violation(f"{row} is no longer retried")
@@ -167,6 +170,13 @@ class ShardHistory(LogHistory):
             case Mark(upto):
                 self._marks.append(position)
                 self._needless, self._bytes_after_mark = upto, 0
+
+    def _drop_merged(self, receipt: Remembered) -> None:
+        for name, row in list(self._rows.items()):
+            call = call_of(row)
+            has_returned = call and call.stream == receipt.id and row.answer.failure is None
+            if has_returned and has_bit(receipt, call.returned_bit):
+                del self._rows[name]
 
     # --- calls ---------------------------------------------------------------------------------
 
@@ -215,7 +225,7 @@ class ShardHistory(LogHistory):
         most = self._laters_upto[position] - self._laters_upto[max(0, since - 1)]
         if (found := max(len(table._due), len(table._swept_due))) > most:
             raise Violation(f"{who} keeps {found} calls for later, but its log has {most}")
-        if len(table._ends) > len(table._rows):
+        if len(table._ends) > 2 * len(table._rows):
             raise Violation(f"{who} keeps {len(table._ends)} ends of {len(table._rows)} rows")
 
     def check_at_rest(

@@ -12,6 +12,7 @@ from otp.durable.commands import ShardCommands
 from otp.durable.deferred import failed
 from otp.durable.deferred.attempt import Attempt
 from otp.durable.deferred.outbox import Outbox
+from otp.durable.receipts import CallNumbers
 from otp.durable.rows import Answered, Later, Mark, Session
 from otp.durable.shard_copy import ShardCopy
 from otp.durable.table import Table
@@ -111,13 +112,22 @@ def calls_once(original: Any) -> Any:
     return lambda self, later, now, attempt: original(self, later, now, Attempt())
 
 
-@mutant("the receiver forgets calls for later", Table, "remembered")
+@mutant("the receiver forgets calls for later", ShardCommands, "_first_answer")
 def no_later_ids(original: Any) -> Any:
-    def remembered(self: Table, key: str, id: str, now: float) -> Any:
-        row = original(self, key, id, now)
-        return row if row is not None and row.digest else None
+    def first_answer(self: ShardCommands, key: str, call: Any, now: float) -> Any:
+        return original(self, key, call, now) if call.digest or call.is_timer else None
 
-    return remembered
+    return first_answer
+
+
+@mutant("the ids of calls for later expire", CallNumbers, "next_id")
+def unnumbered_ids(original: Any) -> Any:
+    return lambda self, child, key: original(self, child, key).removeprefix("#")
+
+
+@mutant("a new sender reuses the ids of the last", CallNumbers, "__init__")
+def one_stream(original: Any) -> Any:
+    return lambda self, new_name: original(self, lambda: "x" * 16)
 
 
 @mutant("a deleted key keeps its timers", CallIndex, "timers")

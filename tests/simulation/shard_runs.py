@@ -6,7 +6,7 @@ from functools import partial
 from types import SimpleNamespace
 
 from otp.core.frames import Failure
-from otp.durable import call_queue, commands, runner, shard_copy, table
+from otp.durable import call_queue, commands, receipts, runner, shard_copy, table
 from otp.durable.deferred import later, outbox
 from otp.replication.events import HandOverTo
 from tests.simulation import accounts
@@ -48,6 +48,8 @@ LIMITS = (
     (shard_copy, "BEHIND_ENTRIES", (2, shard_copy.BEHIND_ENTRIES)),
     (call_queue, "BATCH_CALLS_MAX", (2, call_queue.BATCH_CALLS_MAX)),
     (outbox, "DUE_MAX", (1, outbox.DUE_MAX)),
+    (receipts, "UNMERGED_MAX", (1, 3, receipts.UNMERGED_MAX)),
+    (receipts, "STREAM_CALLS_MAX", (4, receipts.STREAM_CALLS_MAX)),
 )
 """Each seed draws these limits, so that a short run reaches them."""
 LOG_BYTES_MIN = 1500
@@ -73,7 +75,10 @@ def run(
 
 def surroundings(world: ShardWorld) -> tuple[Change, ...]:
     """Gives methods the clock of the world. Random ids and tracebacks would differ between runs."""
-    ids = SimpleNamespace(token_hex=lambda size: f"later {next(world.moments)}")
+    ids = SimpleNamespace(
+        token_hex=lambda size: f"later {next(world.moments)}",
+        token_urlsafe=lambda size: f"{next(world.moments):016}",
+    )
     failures = SimpleNamespace(to_failure=lambda error: Failure("refused", repr(error)))
     return (
         Change(accounts, "world", world),
@@ -99,6 +104,10 @@ def live(world: ShardWorld) -> None:
         bear_slow_methods(world)
         world.skip(LIFE_SECONDS)
         kill(world, world.writer, "killed after 21 days")
+        rest(world)
+        world.skip(2 * table.SESSION_SECONDS)
+        rest(world)
+        world.repeat_transfers()
         rest(world)
 
 

@@ -184,6 +184,8 @@ class ShardHost(Host):
     def _call_later(self, later: Later) -> None:
         def ended(answer: Answer | None) -> None:
             attempt = Attempt.of(answer.failure, key) if answer else Attempt(TimeoutError("none"))
+            if later.to and attempt.error is None:
+                self.world.delivered[later.id] = later
             self.post(lambda: self._later_ended(later, attempt))
 
         key = later.to.rpartition(":")[2] or later.key
@@ -365,6 +367,7 @@ class ShardWorld(World):
         self.history = ShardHistory()
         self.fronts = {node: Front(self, node) for node in NODES}
         self.travelling = 0  # batches on their way
+        self.delivered: dict[str, Later] = {}  # the transfers that have returned, by id
         self._bugs = random.Random(f"bugs {seed}")
         self._bug_share = self._bugs.choice(BUG_SHARES)
         self._is_retrying = False
@@ -452,6 +455,25 @@ class ShardWorld(World):
             self.count("failed calls retried")
             front = self.fronts[self._bugs.choice([n for n in NODES if n not in apart])]
             front.call("", encode(SettleFailed(0, calls, retry=True)), 2.0, ended)
+
+    def repeat_transfers(self) -> None:
+        """Acts as a sender that was stopped before it saved its answers, or has been restored."""
+
+        def send(later: Later) -> None:
+            self.waiting[later.id] = later
+            key = later.to.rpartition(":")[2]
+            self.fronts[NODES[0]].call(key, later.body, later.timeout, partial(ended, later))
+
+        def ended(later: Later, answer: Answer | None) -> None:
+            del self.waiting[later.id]
+            if answer is None:
+                send(later)
+            elif answer.failure is not None:
+                raise Violation(f"{later} has returned, but its repetition gets {answer.failure}")
+
+        for later in self.delivered.values():
+            self.count("old transfer repeated")
+            send(later)
 
     def probe(self, id: object) -> None:
         self.request(id, KEYS[0], "deposit", has_id=True, amount=1, seconds=0.0)

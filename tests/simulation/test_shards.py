@@ -22,6 +22,7 @@ FAULTS = (
     "call for later raises",
     "failed calls retried",
     "answered forget",
+    "old transfer repeated",
 )
 MOVES = (
     *("follower begins later", "writer begins later", "empty copy begins later"),

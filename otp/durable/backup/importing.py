@@ -22,8 +22,9 @@ from typing import Any, BinaryIO
 from otp.client.keys import CountShards
 from otp.core.errors import OtpError
 from otp.durable.backup.lines import COPY_AGAIN, LINE_BYTES_MAX, Counts, rows_in
+from otp.durable.receipts import shards_of_row
 from otp.durable.requests import BeginImport, EndImport, GetImport, ImportRows, ImportState
-from otp.durable.rows import UserRow, encode, shard_of
+from otp.durable.rows import UserRow, encode
 
 BATCH_BYTES = 64 << 10
 """The rows for one shard are sent when they have this size."""
@@ -185,7 +186,7 @@ def _load(source: Source, digest: str, states: _States) -> None:
         batches[shard], sizes[shard] = [], 0
 
     for row in source.rows_again():
-        if (shard := shard_of(row.key, shards)) in batches:
+        for shard in batches.keys() & shards_of_row(row, shards):
             batches[shard].append(row)
             sizes[shard] += len(encode(row))
             if sizes[shard] >= BATCH_BYTES:

@@ -15,6 +15,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from otp.durable import receipts
 from otp.durable.rows import (
     VALUE_BYTES_MAX,
     Answer,
@@ -175,7 +176,7 @@ _decode_line = msgspec.json.Decoder(_State | _RequestId | _Later | Counts).decod
 def lines_of(child: str, rows: Iterable[UserRow], counted: Counter[type]) -> Iterator[bytes]:
     """Yields a whole file, and counts its rows by their classes."""
     yield _to_json(_ChildHeader(FORMAT, child)) + b"\n"
-    for row in rows:
+    for row in receipts.with_receipts_combined(rows):
         counted[type(row)] += 1
         yield _to_json(_line_of(row)) + b"\n"
     yield _to_json(Counts.of(counted)) + b"\n"
@@ -252,7 +253,10 @@ def _row_of(line: _State | _RequestId | _Later) -> UserRow:
         raise ValueError(problem)
     if isinstance(line, _RequestId):
         _limited("answer", (answer := _decode_answer(line.answer)).body)
-        return Remembered(line.key, line.id, line.at, line.digest, answer)
+        remembered = Remembered(line.key, line.id, line.at, line.digest, answer)
+        if receipts.is_receipt(remembered):
+            receipts.check_receipt(remembered)
+        return remembered
     body = _limited("call", packed(line.call))
     return Later(
         line.key,

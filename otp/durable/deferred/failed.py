@@ -9,9 +9,11 @@ from __future__ import annotations
 from contextlib import suppress
 from hashlib import sha256
 
+import msgspec
 from msgspec.structs import replace
 
 from otp.durable.indexes import ERROR_CHARS_MAX
+from otp.durable.receipts import parse_id
 from otp.durable.rows import LATER_ID, NEVER, Answered, Later, encode, split_map
 from otp.durable.table import Table
 
@@ -48,9 +50,15 @@ def retry(table: Table, call: Later, now: float) -> None:
     body = call.body
     with suppress(ValueError, RecursionError):  # the request for a server may be an array
         if LATER_ID in (fields := split_map(body)):
-            body = encode({**fields, LATER_ID: id})
+            body = encode({**fields, LATER_ID: _retried(fields[LATER_ID]) or id})
     table.write(Answered(call.key, call.id))
     table.write(replace(call, id=id, at=now, body=body, is_undelayed=True, error="", failed_at=0.0))
+
+
+def _retried(saved: msgspec.Raw) -> str:
+    """A numbered call keeps its number, so a restored sender cannot make it succeed twice."""
+    call = parse_id(str(msgspec.msgpack.decode(saved)))
+    return "" if call is None else str(call._replace(retries=call.retries + 1))
 
 
 def _next_id(call: Later) -> str:

@@ -3,4 +3,5 @@
 MODULES.
 agreement  the rule (pure)
 watch      asks the other copies for their versions
+receipt_support  whether all copies consult receipts
 """

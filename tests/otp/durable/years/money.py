@@ -18,6 +18,10 @@ class Purse(otp.Durable):
         options = {"retry": True} if retry else {}  # version 0.2 runs this class, too
         self.otp.later(Purse, child, key=key, **options).receive(amount)
 
+    def spread(self, times: int) -> None:
+        for key in KEYS * times:
+            self.send("savings", key, 1, False)
+
     def receive(self, amount: int) -> None:
         self.balance += amount
 

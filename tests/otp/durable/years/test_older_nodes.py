@@ -1,4 +1,4 @@
-"""Three nodes of version 0.2 are upgraded one by one, while callers keep them busy."""
+"""Three nodes of an earlier version are upgraded one by one, while callers keep them busy."""
 
 import json
 import os
@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+from collections import Counter
 from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
@@ -15,6 +16,8 @@ from itertools import count
 import pytest
 
 import otp
+from otp.durable.backup import live
+from otp.durable.receipts import UNMERGED_MAX, call_of, is_receipt
 from otp.testing import eventually
 from tests.earlier import ROOT, code_of
 from tests.otp.durable.nodes import WAIT_SECONDS
@@ -26,6 +29,7 @@ from tests.ports import free_ports
 from tests.system.help import key_file
 
 VERSION_0_2 = "741cc1c4"
+VERSION_0_3 = "6158690a"
 NAMES = "abc"
 wait_for = partial(eventually, within=WAIT_SECONDS, ignoring=(otp.OtpError,))
 
@@ -58,8 +62,9 @@ def start(tmp_path):
 
 
 @pytest.mark.long
-def test_no_change_is_lost_or_doubled(start, tmp_path, threads):
-    older = code_of(VERSION_0_2, tmp_path)
+@pytest.mark.parametrize("version", [VERSION_0_2, VERSION_0_3])
+def test_no_change_is_lost_or_doubled(start, tmp_path, threads, version):
+    older = code_of(version, tmp_path)
     nodes = {name: start(name, older) for name in NAMES}
     counted = dict.fromkeys(NAMES, 0)
     done = threading.Event()
@@ -86,7 +91,9 @@ def test_no_change_is_lost_or_doubled(start, tmp_path, threads):
     callers = [threads.submit(work, name) for name in NAMES]
     try:
         await_progress()
-        is_one_line(on(nodes["a"], "durable", "--backup", tmp_path / "b"), 1, "upgrade all nodes")
+        if version == VERSION_0_2:
+            refused = on(nodes["a"], "durable", "--backup", tmp_path / "b")
+            is_one_line(refused, 1, "upgrade all nodes")
         for name in NAMES:
             assert on(nodes[name], "stop").returncode == 0
             nodes[name] = start(name, ROOT)
@@ -97,3 +104,23 @@ def test_no_change_is_lost_or_doubled(start, tmp_path, threads):
             caller.result()
     assert settled_sum(nodes["a"]) == sum(counted.values())
     durable(nodes["a"], "--backup", tmp_path / "b")
+
+
+@pytest.mark.long
+def test_ids_are_merged_only_when_no_older_node_can_take_over(start, tmp_path):
+    nodes = {name: start(name, ROOT) for name in "ab"}
+    nodes["c"] = start("c", code_of(VERSION_0_3, tmp_path))
+    wait_for(lambda: nodes["a"].status().ok)
+
+    def rows_after_transfers(calls):
+        for key in money.KEYS:
+            nodes["a"].ref(money.Purse, "accounts", key=key, timeout=WAIT_SECONDS).spread(calls)
+        assert settled_sum(nodes["a"]) == 0
+        return [*live.current_rows(partial(nodes["a"].call, timeout=WAIT_SECONDS), "savings")]
+
+    rows = rows_after_transfers(100)
+    assert max(Counter(call.stream for call in map(call_of, rows) if call).values()) > UNMERGED_MAX
+    assert not any(map(is_receipt, rows))
+    assert on(nodes["c"], "stop").returncode == 0
+    start("c", ROOT)
+    wait_for(lambda: any(map(is_receipt, rows_after_transfers(1))))
