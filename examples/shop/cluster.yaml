@@ -11,10 +11,10 @@ give_up: wait 5s
 children:
   - id: shows
     start: "shop:Show"
-    durable: {dir: "${DATA:-data}/${N}/shows", shards: 2, copies: 3, records_file: "${DATA:-data}/shows.sqlite"}
+    durable: {dir: "${DATA:-data}/${N}/shows", protect: "${PROTECT:-false}", shards: 2, copies: 3, records_file: "${DATA:-data}/shows.sqlite"}
   - id: orders
     start: "shop:Order"
-    durable: {dir: "${DATA:-data}/${N}/orders", shards: 2, copies: 3, records_file: "${DATA:-data}/orders.sqlite"}
+    durable: {dir: "${DATA:-data}/${N}/orders", protect: "${PROTECT:-false}", shards: 2, copies: 3, records_file: "${DATA:-data}/orders.sqlite"}
   - {id: payments, start: "shop:Payments", pool: {size: 2}}
   - {id: sessions, start: "shop:Session", per_key: {idle: 30s, max: 100}}
   - id: web

@@ -4,8 +4,8 @@ node: {name: shop, release: .}
 max_restarts: 10
 give_up: wait 5s
 children:
-  - {id: shows, start: "shop:Show", durable: {dir: "${DATA:-data}/shows", shards: 2}}
-  - {id: orders, start: "shop:Order", durable: {dir: "${DATA:-data}/orders", shards: 2}}
+  - {id: shows, start: "shop:Show", durable: {dir: "${DATA:-data}/shows", protect: "${PROTECT:-false}", shards: 2}}
+  - {id: orders, start: "shop:Order", durable: {dir: "${DATA:-data}/orders", protect: "${PROTECT:-false}", shards: 2}}
   - {id: payments, start: "shop:Payments", pool: {size: 2}}
   - {id: sessions, start: "shop:Session", per_key: {idle: 30s, max: 100}}
   - id: web

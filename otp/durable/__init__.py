@@ -38,6 +38,7 @@ survey         how a front asks all copies for their figures
 health         what is missing, and the metrics (pure)
 backup/        backups, exports and imports
 erasure/       removes keys from the table and from all files
+missing/       tells missing data from a first start
 checks/        tries a new class against the data
 versions/      waits until all copies have a new class
 kit/           runs all of this in the process of a test

@@ -105,6 +105,11 @@ class CallQueue:
         calls, self._sent_at = [waiting.call for waiting in self.sent], now
         return Calls(self._front, calls[0].number, calls) if calls else None
 
+    def refuse_unsent(self, answer: Answer) -> None:
+        """Gives this answer to all calls that wait for a batch."""
+        while self.unsent:
+            self._finish(self.unsent.popleft(), answer)
+
     def answered(self, answers: list[Answer]) -> None:
         """The shard has answered the first calls of the batch, and has not begun the others."""
         sent, self.sent = self.sent, []

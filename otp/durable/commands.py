@@ -17,7 +17,7 @@ from otp.core.frames import Failure
 from otp.durable.deferred import failed
 from otp.durable.erasure.erase import ERASED, ERASED_DIGEST, blanked
 from otp.durable.operations import carry_out, decode_operation
-from otp.durable.requests import CompareFields, EraseKeys, Reading
+from otp.durable.requests import CompareFields, EraseKeys, ImportStep, Reading
 from otp.durable.rows import (
     Answer,
     Answered,
@@ -128,6 +128,8 @@ class ShardCommands:
         self._last_read = 0
         self.snapshots = Snapshots(table, clock, owner, node)
         self.unreadable: set[str] = set()
+        self.no_data = ""
+        """If set, the reason to refuse all but an import: see `otp.durable.missing`."""
         self.version = 0
         """With several copies, the version of the class: see `versions.agreement`."""
         self.may_merge_early: Callable[[], bool] = lambda: True
@@ -240,6 +242,8 @@ class ShardCommands:
         """
         try:
             operation = decode_operation(call.body)
+            if self.no_data and not isinstance(operation, ImportStep):
+                return not_run(self.no_data), False
             if isinstance(operation, CompareFields):
                 fields = self._methods.compare(operation.data, operation.is_call)
                 return Answer(encode(fields)), False
@@ -255,6 +259,8 @@ class ShardCommands:
     def answer(self, call: Call, now: float) -> tuple[Answer, bool]:
         """Returns the answer to a new call, and whether that has changed any row."""
         table, key = self.table, call.key
+        if self.no_data:
+            return not_run(self.no_data), False
         if not table.notes.is_finished:
             return not_run(UNFINISHED_IMPORT), False
         try:

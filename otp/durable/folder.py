@@ -66,10 +66,10 @@ class _Format(msgspec.Struct, frozen=True):
 class Layout(_Format, frozen=True, omit_defaults=True):
     """The content of `durable.json`. `child` is the path of the child that last opened the folder.
 
-    Only several copies have these:
+    `id` is random, and tells this folder from any other. Only several copies have these:
 
     - group: the id that the folders of all nodes share
-    - node, id: the owner of this folder, and a random id by which it differs from a namesake
+    - node: the owner of this folder
     - nodes: the names of all, for a start while the record store is not available
     - has_records: the node has seen the records of the group, so they must never be created again
     """
@@ -84,6 +84,10 @@ class Layout(_Format, frozen=True, omit_defaults=True):
     child: str = ""
     remember: float | None = None
     """Lets an export leave out expired request ids."""
+    is_held: bool = False
+    """It was created under `protect`, and nobody has accepted its data yet."""
+    accepted: int | None = None
+    """Somebody has accepted its data, in place of this: see `SeeData.replaces`."""
 
 
 def log_key(number: int, shards: int) -> str:
@@ -101,12 +105,30 @@ def has_logs(config: DurableConfig) -> bool:
     return any(Path(config.dir).glob("shard-[0-9]*"))
 
 
+def is_empty(config: DurableConfig) -> bool:
+    """Returns whether the folder is missing, or has no data. Raises OSError."""
+    return not (Path(config.dir, LAYOUT_FILE).exists() or has_logs(config))
+
+
+def awaits_data(config: DurableConfig) -> bool:
+    """Returns whether `protect` forbids calls, since nobody has accepted the folder."""
+    if not config.protect:
+        return False
+    layout = _saved_layout(config)
+    return layout is None or layout.is_held
+
+
 def known_nodes(config: DurableConfig) -> tuple[str, ...]:
     """Returns the nodes of the group as last saved, which needs no record store."""
+    layout = _saved_layout(config)
+    return layout.nodes if layout else ()
+
+
+def _saved_layout(config: DurableConfig) -> Layout | None:
     try:
-        return msgspec.json.decode(Path(config.dir, LAYOUT_FILE).read_bytes(), type=Layout).nodes
+        return msgspec.json.decode(Path(config.dir, LAYOUT_FILE).read_bytes(), type=Layout)
     except (OSError, ValueError):
-        return ()
+        return None
 
 
 def refuse(config: DurableConfig, problem: str, remedy: str) -> NoReturn:

@@ -20,6 +20,14 @@ from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.call_queue import CallQueue, Waiting
 from otp.durable.commands import not_run
 from otp.durable.health import CopyTrouble, GetNodeFigures
+from otp.durable.missing.messages import (
+    AcceptData,
+    CreateData,
+    DataRequest,
+    DataStatus,
+    GetDataStatus,
+    no_data,
+)
 from otp.durable.requests import Operation
 from otp.durable.rows import (
     LATER_ID,
@@ -44,6 +52,8 @@ PAUSE_SECONDS = 0.02
 """The pause before a batch is sent again."""
 ATTEMPT_SECONDS_MAX = 600.0
 """The timeout of a batch. Usually the shard replies or exits long before."""
+KEEPER_SECONDS = 2.0
+"""If `records` does not reply in this time, the last status of the data counts."""
 ABANDON_SECONDS = 1.8
 """How long a batch waits at a node that is not the recorded writer. A healthy one refuses it
 sooner, while one whose disk hangs neither answers nor exits."""
@@ -94,6 +104,7 @@ class Front(GenServer):
 
     _otp_rights: ClassVar[Rights] = {
         **grant(Senders.NOBODY_ELSE, Operation),
+        **grant(Senders.NOBODY_ELSE, DataRequest),
         **grant(Senders.FRONTS, Relay),
         **grant(Senders.ANYONE, ListKeys | CountShards | GetHealth | GetNodeFigures),
     }
@@ -107,6 +118,9 @@ class Front(GenServer):
         self._cancelled: list[tuple[str, int]] = []
         self._wakes = False
         self._process.on_cancel = self._cancelled.append
+        self._keeper = f"{group}/{RECORDS}"
+        self._no_data = not_run(no_data(group))
+        self._ask_keeper(GetDataStatus(), None)
         if config.copies > 1:
             self.monitor_nodes()
             self.cast(f"{group}/{RECORDS}", RecordsChanged())  # it replies with `KnownRecords`
@@ -138,7 +152,7 @@ class Front(GenServer):
 
     def handle_call(
         self,
-        request: Operation | Relay | CountShards | GetHealth | GetNodeFigures,
+        request: Operation | Relay | CountShards | GetHealth | GetNodeFigures | DataRequest,
         sender: From[Any],
     ) -> Any:
         """Takes the requests for the child as a whole."""
@@ -149,6 +163,8 @@ class Front(GenServer):
                 self._survey.ask_group(sender.reply)
             case GetNodeFigures():
                 self._survey.ask_node(sender.reply)
+            case CreateData() | AcceptData() | GetDataStatus():
+                self._ask_keeper(request, sender)
             case _ if not 0 <= request.shard < len(self._shards):
                 self._reply(sender._envelope, not_run(f"there is no shard {request.shard}"))
             case Relay():
@@ -156,6 +172,26 @@ class Front(GenServer):
             case _:
                 self._add(request.shard, "", encode(request), sender._envelope)
         return NoReply
+
+    def _ask_keeper(self, request: DataRequest, sender: From[Any] | None) -> None:
+        def ended(reply: Any, error: Exception | None) -> None:
+            if isinstance(reply, DataStatus):
+                self._survey.data = reply
+            if sender is None:
+                return
+            if isinstance(request, GetDataStatus):  # a backup must work while the keeper is down
+                sender.reply(self._survey.data)
+            elif error is None:
+                sender.reply(reply)
+            else:
+                self._reply(sender._envelope, Answer(failure=codec.to_failure(error)))
+
+        is_brief = sender is not None and isinstance(request, GetDataStatus)
+        seconds = KEEPER_SECONDS if is_brief else ATTEMPT_SECONDS_MAX
+        try:
+            self.send_request(self._keeper, request, ended, timeout=seconds)
+        except Overloaded as error:
+            ended(None, error)
 
     def _relay(self, request: Relay, sender: From[Any]) -> None:
         """The reply comes back this way, too. A crash keeps its reason, which blames a call."""
@@ -175,11 +211,15 @@ class Front(GenServer):
         except Overloaded as error:
             ended(None, error)
 
-    def handle_cast(self, message: CopyReady | RecordsChanged | KnownRecords | CopyTrouble) -> None:
+    def handle_cast(
+        self, message: CopyReady | RecordsChanged | KnownRecords | CopyTrouble | DataStatus
+    ) -> None:
         """A shard has started, or is about to write: the next attempt need not wait."""
         if isinstance(message, CopyTrouble):
             self._survey.note_trouble(message)
             return
+        if isinstance(message, DataStatus):
+            self._survey.data = message
         if isinstance(message, KnownRecords):
             self._survey.known = message
         known = self._survey.known
@@ -221,6 +261,8 @@ class Front(GenServer):
         now = time.monotonic()
         for shard in self._shards:
             queue = shard.queue
+            if self._survey.data.state == "missing":
+                queue.refuse_unsent(self._no_data)
             if shard.problem:
                 self._explain_timeouts(shard, now)
             if now >= shard.send_at and (batch := queue.next_batch(now)) is not None:

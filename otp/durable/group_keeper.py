@@ -33,7 +33,7 @@ from otp.copies.copy_requests import (
 from otp.copies.directory import QUIET_SECONDS, Directory
 from otp.copies.records import CoordinationError
 from otp.core.errors import Overloaded
-from otp.core.messages import NODE, Down, Message, Request
+from otp.core.messages import NODE, Down, Message, Reason, Request
 from otp.core.requests import RootId
 from otp.core.tree import FRONT, DurableConfig
 from otp.durable import membership
@@ -44,16 +44,16 @@ from otp.durable.folder import (
     Layout,
     has_logs,
     log_key,
-    open_folder,
     refuse,
-    refusing_os_errors,
-    save_layout,
     shard_folder,
 )
+from otp.durable.missing.guard import DataGuard
+from otp.durable.missing.messages import AcceptData, CreateData, DataRequest, GetDataStatus
+from otp.durable.missing.peers import DataPeers
 from otp.durable.rows import KnownRecords
 from otp.replication.messages import Record, holders
 from otp.spec.etcd import EtcdOptions
-from otp.worker.gen_server import From
+from otp.worker.gen_server import From, NoReply
 from otp.worker.rights import Rights, Senders, grant
 
 if TYPE_CHECKING:
@@ -83,18 +83,16 @@ class Greet(Request[str], frozen=True, tag="otp.DurableGreet"):
 class GroupKeeper(Coordinator):
     """Starts without the record store, but not with one that does not fit its folder."""
 
-    _otp_rights: ClassVar[Rights] = grant(Senders.NODES, Greet | StartCopy | RecordsChanged)
+    _otp_rights: ClassVar[Rights] = grant(
+        Senders.NODES, Greet | StartCopy | RecordsChanged | GetDataStatus
+    )
 
     def __init__(self, config: DurableConfig) -> None:
         self._config, self._group = config, self.path.rpartition("/")[0]
         self._numbers = {log_key(n, config.shards): n for n in range(config.shards)}
-        with refusing_os_errors(config):
-            saved = open_folder(config, self._process.pause)
-        if saved is not None and saved.node != self.node:  # its votes must not count twice
-            remedy = f"set `name: {saved.node}`, or give {self.node} a new `dir`"
-            refuse(config, f"it belongs to the node {saved.node}", remedy)
         new = Layout(FORMAT, config.shards, config.copies, node=self.node, id=secrets.token_hex(8))
-        self._layout = saved or new
+        self._data = DataGuard(self, config, new)
+        self._peers = DataPeers(self, self._data)
         self._claimed_at = float("inf")  # when this folder has claimed a name that another one owns
         self._stored_group = ""  # the id in the record store
         self._greeted: set[str] = set()  # nodes whose reply is on its way
@@ -109,17 +107,50 @@ class GroupKeeper(Coordinator):
         self._is_ready = False  # the store fits the folder, and has all records
         self._is_stale, self._problem = True, ""
         self._waited_with = self._logged = ""  # the problem at the last scan, and in the log
+        self._etcd: MemberWatch | None = None
+        self._has_store = False
+        self.fault = None
+        self.reported = False
+        self.handle_drained()
+        self.send_interval(SCAN_SECONDS, _Scan())
+
+    @property
+    def _layout(self) -> Layout:
+        return self._data.layout
+
+    def _open_folder(self) -> None:
+        self._data.open()
+        layout = self._layout
+        if layout.node != self.node:  # its votes must not count twice
+            remedy = f"set `name: {layout.node}`, or give {self.node} a new `dir`"
+            refuse(self._config, f"it belongs to the node {layout.node}", remedy)
+        if layout.has_records:
+            self._data.compare(layout.group)
+        else:  # its group is not certain until it has joined
+            self._data.set_missing(False)
+
+    def _open_store(self) -> None:
         try:
             super().__init__(store := self._store(), manager=self.path, wording=GROUP_WORDING)
         except CoordinationError as error:
-            refuse(config, f"record store {error.path}: {error.problem}", error.remedy)
-        self._etcd: MemberWatch | None = None
+            refuse(self._config, f"record store {error.path}: {error.problem}", error.remedy)
+        self._has_store = True
         if isinstance(store, EtcdOptions) and len(store.endpoints) > 1:
             from otp.copies import etcd_members
 
             self._etcd = etcd_members.MemberWatch(store)
-        self.handle_drained()
-        self.send_interval(SCAN_SECONDS, _Scan())
+
+    def _open_what_is_allowed(self) -> None:
+        """Under `protect`, neither the folder nor a `records_file` is created unasked."""
+        if not self._data.is_open and self._data.may_open():
+            self._open_folder()
+        file = self._config.records_file
+        if not self._has_store and (self._data.is_open or not file or os.path.exists(file)):
+            self._open_store()
+
+    def terminate(self, reason: Reason) -> None:
+        if self._has_store:
+            super().terminate(reason)
 
     def _store(self) -> str | EtcdOptions:
         config = self._config
@@ -133,7 +164,9 @@ class GroupKeeper(Coordinator):
 
     # ------------------------------------------------------------ messages
 
-    def handle_call(self, request: RecordRequest | Greet, sender: From[Any]) -> Any:
+    def handle_call(self, request: RecordRequest | Greet | DataRequest, sender: From[Any]) -> Any:
+        if isinstance(request, DataRequest):
+            return self._handle_data(request, sender)
         if isinstance(request, Greet):
             if request.group == self._layout.group and request.node in self._layout.nodes:
                 self._greet([request.node])
@@ -141,6 +174,24 @@ class GroupKeeper(Coordinator):
         if not self._is_ready and self.fault is None:
             raise CoordinationError(self._group, self._problem, "wait")
         return super().handle_call(request, sender)
+
+    def _handle_data(self, request: DataRequest, sender: From[Any]) -> Any:
+        data = self._data
+        match request:
+            case GetDataStatus(node):
+                self._peers.learn_from(node, lambda: sender.reply(data.status))
+            case CreateData():
+                if data.status.state == "missing":
+                    self._open_folder()
+                    self._is_stale = True
+                    self.handle_drained()
+                return None
+            case AcceptData() if not data.status.id:
+                return self._problem or "this node has not joined its group; see `otp status`"
+            case AcceptData():
+                data.accept()
+                self._peers.announce(lambda: sender.reply(""))
+        return NoReply
 
     def handle_cast(self, message: StartCopy | CopyReady | RecordsChanged) -> None:
         match message:
@@ -158,7 +209,8 @@ class GroupKeeper(Coordinator):
             case Down(ref):
                 self._directory.node_lost(self._monitors.pop(ref), time.monotonic())
             case _Scan():
-                self._is_stale |= bool(self._problem)
+                self._is_stale |= bool(self._problem) or not self._data.is_open
+                self._peers.catch_up()
                 self._log_problem()
                 self._find_nodes()
                 self._tell_processes()
@@ -169,6 +221,7 @@ class GroupKeeper(Coordinator):
         if not self._is_stale:
             return
         self._is_stale, knew = False, self._directory.members
+        self._open_what_is_allowed()
         try:
             self._problem = str(self.fault) if self.fault is not None else self._refresh()
             self._report(self.fault)
@@ -177,6 +230,7 @@ class GroupKeeper(Coordinator):
             self._report(error)
         if self._directory.members != knew:
             self._find_nodes()
+            self._peers.catch_up()
         self._tell_processes()
         if self._directory.moves:
             self._move_shards()
@@ -185,6 +239,8 @@ class GroupKeeper(Coordinator):
 
     def _refresh(self) -> str:
         """Joins, creates the records, and reads them all. Returns why shards cannot start yet."""
+        if not self._data.is_open:
+            return self._find_group()
         stored, directory, copies = self._join(), self._directory, self._config.copies
         if self._layout.group != self._stored_group:
             assert stored.members is not None, "otherwise this node would have founded the group"
@@ -200,7 +256,9 @@ class GroupKeeper(Coordinator):
             return f"another running node has the name {self.node}; give each its own `name`"
         directory.update(stored, time.monotonic())
         nodes = directory.members.nodes
-        self._save(nodes=nodes)
+        self._data.save(nodes=nodes)
+        if self._data.status.id != self._layout.group:
+            self._data.compare(self._layout.group)
         if len(nodes) < copies:
             return (
                 f"`copies: {copies}` needs {copies} nodes, but only {', '.join(nodes)} "
@@ -214,22 +272,40 @@ class GroupKeeper(Coordinator):
                 self.records.compare_and_swap(key, None, first)
             directory.update(self.records.changes(0), time.monotonic())
             self.abcast([f"{self.path}@{node}" for node in nodes], RecordsChanged())
-        self._save(has_records=True)
+        self._data.save(has_records=True)
         self._is_ready = True
         return ""
+
+    def _find_group(self) -> str:
+        """A protected node without a folder founds no group, but one that exists may refill it."""
+        stored = self.records.changes(0) if self._has_store else None
+        if stored is None or (group := self._fitting_group(stored)) is None:
+            self._data.set_missing(True)
+            return ""
+        assert stored.members is not None, "they are the group"
+        self._data.set_missing(False)
+        self._stored_group = group.id
+        self._greet(stored.members.addresses)
+        return membership.unconfirmed(stored.members)
+
+    def _fitting_group(self, stored: Changes) -> membership.Group | None:
+        """Returns the group in the record store. Raises `Stop` if this node must not join it."""
+        config = self._config
+        own = membership.Group(self._layout.group, config.shards, config.copies)
+        has_data = self._layout.has_records or has_logs(config)
+        if mismatch := membership.mismatch(own, has_data, stored):
+            refuse(config, *mismatch)
+        return membership.group_of(stored.members)
 
     def _join(self) -> Changes:
         """Returns all that the record store has. Adds this node, if it may. Raises `Stop`."""
         config = self._config
         for _ in range(JOIN_ATTEMPTS_MAX):
             stored = self.records.changes(0)
-            own = membership.Group(self._layout.group, config.shards, config.copies)
-            has_data = self._layout.has_records or has_logs(config)
-            if mismatch := membership.mismatch(own, has_data, stored):
-                refuse(config, *mismatch)
-            if (group := membership.group_of(stored.members)) is None:
-                group = own._replace(id=secrets.token_hex(8))  # no folder can have a new id
-                self._save(group=group.id)
+            if (group := self._fitting_group(stored)) is None:
+                id = secrets.token_hex(8)  # no folder can have a new id
+                group = membership.Group(id, config.shards, config.copies)
+                self._data.save(group=group.id)
             self._stored_group = group.id
             if group.id != self._layout.group:
                 return stored
@@ -259,13 +335,6 @@ class GroupKeeper(Coordinator):
         if self._claimed_at <= now:  # its claim was refused
             return tuple(filter(None, (owner, claimant)))
         return owner, own
-
-    def _save(self, **changes: Any) -> None:
-        layout = replace(self._layout, child=self._group, remember=self._config.remember, **changes)
-        if layout != self._layout:
-            with refusing_os_errors(self._config):
-                save_layout(self._config, layout)
-            self._layout = layout
 
     def _log_problem(self) -> None:
         """Logs why the node waits, if that lasts. `Coordinator` logs the faults of the store."""
@@ -299,8 +368,12 @@ class GroupKeeper(Coordinator):
             return
         self._monitors[self.monitor(f"{self.path}@{node}")] = node
         self._directory.node_up(node, time.monotonic())
-        if group != self._layout.group:
-            self._save(group=group)
+        if not self._data.is_open:
+            self._open_folder()
+            self._is_stale = True
+        # A volume that was mounted just now may have the data of another group.
+        if group != self._layout.group and not self._layout.has_records:
+            self._data.save(group=group)
             self._is_stale = True
 
     def _tell_processes(self) -> None:

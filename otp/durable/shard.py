@@ -65,12 +65,15 @@ from otp.durable.folder import (
     RESTORE,
     SINGLE,
     WORDING,
+    awaits_data,
+    is_empty,
     known_nodes,
     log_key,
     refuse,
     shard_folder,
 )
 from otp.durable.health import CopyFigures, CopyTrouble, GetFigures
+from otp.durable.missing.messages import no_data
 from otp.durable.requests import GetVersion, ReadsReceipts, ResumeShard
 from otp.durable.rows import LATER_ID, Calls, Later, Retry
 from otp.durable.runner import Runner
@@ -160,7 +163,8 @@ class Shard(CopyServer):
             for warning in self._otp_class._otp_durable_warnings():
                 print(f"otp: warning: {warning}", file=sys.stderr)
         if self._is_single:
-            self._start_copy()
+            if not (config.protect and is_empty(config)):  # otherwise it waits for `StartCopy`
+                self._start_copy()
         elif shard_folder(config, number).exists():
             self._try_to_start_copy()
         else:
@@ -194,6 +198,7 @@ class Shard(CopyServer):
             coordination=self._records,
         )
         self._has_copy = True
+        copy.commands.no_data = no_data(self._group) if awaits_data(config) else ""
         if not is_single:
             self._versions = VersionWatch(self, copy, self._otp_class._otp_version)
             self._writer_watch = WriterWatch(self, copy, self._otp_class)
@@ -313,6 +318,8 @@ class Shard(CopyServer):
             return self._status() if self._has_copy else CopyStatus("follower", self.node, *_IDLE)
         if not self._has_copy:
             return Retry("")
+        if self.copy.commands.no_data and not awaits_data(self._config):
+            self.copy.commands.no_data = ""
         self.copy.commands.handle(request, sender)
         return NoReply
 
@@ -329,6 +336,8 @@ class Shard(CopyServer):
         elif not isinstance(message, StartCopy):
             if self._has_copy:
                 super().handle_info(message)
+        elif not self._has_copy and self._is_single:
+            self._start_copy()
         elif not self._has_copy:
             self._try_to_start_copy()
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import ClassVar
+from secrets import token_hex
+from typing import Any, ClassVar
 
-from otp.copies.coordination import Coordinator
+from otp.copies.coordination import Coordinator, RecordRequest
+from otp.copies.copy_requests import StartCopy, Wake
 from otp.copies.records import CoordinationError
+from otp.core.messages import Reason
 from otp.core.tree import FRONT, DurableConfig
 from otp.durable.folder import (
     FORMAT,
@@ -17,16 +20,19 @@ from otp.durable.folder import (
     WORDING,
     Layout,
     log_key,
-    open_folder,
     refuse,
     refusing_os_errors,
-    save_layout,
 )
+from otp.durable.missing.guard import DataGuard
+from otp.durable.missing.messages import AcceptData, CreateData, DataRequest, GetDataStatus
 from otp.replication.messages import Record
+from otp.worker.gen_server import From
 from otp.worker.rights import Rights
 
 POLL_SECONDS = 60.0
 """How often the records are checked. No other process changes them."""
+MOUNT_SECONDS = 1.0
+"""How often a protected child without data checks whether its volume has been mounted."""
 
 
 class SingleKeeper(Coordinator):
@@ -35,18 +41,69 @@ class SingleKeeper(Coordinator):
     _otp_rights: ClassVar[Rights] = {}
 
     def __init__(self, config: DurableConfig) -> None:
+        self._config = config
+        self._child = self.path.rpartition("/")[0]
+        self._data = DataGuard(self, config, Layout(FORMAT, config.shards, 1, id=token_hex(8)))
+        self._look_for_folder()
+
+    def handle_call(self, request: RecordRequest | DataRequest, sender: From[Any]) -> Any:
+        data = self._data
+        if not data.is_open and (isinstance(request, CreateData) or data.may_open()):
+            self._open()
+        match request:
+            case GetDataStatus():
+                return data.status
+            case CreateData():
+                return None
+            case _ if not data.is_open:
+                raise CoordinationError(self._config.dir, "it is empty", "see `otp status`")
+            case AcceptData():
+                data.accept()
+                return ""
+        return super().handle_call(request, sender)
+
+    def handle_info(self, message: Wake) -> None:
+        if self._data.is_open:
+            self.cancel_timer(self._next_look)  # this may be the last timer of the wait
+            super().handle_info(message)
+        else:
+            self._look_for_folder()
+
+    def terminate(self, reason: Reason) -> None:
+        if hasattr(self, "records"):
+            super().terminate(reason)
+
+    def _look_for_folder(self) -> None:
+        if self._data.may_open():
+            self._open()
+        else:
+            self._data.set_missing(True)
+            self.send_after(MOUNT_SECONDS, Wake())
+
+    def _open(self) -> None:
+        config = self._config
+        data = self._data
+        data.open()
         try:
             with refusing_os_errors(config):
-                self._open(config)
+                self._open_records(config, is_new=data.is_new)
         except CoordinationError as error:
             refuse(config, f"{RECORDS_FILE}: {error.problem}", _remedy(error))
+        data.save()
+        # Versions up to 0.3.0 write no id, and remove it. Such a folder is certainly not new.
+        is_older = not data.layout.id
+        if is_older:
+            data.try_to_save(id=token_hex(8))
+        data.compare(data.layout.id, is_trusted=is_older)
+        if config.protect:  # the shards may be waiting
+            for number in range(config.shards):
+                self.send(f"{self._child}/{number}", StartCopy(log_key(number, config.shards)))
 
-    def _open(self, config: DurableConfig) -> None:
-        saved, child = open_folder(config, self._process.pause), self.path.rpartition("/")[0]
-        is_new, file = saved is None, Path(config.dir, RECORDS_FILE)
+    def _open_records(self, config: DurableConfig, *, is_new: bool) -> None:
+        file = Path(config.dir, RECORDS_FILE)
         if not (is_new or file.exists()):
             refuse(config, f"{RECORDS_FILE} is missing", RESTORE)
-        super().__init__(str(file), manager=f"{child}/{FRONT}", wording=WORDING)
+        super().__init__(str(file), manager=f"{self._child}/{FRONT}", wording=WORDING)
         self.records.poll_seconds = POLL_SECONDS
         records = dict(self.records.changes(0).records)
         missing = {log_key(n, config.shards) for n in range(config.shards)} - records.keys()
@@ -58,9 +115,6 @@ class SingleKeeper(Coordinator):
                 self.records.compare_and_swap(key, None, first)
         elif missing:
             refuse(config, f"{RECORDS_FILE} has lost records", RESTORE)
-        layout = Layout(FORMAT, config.shards, 1, child=child, remember=config.remember)
-        if layout != saved:
-            save_layout(config, layout)
 
 
 def _remedy(error: CoordinationError) -> str:

@@ -23,6 +23,7 @@ from otp.core.requests import (
     Nodes,
     Register,
     RootId,
+    SeeData,
     ServiceRequest,
     SetPeers,
     Unregister,
@@ -70,6 +71,7 @@ class NameService:
         has_worker: Callable[[str], bool],
         will_run: Callable[[str], bool],
         is_reserved: Callable[[str, str], bool],
+        see_data: Callable[[SeeData], int],
     ) -> None:
         self._node, self._topologies = node, frozenset(topologies)
         self._addresses, self._send, self._send_signal = addresses, send, send_signal
@@ -84,6 +86,7 @@ class NameService:
         self._table: dict[type, Callable[[Any, str], Any]] = {
             Nodes: lambda *_: sorted(nodes.names),
             RootId: lambda *_: root_id,
+            SeeData: lambda r, _: see_data(r),
             SetPeers: lambda r, _: set_peers(r.peers),
             Whereis: lambda r, _: addresses.whereis(r.address),
             WillRun: lambda r, _: will_run(r.address),
@@ -106,7 +109,9 @@ class NameService:
             self._check(request, envelope.frm)
             if envelope.origin and isinstance(request, Register) and request.value.codec == PICKLE:
                 raise ValueError(codec.NO_PICKLE)
-            if problem := refusal(NODE_RIGHTS, request, envelope):
+            # A durable child that runs as another user may speak for itself.
+            owner = request.keeper if isinstance(request, SeeData) else ""
+            if problem := refusal(NODE_RIGHTS, request, envelope, owner):
                 raise ValueError(problem)
             return self.successions.answer(request, envelope.frm)
         except (ValueError, RecursionError) as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Literal, TypeAlias
 
 import msgspec
 
@@ -13,6 +14,13 @@ UNFINISHED_IMPORT = (
     "an import is not finished: wait for `otp durable --import` or `--restore`, or repeat it"
 )
 CANNOT_SCRUB = "cannot rewrite its file"
+OTHER_DATA = "its data is missing: this node has seen other data than its folder has now"
+DATA_REMEDY = (
+    "mount its volume, restore a backup, or accept the folder as it is with `otp durable {} --init`"
+)
+
+DataState: TypeAlias = Literal["present", "other", "missing", "held"]
+"""See `otp.durable.missing`."""
 
 
 class ShardHealth(msgspec.Struct, frozen=True):
@@ -57,9 +65,16 @@ class Health(msgspec.Struct, frozen=True):
     overdue_since: float = 0.0
     away_members: tuple[str, ...] = ()
     """The members of etcd that do not answer this node."""
+    data: DataState = "present"
+
+    @property
+    def waits_for_data(self) -> bool:
+        return self.data in ("missing", "held")
 
     def problems(self) -> list[str]:
         """Returns why a writer or a copy is missing, with one line for all equal shards."""
+        if self.waits_for_data:
+            return ["it has `protect`, and runs no calls without its data"]
         found: dict[str, list[str]] = {}
         for shard in self.shards:
             if problem := "; ".join(self._problems_of(shard)):
@@ -88,6 +103,8 @@ class Health(msgspec.Struct, frozen=True):
         )
         about = "1 if this node cannot use the record store, otherwise 0."
         yield Metric("durable_records_problem", int(bool(self.note)), {"group": path}, about)
+        about = "1 if the data of the child is missing, otherwise 0."
+        yield Metric("durable_missing_data", int(self.data != "present"), {"group": path}, about)
         about = "When the problem began, in seconds since 1970, or 0 if there is none."
         for name, since in (("records_problem", self.note_since), ("overdue", self.overdue_since)):
             yield Metric(f"durable_{name}_since_seconds", since, {"group": path}, about)

@@ -14,6 +14,7 @@ import msgspec
 from otp.core.requests import CallFigures, Metric, ProcessInfo, ReleaseInfo, UpdateInfo
 from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop
 from otp.core.text import one_line
+from otp.telemetry.durable_health import DATA_REMEDY
 
 STUCK_SECONDS = 10.0
 """A stalled worker becomes a warning when it has not finished a call for this long."""
@@ -254,6 +255,11 @@ def _etcd_members(facts: Facts) -> Findings:
             yield path, 0.0, f"{text}; start that member, or replace it if its disk is lost"
 
 
+def _missing_data(facts: Facts) -> Findings:
+    for path in _sums(facts, "durable_missing_data"):
+        yield path, 0.0, f"its data is missing; {DATA_REMEDY.format(path)}"
+
+
 def _record_stores(facts: Facts) -> Findings:
     since = _sums(facts, "durable_records_problem_since_seconds")
     for path in _sums(facts, "durable_records_problem"):
@@ -275,6 +281,7 @@ def _sums(facts: Facts, name: str) -> dict[str, float]:
 KINDS: dict[str, Callable[[Facts], Findings]] = {
     "crash_loop": _crash_loops,
     "stuck_worker": _stuck_workers,
+    "missing_data": _missing_data,
     "record_store": _record_stores,
     "etcd_member": _etcd_members,
     "overdue_call": _overdue_calls,

@@ -20,6 +20,7 @@ _OF_ONE_CHILD = {
     "drop": "calls:drop",
     "check": "check:check",
     "erase": "erase:erase",
+    "init": "init:init",
     "source": "files:load",
 }
 _ACTIONS = {
@@ -71,6 +72,8 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     action.add_argument("--check", metavar="MODULE:CLASS", help=text)
     text = "remove these keys, with their timers and saved replies, from the files of all copies"
     action.add_argument("--erase", metavar="KEY", nargs="+", help=text)
+    text = "accept the child's folder as it is, and create it if necessary; this deletes nothing"
+    action.add_argument("--init", action="store_true", help=text)
     text = "save all durable children as of one moment, while calls continue"
     action.add_argument("--backup", metavar="FILE", help=text)
     text = "load a file written by --backup into empty children"

@@ -52,6 +52,9 @@ def back_up(arguments: argparse.Namespace) -> None:
     summary = _with_all_children(arguments, archive.back_up, arguments.backup)
     pause = f"calls paused for {summary.pause * 1000:.0f} ms"
     _print_summary(arguments, summary, f"saved {arguments.backup}; {pause}")
+    if summary.lacks_data:
+        kept = f", so the earlier backup is kept as {summary.kept}" if summary.kept else ""
+        warn(f"the data of a child is missing{kept}; see `otp status`")
 
 
 def restore(arguments: argparse.Namespace) -> None:

@@ -7,7 +7,6 @@ import json
 from collections.abc import Iterator
 from contextlib import closing
 from itertools import islice
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -21,9 +20,7 @@ from otp.client.control import durable, view
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError
 from otp.core.requests import NodeInfo, ProcessInfo
-
-if TYPE_CHECKING:
-    from otp.telemetry.durable_health import Health
+from otp.telemetry.durable_health import DATA_REMEDY, Health
 
 LINES_AT_ONCE = 1000
 """So many keys are printed together."""
@@ -43,6 +40,8 @@ def show(arguments: argparse.Namespace) -> None:
         path, problems = target.row.path, health.problems()
         answers.append({"path": path, **msgspec.to_builtins(health), "problems": problems})
         texts = (*problems, health.note, *_data_remarks(health))
+        if health.data != "present":
+            texts += (f"its data is missing; {DATA_REMEDY.format(path)}",)
         remarks = [view.one_line(text, None) for text in texts if text]
         lines += ["", path, *_shard_table(health), *remarks]
     print_answer(arguments, answers, *(lines[1:] or ["no durable child is running"]))

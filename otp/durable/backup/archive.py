@@ -20,6 +20,7 @@ import msgspec
 from otp.core.errors import OtpError
 from otp.core.tree import FRONT
 from otp.durable.backup import live
+from otp.durable.backup.earlier import keep_earlier, standing_warnings
 from otp.durable.backup.export import replacing
 from otp.durable.backup.importing import Source, restore_together
 from otp.durable.backup.lines import Counts, lines_of
@@ -53,6 +54,9 @@ class Summary(msgspec.Struct):
     pause: float = 0.0
     left_out: dict[str, Counts] = {}
     """The children that a restore has skipped, since the node no longer has them."""
+    lacks_data: bool = False
+    kept: str | None = None
+    """The new name of the earlier file: see `earlier`."""
 
 
 def back_up(call: live.Call, children: Sequence[str], path: str) -> Summary:
@@ -62,7 +66,11 @@ def back_up(call: live.Call, children: Sequence[str], path: str) -> Summary:
         file.seek(0)
         file.truncate()
         with ZipFile(file, "w", ZIP_DEFLATED, compresslevel=1) as archive:
-            return _fill(archive, call, children)
+            archive.comment = standing_warnings(call, children)
+            summary = _fill(archive, call, children)
+        summary.lacks_data = bool(archive.comment)
+        summary.kept = keep_earlier(path, archive.comment)
+        return summary
 
     def read_back(written: BinaryIO) -> None:
         try:

@@ -20,10 +20,19 @@ from hashlib import sha256
 from typing import Any, BinaryIO
 
 from otp.client.keys import CountShards
-from otp.core.errors import OtpError
+from otp.core.errors import OtpError, Undecodable
 from otp.durable.backup.lines import COPY_AGAIN, LINE_BYTES_MAX, Counts, rows_in
+from otp.durable.missing.messages import AcceptData, CreateData, is_no_data
 from otp.durable.receipts import shards_of_row
-from otp.durable.requests import BeginImport, EndImport, GetImport, ImportRows, ImportState
+from otp.durable.requests import (
+    OLDER_NODE,
+    BeginImport,
+    EndImport,
+    GetImport,
+    ImportRows,
+    ImportState,
+    why_refused,
+)
 from otp.durable.rows import UserRow, encode
 
 BATCH_BYTES = 64 << 10
@@ -131,12 +140,33 @@ def _asking_to_repeat(noun: str) -> Iterator[None]:
 
 
 _States = dict[tuple[Source, int], ImportState]
+_NO_FOLDER = ImportState("", is_finished=True, is_empty=True)
+
+
+def _state_of(source: Source, shard: int) -> ImportState:
+    try:
+        state: ImportState = source.ask(GetImport(shard))
+    except Undecodable as error:
+        if is_no_data(error):
+            return _NO_FOLDER
+        raise
+    return state
+
+
+def _accept(source: Source) -> None:
+    """Ends the wait for missing data, or the warning. An older node has neither."""
+    try:
+        problem = source.ask(AcceptData())
+    except OtpError as error:
+        problem = why_refused(error) if isinstance(error, Undecodable) else str(error)
+    if problem not in ("", OLDER_NODE):
+        raise OtpError(problem)
 
 
 def _begin(sources: Sequence[Source], digest: str) -> _States:
     """Takes the shards out of service, except those that have finished. Returns all of them."""
     states: _States = {
-        (source, shard): source.ask(GetImport(shard))
+        (source, shard): _state_of(source, shard)
         for source in sources
         for shard in range(source.ask(CountShards()))
     }
@@ -152,9 +182,14 @@ def _begin(sources: Sequence[Source], digest: str) -> _States:
     problem = next(filter(None, (obstacle(*at) for at in wanted)), "")
     for source, shard in wanted:
         if not problem:
+            if states[source, shard] is _NO_FOLDER:
+                source.ask(CreateData())
             states[source, shard] = source.ask(BeginImport(shard, digest))
             problem = obstacle(source, shard)
     if not problem:
+        # Not at the end: an import that is interrupted after its last step cannot be repeated.
+        for source in sources:
+            _accept(source)
         return states
     # No shard has got a row, since that follows only when all have begun.
     for source, shard in wanted:

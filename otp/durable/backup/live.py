@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 from otp.client.keys import CountShards, ListStates
 from otp.core.errors import CallTimeout, NotRunning, OtpError, Undecodable
 from otp.core.tree import FRONT
+from otp.durable.missing.messages import is_no_data
 from otp.durable.requests import ListFailed, ReadSnapshot, ResumeShard, TakeSnapshot, why_refused
 from otp.durable.rows import UserRow
 from otp.durable.snapshots import PAUSE_SECONDS_MAX
@@ -26,6 +27,10 @@ Call = Callable[..., Any]
 
 class Hopeless(OtpError):
     """Another attempt would fail in the same way."""
+
+
+class NoData(Hopeless):
+    """A protected child is waiting for its data."""
 
 
 class ShardId(NamedTuple):
@@ -57,7 +62,8 @@ def answering_shards(call: Call, children: Sequence[str]) -> list[ShardId]:
         try:
             call(shard.front, ListStates(shard.number, "", 0))
         except Undecodable as error:
-            raise Hopeless(f"{shard.child}: {why_refused(error)}") from None
+            kind = NoData if is_no_data(error) else Hopeless
+            raise kind(f"{shard.child}: {why_refused(error)}") from None
         except CallTimeout:
             text = f"shard {shard.number} of {shard.child} is not answering"
             raise Hopeless(f"{text}; see `otp status`") from None
@@ -71,7 +77,8 @@ def require_current(call: Call, child: str) -> None:
         try:
             call(front, ListFailed(number))
         except Undecodable as error:
-            raise Hopeless(f"{child}: {why_refused(error)}") from None
+            if not is_no_data(error):
+                raise Hopeless(f"{child}: {why_refused(error)}") from None
 
 
 def common_moment(call: Call, shards: Sequence[ShardId]) -> tuple[dict[ShardId, str], float]:
@@ -110,6 +117,10 @@ def rows_in_snapshot(
 
 def current_rows(call: Call, child: str, *, only_calls: bool = False) -> Iterator[UserRow]:
     """Yields the rows of a child without pausing it, so each shard has its own moment."""
-    for shard in answering_shards(call, [child]):
+    try:
+        shards = answering_shards(call, [child])
+    except NoData:
+        return
+    for shard in shards:
         id, _ = call(shard.front, TakeSnapshot(shard.number, pause=False))
         yield from rows_in_snapshot(call, shard, id, only_calls=only_calls)

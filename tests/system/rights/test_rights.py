@@ -41,7 +41,7 @@ ALLOWED = {
     "node": {
         ALL: "Nodes RootId Whereis WillRun Lookup KeysOf Members WhichGroups",
         (GUEST,): "Register Unregister JoinGroup LeaveGroup MonitorGroup DemonitorGroup",
-        NONE: "SetPeers",
+        NONE: "SetPeers SeeData",
     },
     "control socket": {
         NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe Reload "
@@ -58,14 +58,15 @@ ALLOWED = {
     "Runner": {NONE: RUNS},
     "PoolRunner": {NONE: f"{RUNS} UseClaims"},
     "Coordinator": {(PEER,): RECORDS, NONE: "Wake"},
-    "SingleKeeper": {NONE: f"{RECORDS} Wake"},
+    "SingleKeeper": {NONE: f"{RECORDS} Wake CreateData AcceptData GetDataStatus"},
     "GroupKeeper": {
-        (PEER,): "Greet StartCopy RecordsChanged",
-        NONE: f"{RECORDS} CopyReady Wake _Scan Down",
+        (PEER,): "Greet StartCopy RecordsChanged GetDataStatus",
+        NONE: f"{RECORDS} CopyReady Wake _Scan Down CreateData AcceptData",
     },
     "Front": {
         ALL: "ListKeys CountShards GetHealth GetNodeFigures",
         NONE: "ListOverdue DropCall GetImport BeginImport ImportRows EndImport CopyReady "
+        "CreateData AcceptData GetDataStatus DataStatus "
         "ListStates ListFailed SettleFailed EraseKeys TakeSnapshot ReadSnapshot CompareFields "
         "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost Relay CopyTrouble",
     },

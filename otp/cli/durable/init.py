@@ -1,0 +1,63 @@
+"""`--init`: accepts the folder of a child as it is, and creates it if necessary."""
+
+from __future__ import annotations
+
+import argparse
+import time
+
+from otp.cli.command import print_answer
+from otp.cli.durable.child import Child, chosen_child, warn
+from otp.core.errors import OtpError
+from otp.durable.missing.messages import AcceptData, CreateData, GetDataStatus
+from otp.telemetry.durable_health import GetHealth, Health
+
+POLL_SECONDS = 0.1
+GROUP_SECONDS = 10.0
+"""How long the command waits for other nodes, which may not have been started yet."""
+
+
+def init(arguments: argparse.Namespace) -> None:
+    with chosen_child(arguments) as child:
+        path = child.target.row.path
+        before = child.ask(GetDataStatus()).state
+        deadline = time.monotonic() + child.seconds
+        while problem := _create_and_accept(child):
+            if time.monotonic() >= deadline:
+                raise OtpError(f"{path} was not initialised: {problem}")
+            time.sleep(POLL_SECONDS)
+        health = _settled_health(child)
+        if health.copies > 1:
+            child.ask(AcceptData())  # for the nodes that have joined meanwhile
+    problem = health.note or "; ".join(health.problems())
+    if health.data != "present" or (health.copies == 1 and not _has_writers(health)):
+        raise OtpError(f"{path} does not serve calls: {problem}; see `otp logs {path}`")
+    if not _has_writers(health):
+        warn(f"{path} does not serve calls yet: {problem}")
+    keys = sum(shard.keys for shard in health.shards)
+    has_changed = before != "present"
+    line = f"initialised {path}" if has_changed else f"{path} is already initialised"
+    print_answer(arguments, {"changed": has_changed, "keys": keys}, f"{line}; keys: {keys}")
+
+
+def _create_and_accept(child: Child) -> str:
+    """Both are repeated: a node cannot know whether its group has data while etcd is away."""
+    child.ask(CreateData())
+    problem: str = child.ask(AcceptData())
+    return problem
+
+
+def _has_writers(health: Health) -> bool:
+    return all(shard.writer for shard in health.shards)
+
+
+def _settled_health(child: Child) -> Health:
+    """Waits for a limited time until the child has no problems."""
+    began = time.monotonic()
+    while True:
+        health: Health = child.ask(GetHealth())
+        seconds = child.seconds if health.copies == 1 else min(child.seconds, GROUP_SECONDS)
+        is_starting = any(len(shard.complete) < health.copies for shard in health.shards)
+        is_settled = health.data == "present" and _has_writers(health) and not is_starting
+        if is_settled or time.monotonic() - began >= seconds:
+            return health
+        time.sleep(POLL_SECONDS)

@@ -1,0 +1,45 @@
+"""The messages about missing data. Commands send theirs to the front, which checks their rights."""
+
+from __future__ import annotations
+
+from otp.core.errors import Undecodable
+from otp.core.messages import Message, Request
+from otp.telemetry.durable_health import DATA_REMEDY, DataState
+
+_NO_DATA = "the child has `protect`, and its data is missing"
+
+
+def no_data(child: str) -> str:
+    """Returns why a child that is `missing` or `held` refuses a call."""
+    return f"{_NO_DATA}; {DATA_REMEDY.format(child)}"
+
+
+def is_no_data(error: Undecodable) -> bool:
+    return error.problem.startswith(_NO_DATA)
+
+
+class DataStatus(Message, frozen=True, tag="otp.DataStatus"):
+    """What the process `records` knows. `id` is that of the data, which all copies share."""
+
+    state: DataState = "present"
+    id: str = ""
+    is_accepted: bool = False
+    earlier: int = 0
+    """In the state `other`: the reply to `SeeData`."""
+
+
+class GetDataStatus(Request[DataStatus], frozen=True, tag="otp.GetDataStatus"):
+    """With `accepted_on`, the receiver first asks that node whether the data was accepted."""
+
+    accepted_on: str = ""
+
+
+class CreateData(Request[None], frozen=True, tag="otp.CreateData"):
+    """Creates the folder of a child whose data is `missing`. Otherwise it does nothing."""
+
+
+class AcceptData(Request[str], frozen=True, tag="otp.AcceptData"):
+    """Declares the present data to be the right one. Returns why it cannot do so yet, or ""."""
+
+
+DataRequest = CreateData | AcceptData | GetDataStatus

@@ -1,0 +1,50 @@
+"""Remembers which data each durable child had, outside its folder: see `otp.durable.missing`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from otp.core.frames import NodeConfig
+from otp.core.requests import SeeData
+from otp.supervisor.state_file import StateFile
+
+CHILDREN_MAX = 10_000
+"""Children can be added at run time, under ever new names. The oldest is forgotten first."""
+ID_CHARS_MAX = 64
+
+
+class SeenData:
+    """Its file maps "ID CHILD" to the time in milliseconds since which the child has that data."""
+
+    def __init__(self, config: NodeConfig, fault: Callable[[str], None]) -> None:
+        self._file = StateFile.of("data", config) if config.remembers_data else None
+        self._seen = self._file.read(dict[str, int]) if self._file else {}
+        self._fault = fault
+
+    def see(self, request: SeeData) -> int:
+        """Returns the reply. Raises ValueError."""
+        if not request.id.isalnum() or len(request.id) > ID_CHARS_MAX:
+            raise ValueError(f"the id of data must be at most {ID_CHARS_MAX} letters or digits")
+        child = request.keeper.rpartition("/")[0]
+        entry = f"{request.id} {child}"
+        if self._file is None or entry in self._seen:
+            return 0
+        others = [key for key in self._seen if key.partition(" ")[2] == child]
+        since = max((self._seen[key] for key in others), default=0)
+        if since and since != request.replaces:
+            return since
+        for key in others:
+            del self._seen[key]
+        if len(self._seen) >= CHILDREN_MAX:
+            del self._seen[min(self._seen, key=self._seen.__getitem__)]
+        # No time may repeat, or an old acceptance would count again.
+        self._seen[entry] = max(time.time_ns() // 1_000_000, since + 1)
+        try:
+            self._file.write(self._seen)
+        except OSError as error:
+            self._fault(
+                f"the node cannot remember that {child} has data ({error}), so it may not notice "
+                "a missing volume; set XDG_STATE_HOME to a writable folder, or use `protect`"
+            )
+        return 0
