@@ -149,7 +149,7 @@ def test_init_ends_the_warning_although_one_file_cannot_be_written(run, runs, tm
     assert warns(node)
     files = {"state": runs / "data-a@bank.json", "folder": tmp_path / "volume/a/durable.json"}
     before = files[unwritable].read_bytes()
-    os.mkdir(f"{files[unwritable]}.new")
+    os.symlink(tmp_path / "no folder" / "file", f"{files[unwritable]}.new")
     durable(node, "accounts", "--init")
     node.stop()
     assert not warns(run())
