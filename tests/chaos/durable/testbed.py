@@ -13,6 +13,7 @@ from pathlib import Path
 import yaml
 
 import otp
+from otp.testing import eventually
 from otp.copies.disks import TEST_FOLDER_VARIABLE
 from tests.chaos.durable import bank
 from tests.chaos.machines import DISKS, Machine
@@ -20,6 +21,7 @@ from tests.chaos.machines import DISKS, Machine
 ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs/otp/several-machines.md").read_text("utf-8")
 ADDRESSES = {name: f"10.0.0.{number}" for number, name in enumerate("abcd", 1)}
+INIT_SECONDS_MAX = 120
 SERVICES = """
 cd "$HOME"
 [ -f etc/default/etcd ] && while :; do
@@ -101,4 +103,7 @@ def three_servers():
     for server in servers:
         server.install()
         server.switch_on()
+    init = [sys.executable, "-m", "otp", "durable", "accounts", "--init"]
+    init += ["--run-dir", servers[0].run_dir]
+    eventually(lambda: subprocess.call(init, cwd=ROOT) == 0, within=INIT_SECONDS_MAX, what="--init")
     return servers
