@@ -119,6 +119,7 @@ class Front(GenServer):
         self._wakes = False
         self._process.on_cancel = self._cancelled.append
         self._keeper = f"{group}/{RECORDS}"
+        self._data = DataStatus()
         self._no_data = not_run(no_data(group))
         self._ask_keeper(GetDataStatus(), None)
         if config.copies > 1:
@@ -173,14 +174,18 @@ class Front(GenServer):
                 self._add(request.shard, "", encode(request), sender._envelope)
         return NoReply
 
+    def _note_data(self, status: DataStatus) -> None:
+        self._data = status
+        self._survey.data = status.state
+
     def _ask_keeper(self, request: DataRequest, sender: From[Any] | None) -> None:
         def ended(reply: Any, error: Exception | None) -> None:
             if isinstance(reply, DataStatus):
-                self._survey.data = reply
+                self._note_data(reply)
             if sender is None:
                 return
             if isinstance(request, GetDataStatus):  # a backup must work while the keeper is down
-                sender.reply(self._survey.data)
+                sender.reply(self._data)
             elif error is None:
                 sender.reply(reply)
             else:
@@ -219,7 +224,7 @@ class Front(GenServer):
             self._survey.note_trouble(message)
             return
         if isinstance(message, DataStatus):
-            self._survey.data = message
+            self._note_data(message)
         if isinstance(message, KnownRecords):
             self._survey.known = message
         known = self._survey.known
@@ -261,7 +266,7 @@ class Front(GenServer):
         now = time.monotonic()
         for shard in self._shards:
             queue = shard.queue
-            if self._survey.data.state == "missing":
+            if self._data.state == "missing":
                 queue.refuse_unsent(self._no_data)
             if shard.problem:
                 self._explain_timeouts(shard, now)

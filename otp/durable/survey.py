@@ -17,9 +17,8 @@ from otp.core.errors import CallTimeout, Overloaded
 from otp.core.messages import Message
 from otp.core.tree import FRONT, DurableConfig
 from otp.durable.health import CopyFigures, CopyTrouble, GetFigures, GetNodeFigures, shard_health
-from otp.durable.missing.messages import DataStatus
 from otp.durable.rows import KnownRecords
-from otp.telemetry.durable_health import Health
+from otp.telemetry.durable_health import DataState, Health
 from otp.worker.gen_server import GenServer
 
 SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
@@ -41,7 +40,7 @@ class Survey:
         self._server, self._config = server, config
         own = (server.node,)
         self.known = KnownRecords(own, [own] * config.shards if config.copies == 1 else [], "")
-        self.data = DataStatus()
+        self.data: DataState = "present"
         self._group = server.path.rpartition("/")[0]
         self._last = [CopyFigures()] * config.shards
         self.away: set[str] = set()
@@ -112,7 +111,7 @@ class Survey:
             needed,
             shards,
             note,
-            data=self.data.state,
+            data=self.data,
             note_since=(self._health.note_since or now) if note else 0.0,
             away_members=self.known.away_members,
             overdue_since=(self._health.overdue_since or now) if is_overdue else 0.0,

@@ -55,7 +55,8 @@ def _settled_health(child: Child) -> Health:
     began = time.monotonic()
     while True:
         health: Health = child.ask(GetHealth())
-        seconds = child.seconds if health.copies == 1 else min(child.seconds, GROUP_SECONDS)
+        lacks_others = health.copies > 1 and (health.note or _has_writers(health))
+        seconds = min(child.seconds, GROUP_SECONDS) if lacks_others else child.seconds
         is_starting = any(len(shard.complete) < health.copies for shard in health.shards)
         is_settled = health.data == "present" and _has_writers(health) and not is_starting
         if is_settled or time.monotonic() - began >= seconds:

@@ -13,8 +13,8 @@ from pathlib import Path
 import yaml
 
 import otp
-from otp.testing import eventually
 from otp.copies.disks import TEST_FOLDER_VARIABLE
+from otp.testing import eventually
 from tests.chaos.durable import bank
 from tests.chaos.machines import DISKS, Machine
 
