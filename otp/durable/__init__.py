@@ -40,6 +40,7 @@ backup/        backups, exports and imports
 erasure/       removes keys from the table and from all files
 missing/       tells missing data from a first start
 checks/        tries a new class against the data
+fit_record     what a log remembers of that check (pure)
 versions/      waits until all copies have a new class
 kit/           runs all of this in the process of a test
 folder         the files of a child

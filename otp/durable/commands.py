@@ -93,6 +93,19 @@ class Methods(Protocol):
         """Returns the unknown and the missing fields of a state or call. Raises ValueError."""
 
 
+class Guard(Protocol):
+    """Says why calls for keys are refused, or why they must wait: see `checks.watch`."""
+
+    refusal: str
+    delay: str
+
+    def review(self) -> None:
+        """A turn begins."""
+
+    def rows_changed(self) -> None:
+        """An operation has changed the table."""
+
+
 def not_run(problem: str) -> Answer:
     """Returns the answer that raises `Undecodable` at the caller."""
     return Answer(failure=Failure("undecodable", problem))
@@ -134,6 +147,7 @@ class ShardCommands:
         """With several copies, the version of the class: see `versions.agreement`."""
         self.may_merge_early: Callable[[], bool] = lambda: True
         """Whether every copy consults receipts: see `versions.receipt_support`."""
+        self.guard: Guard | None = None
 
     @property
     def writes(self) -> bool:
@@ -184,11 +198,14 @@ class ShardCommands:
             return
         self._has_turn = False
         table, now, until = self.table, now_ms / 1000, self._clock() + TURN_SECONDS
+        if self.guard:
+            self.guard.review()
         while self._requests:
             request, sender = self._requests.popleft()
             answers = self._answer_batch(request, now, until)
             if request.calls and not answers:
-                sender.reply(Retry(WAITS_FOR_VERSION.format(self.version)))
+                delay = self.guard.delay if self.guard else ""
+                sender.reply(Retry(delay or WAITS_FOR_VERSION.format(self.version)))
             elif table.has_changes:
                 self._replies.append((self.proposed + 1, sender, answers))
             else:
@@ -220,7 +237,9 @@ class ShardCommands:
                 answer, has_changed = self._operate(call, now, saved)
                 if has_changed:
                     saved[call.number], must_save = answer, True
-            elif self.version > self.table.notes.version:
+                    if self.guard:
+                        self.guard.rows_changed()
+            elif self.version > self.table.notes.version or (self.guard and self.guard.delay):
                 break
             else:
                 answer, has_changed = self.answer(call, now)
@@ -263,6 +282,8 @@ class ShardCommands:
             return not_run(self.no_data), False
         if not table.notes.is_finished:
             return not_run(UNFINISHED_IMPORT), False
+        if self.guard and self.guard.refusal:
+            return not_run(self.guard.refusal), False
         try:
             invoked = self._methods.decode(call.body)
         except ValueError as error:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import msgspec
 
 from otp.core.messages import Message, Request
+from otp.durable.fit_record import FitFigures
 from otp.replication.messages import majority
 from otp.replication.progress import IN_FLIGHT_MAX
 from otp.telemetry.durable_health import CANNOT_SCRUB, ShardHealth
@@ -48,6 +49,7 @@ class CopyFigures(msgspec.Struct, frozen=True):
     version: int = 1
     agreed: int = 1
     """The version of its class, and the one in its log."""
+    fit: FitFigures = FitFigures()
     erased: int = 0
     """The position of the last erasure in its log."""
     scrubbed: int | None = None
@@ -134,6 +136,9 @@ def shard_health(
         failed=counting.failed,
         discarded=counting.discarded,
         unreadable=best.unreadable,
+        checking=best.fit.is_checking,
+        misfit=best.fit.problem or _misfit_of_follower(answering),
+        refusal=best.fit.refusal,
         version=version,
         outdated=sorted(node for node, has in versions.items() if has < version),
         erased=erased,
@@ -150,6 +155,11 @@ def _writer_behind_broken_link(answering: Mapping[str, CopyFigures], needed: int
         if followers and followers + 1 >= majority(needed):
             return node
     return None
+
+
+def _misfit_of_follower(copies: Mapping[str, CopyFigures]) -> str:
+    texts = (f"on {node}, {one.fit.problem}" for node, one in copies.items() if one.fit.problem)
+    return min(texts, default="")
 
 
 def _failed(copy: CopyFigures) -> int:

@@ -13,6 +13,7 @@ from otp.durable import receipts
 from otp.durable import requests as q
 from otp.durable.deferred import failed
 from otp.durable.erasure.erase import erase
+from otp.durable.fit_record import FitRecord
 from otp.durable.rows import Answered, Later, Remembered
 from otp.durable.snapshots import PAGE_BYTES, Snapshots
 from otp.durable.table import Table
@@ -48,6 +49,9 @@ def carry_out(operation: q.TableOperation, table: Table, snapshots: Snapshots, n
             return snapshots.page(id, start, only_calls=only_calls)
         case q.EraseKeys(_, keys, dry_run):
             return erase(table, keys, dry_run=dry_run), table.notes.erased
+        case q.AcceptClass(_, cls, overrides):
+            fit = table.notes.fit.accepting(cls, overrides=overrides)
+            return table.write(replace(table.notes, fit=fit))
         case _:
             _import(operation, table, now)
             return _import_state(table)
@@ -137,6 +141,7 @@ def _import(step: q.ImportStep, table: Table, now: float) -> None:
     notes = table.notes
     match step:
         case q.BeginImport(_, file) if state.is_finished and state.is_empty:
+            notes = replace(notes, fit=FitRecord())  # it says nothing about the new rows
             table.write(replace(notes, file=file, is_finished=False, is_restoring=False))
             table.forget_numbered_calls()
         case q.ImportRows(_, file, rows) if state.is_loading(file):

@@ -110,6 +110,14 @@ class CompareFields(Request[tuple[set[str], set[str]]], frozen=True, tag="otp.Co
     is_call: bool = False
 
 
+class AcceptClass(Request[None], frozen=True, tag="otp.AcceptClass"):
+    """A deploy has checked the class with this fingerprint, or a person `overrides` its check."""
+
+    shard: int
+    cls: str
+    overrides: bool
+
+
 class ImportState(msgspec.Struct, frozen=True):
     """The reply to each step of an import: the last import of a shard, and its contents."""
 
@@ -159,7 +167,7 @@ class EndImport(Request[ImportState], frozen=True, tag="otp.EndImport"):
 ImportStep = GetImport | BeginImport | ImportRows | EndImport
 Reading = ListKeys | ListStates | ListOverdue | ListFailed | TakeSnapshot | ReadSnapshot | GetImport
 """The operations that change no row, so their replies need not be saved."""
-TableOperation = Reading | DropCall | SettleFailed | EraseKeys | ImportStep
+TableOperation = Reading | DropCall | SettleFailed | EraseKeys | ImportStep | AcceptClass
 Operation = TableOperation | CompareFields
 
 

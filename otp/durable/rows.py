@@ -13,6 +13,7 @@ import msgspec
 
 from otp.core.frames import Failure
 from otp.core.messages import Message, Request, replica_number
+from otp.durable.fit_record import FitRecord
 
 VALUE_BYTES_MAX = 1 << 20
 """The limit for a state, for the arguments of a call, and for its answer."""
@@ -137,6 +138,8 @@ class ShardNotes(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """When the last import or restore ended."""
     version: int = 1
     """The version of the class that all copies are known to have."""
+    fit: FitRecord = FitRecord()
+    """The last check of the class against the rows."""
 
 
 Row = State | Session | Remembered | Mark | Later | Answered | ShardNotes

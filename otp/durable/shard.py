@@ -52,6 +52,7 @@ from otp.core.requests import Whereis
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.care.repair import FoundEntry, GetEntry, PeerRepair, find_entry
 from otp.durable.care.writer_watch import WriterWatch
+from otp.durable.checks.watch import FitWatch
 from otp.durable.classes.fields import fields_of
 from otp.durable.deferred.attempt import Attempt
 from otp.durable.deferred.failed import count_discarded
@@ -204,6 +205,8 @@ class Shard(CopyServer):
             self._writer_watch = WriterWatch(self, copy, self._otp_class)
             copy.commands.may_merge_early = ReceiptSupport(self, copy).is_everywhere
             self.send_after(LOOK_SECONDS, LookDue())
+        self._fit = FitWatch(self, copy, self._otp_class, config)
+        copy.commands.guard = self._fit
         self._log_check = LogCheck(copy.store, CHECK_SHARE / config.shards)
         copy.outbox.divide(self._group, config.shards)
         self._numbers = runner.numbers
@@ -370,6 +373,11 @@ class Shard(CopyServer):
             self._tick_after(ASK_SECONDS)
         if erased := self.copy.table.notes.erased:
             self._scrubber.follow(erased)
+        self._fit.review()
+        if self._fit.wake_seconds is not None:
+            self._tick_after(self._fit.wake_seconds)
+        if self._fit.refusal or self._fit.delay:
+            return
         if not self.copy.table.notes.is_finished:
             return  # timers and calls to others wait for the end of the import
         while self._numbers.to_count:
@@ -468,6 +476,7 @@ class Shard(CopyServer):
             unreadable=len(self.copy.commands.unreadable),
             version=self._otp_class._otp_version,
             agreed=table.notes.version,
+            fit=self._fit.figures(),
             problem=self._problem,
             save_seconds=self.store.save_seconds,
             follows=self.copy.followed_writer,

@@ -14,6 +14,7 @@ UNFINISHED_IMPORT = (
     "an import is not finished: wait for `otp durable --import` or `--restore`, or repeat it"
 )
 CANNOT_SCRUB = "cannot rewrite its file"
+MISFIT_ADVICE = "Fix the class, or override the check with `otp durable {} --accept-class`"
 OTHER_DATA = "its data is missing: this node has seen other data than its folder has now"
 DATA_REMEDY = (
     "mount its volume, restore a backup, or accept the folder as it is with `otp durable {} --init`"
@@ -50,6 +51,10 @@ class ShardHealth(msgspec.Struct, frozen=True):
     """The running copies that still have erased keys in their files, each with the reason."""
     damaged: dict[str, str] = {}
     """The logs that were moved aside, by node."""
+    checking: bool = False
+    misfit: str = ""
+    refusal: str = ""
+    """Whether the class is being checked, why it does not fit, and why `protect` refuses calls."""
 
 
 class Health(msgspec.Struct, frozen=True):
@@ -92,6 +97,13 @@ class Health(msgspec.Struct, frozen=True):
             yield f"{len(shard.complete)} of {self.copies} copies{f' ({why})' if why else ''}"
         if shard.importing:
             yield UNFINISHED_IMPORT
+        elif shard.refusal:
+            yield shard.refusal
+
+    @property
+    def misfit(self) -> str:
+        """Why the class does not fit the data, or may not."""
+        return next((shard.misfit for shard in self.shards if shard.misfit), "")
 
     def metrics(self, path: str) -> Iterator[Metric]:
         """Yields the metrics of the child at a path."""
@@ -131,6 +143,7 @@ class Health(msgspec.Struct, frozen=True):
                 ("failed_calls", shard.failed, "Deferred calls that have raised an exception."),
                 ("discarded_calls", shard.discarded, "Failed calls beyond the limit."),
                 ("unreadable_keys", shard.unreadable, "Keys that calls could not read."),
+                ("class_misfit", int(bool(shard.misfit)), "1 if the class may not fit the data."),
                 ("erasing_copies", len(shard.erasing), "Copies that still have erased keys."),
             ):
                 yield Metric(f"durable_shard_{name}", value, labels, about)

@@ -14,7 +14,7 @@ import msgspec
 from otp.core.requests import CallFigures, Metric, ProcessInfo, ReleaseInfo, UpdateInfo
 from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop
 from otp.core.text import one_line
-from otp.telemetry.durable_health import DATA_REMEDY
+from otp.telemetry.durable_health import DATA_REMEDY, MISFIT_ADVICE
 
 STUCK_SECONDS = 10.0
 """A stalled worker becomes a warning when it has not finished a call for this long."""
@@ -52,6 +52,8 @@ class Facts(msgspec.Struct, frozen=True):
     store_errors: Mapping[str, str] = {}
     calls: Sequence[CallFigures] = ()
     releases: ReleaseInfo = ReleaseInfo()
+    misfits: Mapping[str, str] = {}
+    """Like `store_errors`, for classes that do not fit their data."""
 
 
 class LastComparison:
@@ -241,6 +243,12 @@ def _members(facts: Facts, name: str) -> Iterator[tuple[str, str, float]]:
         yield path, names, max(one.value for one in own)
 
 
+def _class_misfits(facts: Facts) -> Findings:
+    for path in _sums(facts, "durable_shard_class_misfit"):
+        text = facts.misfits.get(path) or f"its class may not fit its data; see `otp logs {path}`"
+        yield path, 0.0, f"{text}. {MISFIT_ADVICE.format(path)}"
+
+
 def _mixed_versions(facts: Facts) -> Findings:
     for path, nodes, version in _members(facts, "durable_missing_version"):
         text = f"version {version:.0f} of its class is missing on {nodes}"
@@ -297,6 +305,7 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
         "failed calls were",
         "discarded at the limit; see `otp logs PATH`, then retry or drop the others",
     ),
+    "class_misfit": _class_misfits,
     "unreadable_key": _counted(
         "unreadable_keys",
         "key",

@@ -19,6 +19,7 @@ _OF_ONE_CHILD = {
     "retry": "calls:retry",
     "drop": "calls:drop",
     "check": "check:check",
+    "accept_class": "check:accept",
     "erase": "erase:erase",
     "init": "init:init",
     "source": "files:load",
@@ -70,6 +71,8 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     action.add_argument("--drop", metavar="ID", help=text)
     text = "try a class against all states and pending calls, without changing anything"
     action.add_argument("--check", metavar="MODULE:CLASS", help=text)
+    text = "accept the class that this node runs, although it does not fit the data"
+    action.add_argument("--accept-class", action="store_true", help=text)
     text = "remove these keys, with their timers and saved replies, from the files of all copies"
     action.add_argument("--erase", metavar="KEY", nargs="+", help=text)
     text = "accept the child's folder as it is, and create it if necessary; this deletes nothing"

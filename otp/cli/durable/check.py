@@ -1,16 +1,18 @@
-"""Tries a class against the data of a running child."""
+"""Tries a class against the data of a running child, and reports or overrides its own check."""
 
 from __future__ import annotations
 
 import argparse
 import os
 import sys
+import time
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from functools import partial
 from typing import Any
 
 from otp.cli.command import UsageError, print_answer
-from otp.cli.durable.child import chosen_child, warn
+from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
 from otp.client.control import durable
 from otp.client.control.node_code import searching, usable_origin
 from otp.client.control.older_nodes import declared_by
@@ -18,7 +20,14 @@ from otp.client.control_connection import ControlConnection
 from otp.core import importer
 from otp.core.errors import OtpError
 from otp.core.text import one_line
-from otp.durable.checks.checking import check_running
+from otp.core.tree import FRONT
+from otp.durable.checks.running import check_running, local_figures
+from otp.durable.requests import OLDER_NODE, AcceptClass
+from otp.telemetry.durable_health import MISFIT_ADVICE, GetHealth, Health
+
+VERDICT_SECONDS_MAX = 10.0
+"""How long a command waits for the shards' own check."""
+POLL_SECONDS = 0.05
 
 
 def check(arguments: argparse.Namespace) -> None:
@@ -29,7 +38,7 @@ def check(arguments: argparse.Namespace) -> None:
     with chosen_child(arguments) as child, searching(origin.path if origin else ()):
         cls = _imported(arguments.check)
         call = partial(child.client.call, timeout=child.seconds)
-        report = check_running(cls, child.target.address, children, call)
+        report = check_running(cls, child.target.address, children, call).report
     for path in stopped:
         warn(f"{path} is not running, so its calls were not checked")
     lines = [*map(str, report.problems), *(f"note: {note}" for note in report.notes)]
@@ -39,6 +48,64 @@ def check(arguments: argparse.Namespace) -> None:
     print_answer(arguments, report, *(one_line(line, None) for line in lines))
     if report.errors:
         raise OtpError(f"{arguments.check} does not fit (errors: {report.errors}, {counts})")
+
+
+def accept(arguments: argparse.Namespace) -> None:
+    """Overrides the check for the class on this node, and for no other."""
+    with chosen_child(arguments) as child:
+        call = partial(child.client.call, timeout=child.seconds)
+        shards = child.shards()
+        figures = local_figures(call, [f"{child.target.address}/{number}" for number in shards])
+        classes = {one.cls for one in figures}
+        if classes == {""}:
+            raise OtpError(OLDER_NODE)
+        if len(classes) != 1:
+            problem = "runs several classes" if classes else "has no copy"
+            raise OtpError(f"{arguments.path} {problem} on this node; see `otp status`")
+        failures = []
+        for number in shards:
+            try:
+                child.ask(AcceptClass(number, figures[0].cls, overrides=True))
+            except OtpError as error:  # the other shards can still return to service
+                failures.append(f"shard {number} has not accepted the class: {error}")
+        if failures:
+            raise OtpError(f"{failures[0]}; repeat this command")
+        health = _await_health(child.ask, lambda health: not _complaint(health))
+    if problem := _complaint(health):
+        raise OtpError(f"another node runs a different class, so continue there: {problem}")
+    print_answer(arguments, {"accepted": True}, f"{arguments.path} has accepted its class")
+
+
+def warn_of_misfits(arguments: argparse.Namespace, children: Iterable[str]) -> None:
+    """Reports the check that shards begin after an import. The data stays, whatever it finds."""
+    with closing(client_of(arguments)) as client:
+        for child in children:
+            ask = partial(client.call, f"{child}/{FRONT}", timeout=SHARD_SECONDS)
+            try:
+                health = _await_health(ask, _is_checked)
+            except OtpError as error:
+                warn(f"{child}: the check of its class has no result ({error}); see `otp status`")
+                continue
+            if problem := _complaint(health):
+                advice = f". {MISFIT_ADVICE.format(child)}" if problem == health.misfit else ""
+                warn(one_line(f"{child}: {problem}{advice}", None))
+            elif not _is_checked(health):
+                warn(f"{child} is still checking its class; `otp status` will show the result")
+
+
+def _is_checked(health: Health) -> bool:
+    return not any(shard.checking for shard in health.shards)
+
+
+def _complaint(health: Health) -> str:
+    return next((shard.refusal for shard in health.shards if shard.refusal), health.misfit)
+
+
+def _await_health(ask: Callable[[GetHealth], Health], is_final: Callable[[Health], bool]) -> Health:
+    deadline = time.monotonic() + VERDICT_SECONDS_MAX
+    while not is_final(health := ask(GetHealth())) and time.monotonic() < deadline:
+        time.sleep(POLL_SECONDS)
+    return health
 
 
 def _imported(name: str) -> Any:

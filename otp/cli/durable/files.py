@@ -14,6 +14,7 @@ import msgspec
 from otp.cli.command import (
     print_answer,
 )
+from otp.cli.durable.check import warn_of_misfits
 from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
 from otp.client.control import durable
 from otp.client.control.older_nodes import declared_by
@@ -46,6 +47,8 @@ def load(arguments: argparse.Namespace) -> None:
     held = f"loaded {counts}; to finish the import, repeat this command without --hold"
     line = held if arguments.hold else f"imported {counts}"
     print_answer(arguments, msgspec.structs.asdict(counts), line)
+    if not arguments.hold:
+        warn_of_misfits(arguments, [child.target.address])
 
 
 def back_up(arguments: argparse.Namespace) -> None:
@@ -65,6 +68,7 @@ def restore(arguments: argparse.Namespace) -> None:
     for path, counts in summary.left_out.items():
         warn(f"left out {path}, which is no durable child of this node ({counts})")
     _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
+    warn_of_misfits(arguments, summary.children)
     if RunOptions.of(declared.fixed).only:
         warn(
             "this node runs with --only, so its other children and their schedules do not start "

@@ -52,6 +52,8 @@ def _data_remarks(health: Health) -> Iterator[str]:
         yield f"failed calls: {count}; see --failed"
     if count := sum(shard.unreadable for shard in health.shards):
         yield f"keys that could not be read: {count}; see --check"
+    if health.misfit and not any(shard.refusal for shard in health.shards):
+        yield health.misfit
     for shard in health.shards:
         for node, why in shard.erasing.items():
             yield f"shard {shard.shard}: an erasure is not finished, since node {node} {why}"

@@ -58,6 +58,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     has_all_shards = True
     metrics: list[Metric] = []
     store_errors = {}
+    misfits = {}
     for target, health in _durable_health(control, everything, rows):
         path = target.row.path
         if isinstance(health, OtpError):
@@ -66,6 +67,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
             problems = health.problems()
             metrics += health.metrics(target.address)
             store_errors[path] = health.note
+            misfits[path] = health.misfit
         has_all_shards &= not problems
         problems.append(store_errors.get(path, ""))
         durable += [{"path": path, "problem": problem} for problem in problems if problem]
@@ -73,7 +75,8 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     failed_jobs = [*filter(has_failed_run, rows)]
     infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
-    warnings = judge(Facts(now, everything, updates, metrics, store_errors, calls, releases))
+    facts = Facts(now, everything, updates, metrics, store_errors, calls, releases, misfits=misfits)
+    warnings = judge(facts)
     warnings = concerning(warnings, [row.path for row in named])
     is_ok = has_all_shards and not (down or (jobs and failed_jobs))
     return Status(is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards, warnings)

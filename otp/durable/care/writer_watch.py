@@ -60,6 +60,8 @@ class WriterWatch:
             self._copy.take(HandOverTo(node))
 
     def _can_write(self, figures: CopyFigures) -> bool:
+        if figures.fit.refusal or figures.fit.is_checking:
+            return False
         return figures.has_log and figures.version == self._version and not figures.problem
 
     def _ask(self, nodes: Iterable[str], then: Callable[[dict[str, CopyFigures]], None]) -> None:

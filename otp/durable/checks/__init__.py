@@ -1,6 +1,10 @@
-"""Finds out whether a class fits the data of a running child, before any shard loads it.
+"""Finds out whether a class fits the data of a child: before a deploy, and when they first meet.
 
 MODULES.
-checking  tries a class against all states and pending calls
-gate      the process that does so for a deploy
+checking     tries a class against states and saved calls
+running      reads those from running children
+gate         the process that does so for a deploy
+fingerprint  tells whether a class may read its data differently than before
+background   checks the rows of a shard in a forked process
+watch        the part of a shard that starts this check, and holds calls under `protect`
 """

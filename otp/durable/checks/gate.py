@@ -1,10 +1,11 @@
-"""The process that checks a durable class before an update loads it: see `updates.data_check`.
+"""The process that checks new code against durable data before an update: see `updates.data_check`.
 
-It has the interpreter, the sources and the variables that the shards would get.
+It has the interpreter, the sources and the variables that the new processes would get.
 """
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -15,28 +16,41 @@ import msgspec
 from otp.client.client import Client
 from otp.client.run_dir import socket_in
 from otp.core import importer, pickling
-from otp.core.code.data_check import DataCheck, Verdict
+from otp.core.code.data_check import CallsCheck, DataCheck, Verdict
 from otp.core.errors import OtpError
+from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
-from otp.durable.checks.checking import check_running
-from otp.durable.requests import GetVersion
+from otp.durable.checks.checking import ReceiverCheck
+from otp.durable.checks.fingerprint import fingerprint_of
+from otp.durable.checks.running import check_running, local_figures, stranded_calls
+from otp.durable.requests import AcceptClass, GetVersion
 
 ANSWER_SECONDS_MAX = 30.0
 """The time for one reply of a shard."""
+OPTIONAL_SECONDS_MAX = 5.0
+"""The same, where the update goes on without the reply: it may be the repair of that shard."""
 
 
 def run(order: bytes) -> None:
-    check = msgspec.msgpack.decode(order, type=DataCheck)
+    check = msgspec.msgpack.decode(order, type=DataCheck | CallsCheck)
     with Client(socket_in(check.run_dir, "mailroom.sock")) as client:
-        verdict = _judge(check, partial(client.call, timeout=ANSWER_SECONDS_MAX))
+        if isinstance(check, CallsCheck):
+            verdict = _judge_calls(check, partial(client.call, timeout=OPTIONAL_SECONDS_MAX))
+        else:
+            verdict = _judge(check, partial(client.call, timeout=ANSWER_SECONDS_MAX))
     Path(check.verdict_file).write_bytes(msgspec.msgpack.encode(verdict))
 
 
+def _unpacked(payload: bytes) -> tuple[Any, dict[str, Any], dict[str, Any] | None]:
+    start, args, types = pickling.loads(payload)
+    return importer.find(start) if isinstance(start, str) else start, args, types
+
+
 def _judge(check: DataCheck, call: Call) -> Verdict:
-    start = pickling.loads(check.payload)[0]
-    cls: Any = importer.find(start) if isinstance(start, str) else start
+    cls, args, _ = _unpacked(check.payload)
+    protect = args["config"].protect
     if not importer.is_durable(cls):
-        raise TypeError(f"{start} is not an otp.Durable")
+        raise TypeError(f"{cls!r} is not an otp.Durable")
     for problem in cls._otp_durable_problems():
         raise TypeError(problem)
     versions = []
@@ -44,12 +58,67 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
         with suppress(OtpError):
             versions.append(call(shard, GetVersion()))
     rises = cls._otp_version > min(versions, default=1)
+    if check.overrides and not _tell_shards(check, cls, call) and protect:
+        text = "a shard has missed the override; if it refuses calls, use"
+        return Verdict(rises, warnings=[f"{text} `otp durable {check.child} --accept-class`"])
     if not check.reads_data:
         return Verdict(rises)
     try:
-        report = check_running(cls, check.child, check.senders, call, replaces=True)
+        done = check_running(cls, check.child, check.senders, call, replaces=True)
     except OtpError as error:
         return Verdict(rises, f"its data could not be checked: {error}")
-    if not report.errors:
-        return Verdict(rises)
-    return Verdict(rises, f"{cls.__name__} does not fit its data: {report.problems[0]}")
+    if done.report.errors:
+        return Verdict(rises, f"{cls.__name__} does not fit its data: {done.report.problems[0]}")
+    # The comparison with the running class misses a rename that this one has, too.
+    found = done.scan().found
+    for one in local_figures(call, check.shards):
+        if one.is_misfit and one.rename and found and one.rename.stands(found):
+            text = f"{cls.__name__} still does not fit its data: {one.rename}"
+            return Verdict(rises, text) if protect else Verdict(rises, warnings=[text])
+    _tell_shards(check, cls, call)
+    return Verdict(rises)
+
+
+def _tell_shards(check: DataCheck, cls: Any, call: Call) -> bool:
+    """Returns False if a shard has not answered. That one relies on its own check."""
+    if check.is_dry_run:
+        return True
+    fingerprint = fingerprint_of(cls)
+
+    def tell(number: int) -> bool:
+        request = AcceptClass(number, fingerprint, check.overrides)
+        try:
+            call(f"{check.child}/{FRONT}", request, timeout=OPTIONAL_SECONDS_MAX)
+        except OtpError:
+            return False
+        return True
+
+    with ThreadPoolExecutor(len(check.shards)) as threads:
+        return all(list(threads.map(tell, range(len(check.shards)))))
+
+
+def _judge_calls(check: CallsCheck, call: Call) -> Verdict:
+    problems: list[str] = []
+    warnings: list[str] = []
+
+    def check_for(address: str) -> ReceiverCheck | None:
+        if address not in check.receivers:
+            return None
+        if (index := check.receivers[address]) is None:
+            return ReceiverCheck(None, address)
+        try:
+            cls, _, types = _unpacked(check.payloads[index])
+        except Exception as error:  # its module may need the variables of its own child
+            warnings.append(f"the saved calls to {address} were not checked: {error}")
+            return None
+        return ReceiverCheck(cls, address, types)
+
+    for sender, protect in check.senders.items():
+        try:
+            findings = stranded_calls(sender, check_for, call)
+        except OtpError as error:
+            warnings.append(f"the saved calls of {sender} were not checked: {error}")
+        else:
+            texts = [f"the new code strands saved calls: {one}" for one in findings]
+            (problems if protect else warnings).extend(texts)
+    return Verdict(problem=problems[0] if problems else "", warnings=warnings)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -16,13 +17,14 @@ from otp.core.frames import MSGPACK, Failure
 from otp.core.importer import is_actor, is_durable
 from otp.core.messages import Address, parse_via
 from otp.core.system import extras
+from otp.durable.checks.checking import ClassCheck, ReceiverCheck, receiver_of
 from otp.durable.commands import ShardCommands
 from otp.durable.deferred.attempt import Attempt
 from otp.durable.deferred.outbox import Outbox
 from otp.durable.kit.receivers import deliver
 from otp.durable.operations import described
 from otp.durable.requests import OverdueCall
-from otp.durable.rows import Answer, Call, Later
+from otp.durable.rows import Answer, Call, Later, decode_row
 from otp.durable.runner import NoLimits, Runner
 from otp.durable.table import Table
 from otp.worker.gen_server import GenServer
@@ -51,8 +53,15 @@ class _Shard:
     def __init__(self, path: str, cls: Any, clock: Callable[[], float]) -> None:
         self.cls = cls
         self.table = Table(0, REMEMBER_SECONDS, clock())
-        self.commands = ShardCommands(self.table, _CountingRunner(cls, path, NoLimits()), clock)
+        self._runner = _CountingRunner(cls, path, NoLimits())
+        self.commands = ShardCommands(self.table, self._runner, clock)
         self.outbox = Outbox(self.table, clock)
+
+    def compare(self, data: bytes, is_call: bool) -> tuple[set[str], set[str]]:
+        try:
+            return self._runner.compare(data, is_call)
+        except ValueError:  # a class that cannot read the data explains no difference
+            return set(), set()
 
     def due_calls(self, now: float) -> list[Later]:
         self.table.next_entry()
@@ -85,10 +94,15 @@ class DurableKit:
             self.deploy(path, child)
 
     def deploy(self, path: str, child: Any) -> None:
-        """Gives a path another class or object. Its states and deferred calls stay."""
+        """Gives a path another class or object. Its states and deferred calls stay.
+
+        It logs each problem of `check` as a warning, and continues.
+        """
+        for problem in self.check(path, child):
+            unless = "" if is_durable(child) else " under `protect`"
+            text = "DurableKit: a real deploy would refuse %s%s: %s"
+            logging.getLogger("otp").warning(text, path, unless, problem)
         if is_durable(child):
-            for problem in child._otp_durable_problems():
-                raise TypeError(problem)
             shard = _Shard(path, child, lambda: self.now)
             if path in self._shards:
                 shard.table.fold(row for _, row in self._shards[path].table.snapshot())
@@ -103,6 +117,31 @@ class DurableKit:
         else:
             text = "use the class of a durable actor, or an object of an actor or server"
             raise TypeError(f"DurableKit: {path!r} is {child!r}; {text}")
+
+    def check(self, path: str, child: Any) -> list[str]:
+        """Returns why a class or object does not fit the states of a path, or the calls to it.
+
+        This is the check of a real deploy. It changes nothing.
+        """
+        rows = [
+            (sender, decode_row(data))
+            for sender, shard in self._shards.items()
+            for _, data in shard.table.snapshot()
+        ]
+        with self._at_now():
+            if is_durable(child):
+                for problem in child._otp_durable_problems():
+                    raise TypeError(problem)
+                old = self._shards.get(path)
+                check = ClassCheck(child, path, old.compare if old else None)
+                for sender, row in rows:
+                    check.add(sender, row)
+                return [*map(str, check.report.problems)]
+            calls = ReceiverCheck(child if isinstance(child, type) else type(child), path)
+            for sender, row in rows:
+                if isinstance(row, Later) and receiver_of(row) == path:
+                    calls.add_call(sender, row)
+            return [*map(str, calls.problems)]
 
     # ------------------------------------------------------------ calls
 

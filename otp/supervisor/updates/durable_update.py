@@ -13,11 +13,11 @@ from functools import partial
 
 from otp.core.code.data_check import Verdict
 from otp.core.code.release import moved
-from otp.core.tree import DurableConfig, WireSupervisor, walk
+from otp.core.tree import DurableConfig, WireChild, WireSupervisor, walk
 from otp.spec.diff import overlap
 from otp.supervisor.known_release import Release
 from otp.supervisor.updates.code_update import UNCHANGED, CodeUpdate, Member, members
-from otp.supervisor.updates.data_check import DataChecker, shards_of
+from otp.supervisor.updates.data_check import DataChecker, receivers_in, shards_of
 from otp.supervisor.updates.deploy_plan import is_within, path_of
 from otp.supervisor.updates.swap import NewCode
 from otp.supervisor.updates.update import Ended, Steps
@@ -33,6 +33,8 @@ class DurableUpdate(CodeUpdate):
     def _prepare(self, new: Release, tree: WireSupervisor) -> Steps[list[str]]:
         """Imports and checks a release. Returns the addresses whose version rises."""
         yield from self._import(new, tree)
+        if not self.skips_data_check:
+            yield from self._check_calls(new, tree)
         rising: list[str] = []
         for address, child in list(self._durable_children(new, tree)):
             if (yield from self._check_child(address, child, new)):
@@ -40,6 +42,44 @@ class DurableUpdate(CodeUpdate):
                 is_whole = is_within(address, below)
                 rising += [address] if is_whole else [a for a in below if is_within(a, [address])]
         return rising
+
+    def _check_calls(self, new: Release, tree: WireSupervisor) -> Steps[None]:
+        """Checks the saved calls to the children that are replaced or removed."""
+        with closing(DataChecker(self._spawner, self._supervisors)) as checker:
+            senders = checker.senders()
+            specs = {address: spec for address, spec, _ in walk(tree)}
+            for address, _, _ in walk(self._supervisors.tree):
+                spec = specs.get(address)
+                if senders.pop(address, None) and isinstance(spec, WireSupervisor) and spec.durable:
+                    senders[address] = spec
+            if not (senders and (receivers := self._changed_receivers(new, tree))):
+                return
+            self._report(step="checking")
+            start = partial(checker.start_for_calls, senders, receivers, new)
+            verdict: Verdict | str = yield from self._load(start)
+        if isinstance(verdict, str):
+            text = f"the check of saved calls failed: {verdict}"
+            protect = any(one.durable and one.durable.protect for one in senders.values())
+            verdict = Verdict(problem=text) if protect else Verdict(warnings=[text])
+        for warning in verdict.warnings:
+            self._warn(warning)
+        if verdict.problem:
+            raise Ended(f"{verdict.problem}; {UNCHANGED} ({OVERRIDE})")
+
+    def _changed_receivers(self, new: Release, tree: WireSupervisor) -> dict[str, WireChild | None]:
+        before = receivers_in(self._supervisors.tree)
+        after = receivers_in(tree)
+        changed: dict[str, WireChild | None] = {}
+        for address, (at, spec) in (before | after).items():
+            if not any(overlap(path_of(at), path) for path in self.paths):
+                continue
+            if address not in after:
+                changed[address] = None
+            elif spec is not None:
+                has_new_code = self._releases.of(spec, at) not in (None, new)
+                if has_new_code or before.get(address) != after[address]:
+                    changed[address] = spec
+        return changed
 
     def _durable_children(
         self, new: Release, tree: WireSupervisor
@@ -70,13 +110,22 @@ class DurableUpdate(CodeUpdate):
         if running is None:
             self._warn(f"{shown} is not running, so its data was not checked")
         with closing(DataChecker(self._spawner, self._supervisors)) as checker:
-            reads_data = has_data and not self.skips_data_check
-            start = partial(checker.start, address, child, new, reads_data=reads_data)
+            start = partial(
+                checker.start,
+                address,
+                child,
+                new,
+                reads_data=has_data and not self.skips_data_check,
+                overrides=has_data and self.skips_data_check,
+                is_dry_run=self._deploy.dry_run,
+            )
             verdict: Verdict | str = yield from self._load(start)
         if isinstance(verdict, str):
             raise Ended(f"the check of {shown} failed: {verdict}; {UNCHANGED}")
         if verdict.problem:
             raise Ended(f"{shown}: {verdict.problem}; {UNCHANGED} ({OVERRIDE})")
+        for warning in verdict.warnings:
+            self._warn(f"{shown}: {warning}")
         return verdict.version_rises
 
     def _keeps_folder(

@@ -303,7 +303,7 @@ def test_restarts_at_any_point_of_a_sweep_lose_nothing(steps):
         ),
         (
             ShardNotes("f", True, erased=3, discarded=4, version=2),
-            [6, "f", True, 3, 4, False, 0.0, 2],
+            [6, "f", True, 3, 4, False, 0.0, 2, {}],
         ),
         (Answered("k", "i"), [5, "k", "i"]),
     ],

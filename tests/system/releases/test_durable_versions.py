@@ -166,3 +166,47 @@ def test_a_restore_says_that_a_node_with_only_needs_a_restart(project, add):
         done = project.otp("durable", "--restore", "all.zip")
         assert done.returncode == 0
         assert ("restart it without" in done.stderr) == bool(options)
+
+
+def test_a_deploy_can_repair_or_override_a_protected_child(project, add):
+    project.stop()
+    project.code(2, order("total"))
+    project.run(orders(protect=True), MODEL)
+    add = project.actor("orders", "7").add
+    with pytest.raises(otp.Undecodable):
+        add()
+    project.code(3, order("total"))
+    assert "still does not fit" in project.deploy().problem
+    project.code(4, order("total", 2))
+    project.node.deploy()
+    assert add() == [4, 2]
+    project.code(5, order("sum", 2))
+    project.node.deploy(skip_data_check=True)
+    assert add() == [5, 1]
+
+
+BILLING = """
+    def bill(self) -> None:
+        self.otp.later(Bank, "bank", after=3600).charge(5)
+
+
+class Bank(otp.Actor):
+    def charge(self, cents: int{}) -> None: ...
+"""
+
+
+def test_a_deploy_that_strands_calls_warns_and_is_refused_under_protect(project):
+    bank = {"id": "bank", "start": "shop:Bank", "pool": {"size": 1}}
+    project.code(1, order("count") + BILLING.format(""))
+    project.run(orders(), bank)
+    project.actor("orders", "7").bill()
+    project.code(2, order("count") + BILLING.format(", currency: str = 'EUR'"))
+    assert project.otp("deploy", "--dry-run").stderr == ""
+    project.code(3, order("count") + BILLING.format(", currency: str"))
+    for others, word in (([bank], "currency"), ([], "no child")):
+        project.tree(orders(protect=True), *others)
+        done = project.otp("deploy")
+        assert (done.returncode, word in done.stderr) == (1, True)
+    project.tree(orders(), bank)
+    done = project.otp("deploy")
+    assert (done.returncode, "currency" in done.stderr) == (0, True)

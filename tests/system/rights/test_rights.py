@@ -67,6 +67,7 @@ ALLOWED = {
         ALL: "ListKeys CountShards GetHealth GetNodeFigures",
         NONE: "ListOverdue DropCall GetImport BeginImport ImportRows EndImport CopyReady "
         "CreateData AcceptData GetDataStatus DataStatus "
+        "AcceptClass "
         "ListStates ListFailed SettleFailed EraseKeys TakeSnapshot ReadSnapshot CompareFields "
         "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost Relay CopyTrouble",
     },
