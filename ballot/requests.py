@@ -77,6 +77,7 @@ WORDING = Wording(
         "compact and defragment it, then disarm its alarm, as described under `When etcd is full` "
         "in docs/elections/recovery.md"
     ),
+    lost_etcd="follow `When the records are lost` in docs/elections/recovery.md",
 )
 """The words in the errors of copies and of the record store."""
 

@@ -42,7 +42,7 @@ from ballot.cluster.topology import COPIES
 from ballot.cluster.versions import site_version
 from ballot.election.messages import Refused
 from ballot.election.projections import Figures
-from ballot.requests import COORDINATION, question_key
+from ballot.requests import COORDINATION, WORDING, question_key
 from otp.copies.copy_requests import Changes, CopyStatus, ReadRecord
 from otp.replication.messages import Record
 
@@ -172,16 +172,17 @@ async def _site_versions(file: NodeFile) -> tuple[dict[str, Any], list[Table | s
 
 
 def etcd_warnings(options: EtcdOptions | None) -> list[str]:
-    """Returns a line for each silent member. If all are, this user may just lack the key."""
+    """Warns of a full etcd and of silent members. If all are silent, this user may lack the key."""
     if options is None or find_spec("etcd3gw") is None:
         return []
-    from otp.copies.etcd_members import silent_members
+    from otp.copies.etcd_members import ask_members
 
-    silent = silent_members(options)
+    silent, problem = ask_members(options, WORDING)
     if len(silent) == len(options.endpoints):
         return []
     advice = "start that member, or replace it if its disk is lost"
-    return [f"etcd does not answer at {escape(url)}; {advice}" for url in silent]
+    lines = [f"etcd does not answer at {escape(url)}; {advice}" for url in silent]
+    return [*lines, escape(problem)] if problem else lines
 
 
 def certificate_warnings(nodes: Mapping[str, NodeAnswer | None]) -> list[str]:

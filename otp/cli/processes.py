@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import time
+from collections.abc import Iterator
 from contextlib import closing
 
 from otp.cli.command import (
@@ -29,6 +30,7 @@ from otp.client.control.status import selected_rows, status
 from otp.client.control.updates import describe
 from otp.core.errors import NoProcess, OtpError
 from otp.core.requests import KillProcess, NodeInfo, ProcessInfo
+from otp.telemetry.health import NodeWarning
 
 
 def _tree(arguments: argparse.Namespace) -> None:
@@ -58,7 +60,7 @@ def _status(arguments: argparse.Namespace) -> int:
     problems = (view.one_line(f"{one['path']}: {one['problem']}", None) for one in found.durable)
     # A problem of the record store is in both lists.
     lines += [text for text in problems if not any(one.startswith(text) for one in warnings)]
-    lines += warnings
+    lines += _without_repeats(found.warnings)
     lines += [describe(info, found.at) for info in found.updates if not info.has_ended]
     answer = {
         "ok": found.ok,
@@ -70,6 +72,18 @@ def _status(arguments: argparse.Namespace) -> int:
     }
     print_answer(arguments, answer, *(lines or ["all is well"]))
     return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
+
+
+def _without_repeats(warnings: list[NodeWarning]) -> Iterator[str]:
+    """Children often share a record store, whose problem and remedy are shown only once."""
+    first: dict[str, str] = {}
+    for one in warnings:
+        text = one.text
+        if one.kind == "record_store":
+            path = first.setdefault(text.replace(one.path, ""), one.path)
+            if path != one.path:
+                text = f"its record store has the same problem as that of {path}"
+        yield f"{one.path}: {text}"
 
 
 def _why(row: ProcessInfo) -> str:

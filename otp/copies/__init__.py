@@ -19,7 +19,7 @@ copy_server    the process around a copy
 connections    lanes between copies
 records        the record store, its rules, and its SQLite file
 etcd           the record store of several machines
-etcd_members   which members of etcd answer
+etcd_members   which members of etcd answer, and whether it is full
 coordination   the process of each node that serves the record store
 directory      all records and nodes, and which log moves next
 sleeping_files the files of copies without a process

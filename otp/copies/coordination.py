@@ -29,6 +29,7 @@ from otp.copies.store_watch import StoreWatch
 from otp.core.messages import Reason
 from otp.core.system import extras
 from otp.spec.etcd import EtcdOptions
+from otp.telemetry.durable_health import StoreHealth
 from otp.worker.gen_server import From, GenServer
 from otp.worker.rights import Rights, Senders, grant
 
@@ -112,6 +113,16 @@ class Coordinator(GenServer):
             text = f"{fault}. {self._without_store}" if fault else back
             print(f"{self.node}: {text}", file=sys.stderr)
         self.reported = fault is not None
+
+    def check_store(self) -> StoreHealth:
+        """Finds out whether a takeover could change a record now."""
+        fault = self.fault
+        if fault is None:
+            try:
+                self.records.check_writable()
+            except CoordinationError as error:
+                fault = error
+        return StoreHealth(str(fault), fault.is_damaged) if fault else StoreHealth()
 
     def handle_call(self, request: RecordRequest, sender: From[Any]) -> Any:
         if self.fault is not None:  # at once: all callers would wait for the same timeout in turn

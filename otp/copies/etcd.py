@@ -56,6 +56,9 @@ FULL: Final = "database space exceeded"
 """In the answer of etcd to each change while it has the alarm NOSPACE."""
 NEW_LEADER: Final = "leader changed"
 """In the answer of a member that is well. The next one may be the leader that was lost."""
+IS_FULL: Final = "its database is full, so it refuses changes"
+LOST_CHANGES: Final = "it has lost changes"
+OTHER_CLUSTER: Final = "it belongs to another etcd cluster"
 MAYBE_SAVED: Final = "the change may have been saved, so read the record again"
 
 T = TypeVar("T")
@@ -85,7 +88,7 @@ class EtcdRecords(Records):
     """The record store in etcd. It connects at the first request, and again after a failure."""
 
     def __init__(self, options: EtcdOptions, wording: Wording = PLAIN) -> None:
-        self._make_room = wording.full_etcd
+        self._wording = wording
         self._members = deque((url, connect(options, url)) for url in options.endpoints)
         """The first one gets all requests until it fails."""
         self._cluster, self._revision = "", 0
@@ -149,6 +152,14 @@ class EtcdRecords(Records):
         before = self._changed_at
         self._changed_at = max((int(item["mod_revision"]) for item in _items(reply, 0)), default=0)
         return self._changed_at != before
+
+    def check_writable(self) -> None:
+        """See `Records.check_writable`.
+
+        Without a comparison, the branch `failure` never runs, yet etcd treats the transaction as a
+        change. A real one would raise the revision, by which nodes recognise lost data.
+        """
+        self._ask({"failure": [_put(self._changed, b"")]})
 
     def _start_watching(self) -> None:
         """Watches changes from now on, at the first member. If it fails, nodes poll."""
@@ -249,6 +260,7 @@ class EtcdRecords(Records):
         member has got the transaction before, and may have carried it out.
         """
         problems: dict[str, str] = {}
+        doubt = f"; {MAYBE_SAVED}" if "compare" in transaction else ""
         # One attempt more than members: the first one may have restarted, and lost its connections.
         for _ in range(len(self._members) + 1):
             endpoint, client = self._members[0]
@@ -257,10 +269,8 @@ class EtcdRecords(Records):
             except (Etcd3Exception, OSError) as error:  # OSError: of its HTTP library
                 problems[endpoint] = _reason(error)
                 if FULL in problems[endpoint]:
-                    remedy = self._make_room + (f"; {MAYBE_SAVED}" if len(problems) > 1 else "")
-                    raise _Full(
-                        "etcd", "its database is full, so it refuses changes", remedy
-                    ) from None
+                    more = doubt if len(problems) > 1 else ""
+                    raise _Full("etcd", IS_FULL, self._wording.full_etcd + more) from None
                 if NEW_LEADER in problems[endpoint]:
                     continue
             else:
@@ -268,12 +278,28 @@ class EtcdRecords(Records):
                     return reply, bool(problems)
                 problems[endpoint] = problem
             self._use_next_member()
+        self._refuse_lost_data({*problems.values()})
         text = ", ".join(f"{endpoint}: {problem}" for endpoint, problem in problems.items())
         remedy = (
             "check that a majority of its members are running, and check the network "
             "and the certificates"
         )
-        _fail(text, f"{remedy}; {MAYBE_SAVED}" if "compare" in transaction else remedy)
+        _fail(text, remedy + doubt)
+
+    def _refuse_lost_data(self, problems: set[str]) -> None:
+        """One member proves lost changes, since a majority has confirmed its reply.
+
+        One member of another cluster may only be a wrong endpoint.
+        """
+        if LOST_CHANGES in problems:
+            problem = LOST_CHANGES
+        elif problems == {OTHER_CLUSTER}:
+            problem = "it has been replaced by another etcd cluster"
+        else:
+            return
+        error = CoordinationError("etcd", problem, self._wording.lost_etcd)
+        error.is_damaged = True
+        raise error
 
     def _problem(self, header: Json, alone: bool) -> str:
         """Returns why a reply cannot be trusted, or an empty text.
@@ -282,10 +308,9 @@ class EtcdRecords(Records):
         """
         cluster, revision = header["cluster_id"], int(header["revision"])
         if self._cluster not in ("", cluster):
-            return "it belongs to another etcd cluster"
+            return OTHER_CLUSTER
         if not alone and revision < self._revision:
-            was = self._revision
-            return f"it has lost changes: restore the latest data (revision {revision}, was {was})"
+            return LOST_CHANGES
         self._cluster, self._revision = cluster, max(revision, self._revision)
         return ""
 

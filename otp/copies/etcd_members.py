@@ -1,14 +1,19 @@
-"""Notices members of etcd that stay away. Requests do not, as long as one member answers."""
+"""Notices what reads do not: members of etcd that stay away, and a full database."""
 
 from __future__ import annotations
 
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any
 
 from etcd3gw.client import Etcd3Client
+from etcd3gw.exceptions import Etcd3Exception
 
-from otp.copies.etcd import connect
+from otp.copies.etcd import IS_FULL, connect
+from otp.copies.log_user import Wording
+from otp.copies.records import CoordinationError
 from otp.spec.etcd import EtcdOptions
 
 ASK_SECONDS = 3.0
@@ -19,13 +24,18 @@ FAILURES_MAX = 2
 class MemberWatch:
     """Asks in a thread of its own, since a failover must not wait for a dead member's timeout."""
 
-    def __init__(self, options: EtcdOptions) -> None:
+    def __init__(self, options: EtcdOptions, wording: Wording) -> None:
+        self.problem = ""
+        """Why etcd refuses changes although it answers."""
+        self._wording = wording
         self._clients = {url: connect(options, url) for url in options.endpoints}
         self._failures = dict.fromkeys(self._clients, 0)
         threading.Thread(target=self._run, name="etcd members", daemon=True).start()
 
     @property
     def away(self) -> tuple[str, ...]:
+        if len(self._clients) == 1:
+            return ()  # then the whole store is away, which requests notice
         return tuple(url for url, count in self._failures.items() if count >= FAILURES_MAX)
 
     def _run(self) -> None:
@@ -33,16 +43,35 @@ class MemberWatch:
             time.sleep(ASK_SECONDS)
             for url, client in self._clients.items():
                 self._failures[url] = 0 if _answers(client) else self._failures[url] + 1
+            answering = [one for url, one in self._clients.items() if not self._failures[url]]
+            self.problem = _alarm(answering, self._wording)
 
 
-def silent_members(options: EtcdOptions) -> list[str]:
-    """Asks all members once, at the same time."""
+def ask_members(options: EtcdOptions, wording: Wording) -> tuple[list[str], str]:
+    """Asks all members once. Returns the silent ones, and why etcd refuses changes, if it does."""
     clients = {url: connect(options, url) for url in options.endpoints}
     with ThreadPoolExecutor(len(clients)) as threads:
         answers = dict(zip(clients, threads.map(_answers, clients.values()), strict=True))
+    problem = _alarm([clients[url] for url in clients if answers[url]], wording)
     for client in clients.values():
         client.session.close()
-    return [url for url in clients if not answers[url]]
+    return [url for url in clients if not answers[url]], problem
+
+
+def _alarm(clients: list[Etcd3Client], wording: Wording) -> str:
+    """An alarm holds for the whole cluster, so one healthy member rules it out.
+
+    `/health` names no cause in etcd 3.4. It comes first because etcd logs a warning for each
+    request to its API with a certificate.
+    """
+    for client in clients:
+        with suppress(Etcd3Exception, OSError):
+            if client.session.get(f"{client.base_url}/health", timeout=client.timeout).ok:
+                return ""
+            status: Any = client.status()
+            if any("NOSPACE" in error for error in status.get("errors", ())):
+                return str(CoordinationError("etcd", IS_FULL, wording.full_etcd))
+    return ""
 
 
 def _answers(client: Etcd3Client) -> bool:

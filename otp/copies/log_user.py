@@ -15,6 +15,7 @@ class Wording(msgspec.Struct, frozen=True, kw_only=True):
     - no_quorum: the reason that callers get while too few copies reply
     - lost_quorum: says when the log `{key}` continues, after most copies were lost
     - full_etcd: the remedy for an etcd that refuses changes
+    - lost_etcd: the remedy for an etcd that has lost its data
     - damaged: the remedy for a damaged copy
     """
 
@@ -24,6 +25,7 @@ class Wording(msgspec.Struct, frozen=True, kw_only=True):
     no_quorum: str = "no quorum: a majority of the log's copies are not responding"
     lost_quorum: str = "the log will resume when a majority of its copies are available"
     full_etcd: str = "compact and defragment it, then disarm its alarm"
+    lost_etcd: str = "rebuild the records from the copies; a backup of etcd is too old"
     damaged: str = "it is moved aside, and a new copy is rebuilt from the others"
 
     @property

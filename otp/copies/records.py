@@ -159,6 +159,9 @@ class Records(Protocol):
         It may also return True after a change of this process.
         """
 
+    def check_writable(self) -> None:
+        """Raises `CoordinationError` if a change would fail now. It changes no record."""
+
     def close(self) -> None:
         """Closes the file or the connections."""
 
@@ -316,6 +319,11 @@ class SqliteRecords(Records):
             version = self._db.execute("PRAGMA data_version").fetchone()[0]
         before, self._data_version = self._data_version, version
         return bool(version != before)
+
+    def check_writable(self) -> None:
+        """See `Records.check_writable`."""
+        with self._transaction():  # it writes a page, so it also notices a full disk
+            self._db.execute(f"PRAGMA user_version = {SCHEMA}")
 
     def close(self) -> None:
         """Closes the file."""

@@ -53,6 +53,10 @@ GROUP_WORDING = msgspec.structs.replace(
         "the shard has no writer: a majority of its copies, or the record store, cannot be reached"
     ),
     lost_quorum="if these disks are lost, export what is left with `otp durable --export`",
+    lost_etcd=(
+        "restart nothing yet: run `otp durable --backup FILE` now, then restore that file with new "
+        "folders and a new `prefix`"
+    ),
     damaged="it is moved aside, and the other nodes will rebuild it",
 )
 

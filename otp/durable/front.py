@@ -28,7 +28,7 @@ from otp.durable.missing.messages import (
     GetDataStatus,
     no_data,
 )
-from otp.durable.requests import Operation
+from otp.durable.requests import GetImport, Operation
 from otp.durable.rows import (
     LATER_ID,
     VALUE_BYTES_MAX,
@@ -43,7 +43,7 @@ from otp.durable.rows import (
 from otp.durable.survey import Survey, SurveyDue
 from otp.durable.table import SESSION_SECONDS
 from otp.durable.writer_search import WriterSearch
-from otp.telemetry.durable_health import GetHealth
+from otp.telemetry.durable_health import GetHealth, PingShard
 from otp.worker.gen_server import Forwarded, From, GenServer, NoReply
 from otp.worker.handles import key_problem
 from otp.worker.rights import Rights, Senders, grant
@@ -153,7 +153,13 @@ class Front(GenServer):
 
     def handle_call(
         self,
-        request: Operation | Relay | CountShards | GetHealth | GetNodeFigures | DataRequest,
+        request: Operation
+        | Relay
+        | CountShards
+        | GetHealth
+        | GetNodeFigures
+        | PingShard
+        | DataRequest,
         sender: From[Any],
     ) -> Any:
         """Takes the requests for the child as a whole."""
@@ -168,6 +174,8 @@ class Front(GenServer):
                 self._ask_keeper(request, sender)
             case _ if not 0 <= request.shard < len(self._shards):
                 self._reply(sender._envelope, not_run(f"there is no shard {request.shard}"))
+            case PingShard(number):  # the cheapest read that all versions know
+                self._add(number, "", encode(GetImport(number)), sender._envelope)
             case Relay():
                 self._relay(request, sender)
             case _:

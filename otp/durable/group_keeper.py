@@ -53,6 +53,7 @@ from otp.durable.missing.peers import DataPeers
 from otp.durable.rows import KnownRecords
 from otp.replication.messages import Record, holders
 from otp.spec.etcd import EtcdOptions
+from otp.telemetry.durable_health import CheckStore
 from otp.worker.gen_server import From, NoReply
 from otp.worker.rights import Rights, Senders, grant
 
@@ -135,10 +136,10 @@ class GroupKeeper(Coordinator):
         except CoordinationError as error:
             refuse(self._config, f"record store {error.path}: {error.problem}", error.remedy)
         self._has_store = True
-        if isinstance(store, EtcdOptions) and len(store.endpoints) > 1:
+        if isinstance(store, EtcdOptions):
             from otp.copies import etcd_members
 
-            self._etcd = etcd_members.MemberWatch(store)
+            self._etcd = etcd_members.MemberWatch(store, GROUP_WORDING)
 
     def _open_what_is_allowed(self) -> None:
         """Under `protect`, neither the folder nor a `records_file` is created unasked."""
@@ -164,9 +165,13 @@ class GroupKeeper(Coordinator):
 
     # ------------------------------------------------------------ messages
 
-    def handle_call(self, request: RecordRequest | Greet | DataRequest, sender: From[Any]) -> Any:
+    def handle_call(
+        self, request: RecordRequest | Greet | DataRequest | CheckStore, sender: From[Any]
+    ) -> Any:
         if isinstance(request, DataRequest):
             return self._handle_data(request, sender)
+        if isinstance(request, CheckStore):
+            return self.check_store() if self._has_store else "this node is waiting for its data"
         if isinstance(request, Greet):
             if request.group == self._layout.group and request.node in self._layout.nodes:
                 self._greet([request.node])
@@ -387,8 +392,9 @@ class GroupKeeper(Coordinator):
             elif shard_folder(self._config, self._numbers[key]).exists():
                 self.send(self._shard(key), CheckRecord())
         members = [records[key].members for key in self._numbers if key in records]
+        problem = self._problem or (self._etcd.problem if self._etcd else "")
         known = KnownRecords(
-            self._layout.nodes, members, self._problem, self._etcd.away if self._etcd else ()
+            self._layout.nodes, members, problem, self._etcd.away if self._etcd else ()
         )
         self.cast(f"{self._group}/{FRONT}", known)
 

@@ -10,7 +10,7 @@ from otp.core.messages import Message, Request
 from otp.durable.fit_record import FitFigures
 from otp.replication.messages import majority
 from otp.replication.progress import IN_FLIGHT_MAX
-from otp.telemetry.durable_health import CANNOT_SCRUB, ShardHealth
+from otp.telemetry.durable_health import CANNOT_SCRUB, CATCHING_UP, REPORTS, ShardHealth
 
 SLOW_SAVE_SECONDS = 2.0
 SLOW_FACTOR = 4
@@ -104,14 +104,14 @@ def shard_health(
         if one.is_silent:
             missing[node] = "is not responding"
         elif not one.has_log or one.position < best.position - IN_FLIGHT_MAX:
-            missing[node] = "is catching up"
+            missing[node] = CATCHING_UP
         elif writer is not None and node in copies[writer].away:
             missing[node] = f"has no connection to {writer}"
         elif writer in answering and node in best.stalled:
             missing[node] = "stays behind; check its disk and its network"
         elif is_much_slower(one.save_seconds, best.save_seconds):
             missing[node] = "has a slow disk"
-    missing |= {node: f"reports: {one.problem}" for node, one in copies.items() if one.problem}
+    missing |= {node: REPORTS + one.problem for node, one in copies.items() if one.problem}
     overdue = copies[writer].overdue if writer else 0
     running = {node for node, one in answering.items() if one.has_log or not one.problem}
     if len(running | {writer}) < majority(needed):

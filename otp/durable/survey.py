@@ -18,7 +18,7 @@ from otp.core.messages import Message
 from otp.core.tree import FRONT, DurableConfig
 from otp.durable.health import CopyFigures, CopyTrouble, GetFigures, GetNodeFigures, shard_health
 from otp.durable.rows import KnownRecords
-from otp.telemetry.durable_health import DataState, Health
+from otp.telemetry.durable_health import CATCHING_UP, DataState, Health
 from otp.worker.gen_server import GenServer
 
 SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
@@ -92,7 +92,7 @@ class Survey:
     def _judge(self, then: Callable[[Health], None], replies: dict[str, Any]) -> None:
         def copy_on(node: str, number: int) -> CopyFigures | str:
             if node not in replies:
-                return "is catching up"  # it has just become a member
+                return CATCHING_UP  # it has just become a member
             if not isinstance(reply := replies[node], list):
                 return "is not responding"
             return (reply[number] if number < len(reply) else None) or "is not running a copy"
@@ -115,6 +115,7 @@ class Survey:
             note_since=(self._health.note_since or now) if note else 0.0,
             away_members=self.known.away_members,
             overdue_since=(self._health.overdue_since or now) if is_overdue else 0.0,
+            node=self._server.node,
         )
         self._health = health
         self._server.set_metrics(health.metrics(self._group))

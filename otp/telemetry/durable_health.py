@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Literal, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from otp.core.messages import Request
 from otp.core.requests import Metric
@@ -22,6 +23,9 @@ DATA_REMEDY = (
 
 DataState: TypeAlias = Literal["present", "other", "missing", "held"]
 """See `otp.durable.missing`."""
+CATCHING_UP = "is catching up"
+REPORTS = "reports: "
+"""In `ShardHealth.missing`, this precedes a problem that a copy itself has named."""
 
 
 class ShardHealth(msgspec.Struct, frozen=True):
@@ -56,6 +60,10 @@ class ShardHealth(msgspec.Struct, frozen=True):
     refusal: str = ""
     """Whether the class is being checked, why it does not fit, and why `protect` refuses calls."""
 
+    @property
+    def why_missing(self) -> str:
+        return ", ".join(f"{node} {why}" for node, why in sorted(self.missing.items()))
+
 
 class Health(msgspec.Struct, frozen=True):
     """A durable child. `note` is a problem of its records, such as an etcd that does not reply.
@@ -70,6 +78,8 @@ class Health(msgspec.Struct, frozen=True):
     overdue_since: float = 0.0
     away_members: tuple[str, ...] = ()
     """The members of etcd that do not answer this node."""
+    node: str = ""
+    """The node that has made the survey."""
     data: DataState = "present"
 
     @property
@@ -89,11 +99,20 @@ class Health(msgspec.Struct, frozen=True):
             for problem, numbers in found.items()
         ]
 
+    def serves(self, shard: ShardHealth) -> bool:
+        """Whether a shard runs calls. Updates protect such a one, and freely replace any other."""
+        if shard.writer is None or shard.missing.get(shard.writer, "").startswith(REPORTS):
+            return False
+        if shard.outdated and {*shard.outdated}.isdisjoint([shard.writer, *shard.complete]):
+            return False  # its new version waits for a missing copy, and no old one can write
+        # Every problem counts, apart from missing copies.
+        return not replace(self, copies=0, shards=[shard]).problems()
+
     def _problems_of(self, shard: ShardHealth) -> Iterator[str]:
         if shard.writer is None:
             yield "no writer"
         if len(shard.complete) < self.copies:
-            why = ", ".join(f"{node} {why}" for node, why in sorted(shard.missing.items()))
+            why = shard.why_missing
             yield f"{len(shard.complete)} of {self.copies} copies{f' ({why})' if why else ''}"
         if shard.importing:
             yield UNFINISHED_IMPORT
@@ -151,3 +170,20 @@ class Health(msgspec.Struct, frozen=True):
 
 class GetHealth(Request[Health], frozen=True, tag="otp.GetHealth"):
     """Asks a front, which asks all copies. It needs no record store, and waits only briefly."""
+
+
+class PingShard(Request[object], frozen=True, tag="otp.PingShard"):
+    """Asks a front for a read that waits its turn at the writer, like any call."""
+
+    shard: int
+
+
+class StoreHealth(msgspec.Struct, frozen=True):
+    """`problem` is why the store cannot name a new writer. `is_lost`: waiting will not help."""
+
+    problem: str = ""
+    is_lost: bool = False
+
+
+class CheckStore(Request[StoreHealth], frozen=True, tag="otp.CheckStore"):
+    """Makes `records` try its store now, since `Health.note` may be seconds old."""

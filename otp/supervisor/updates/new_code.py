@@ -36,6 +36,8 @@ class CodeRestartUpdate(DurableUpdate, RestartUpdate):
         new = yield from self._save(tree)
         rising = yield from self._prepare(new, tree)
         self._announce_upgrades(rising)
+        self._guard.expect_upgrades(rising)
+        yield from self._guard.check(dict.fromkeys(self.paths), self._interrupt)
         scope = ["/".join(path) for path in self.paths]
         rollout = Rollout(self._releases.table, new, scope, {}, rising)
         with self._watching(rollout):
@@ -88,6 +90,7 @@ class CodeReloadUpdate(DurableUpdate, ReloadUpdate):
         """The steps of the reload."""
         self._new = yield from self._save(tree)
         self._rising = yield from self._prepare(self._new, tree)
+        self._guard.expect_upgrades(self._rising)
         self._report(step="reloading")
         table = self._releases.table
         before = expanded(self._supervisors.tree)

@@ -27,6 +27,7 @@ from otp.supervisor import events as e
 from otp.supervisor.replacement import Replacement
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.supervisor import Respond, RunningSupervisor
+from otp.supervisor.updates.shard_guard import ShardGuard
 from otp.supervisor.updates.update import (
     Ended,
     Steps,
@@ -82,6 +83,19 @@ class SwapUpdate(Update):
     def _watchers(self) -> dict[Callable[[], None], None]:
         return {}
 
+    @cached_property
+    def _guard(self) -> ShardGuard:
+        def waiting(path: Path) -> None:
+            if (self.info.child, self.info.phase) != (self._shown(path), "waiting"):
+                self._enter(path, "waiting")
+
+        return ShardGuard(self._supervisors, self._spawner.run_dir, waiting)
+
+    def _interrupt(self) -> None:
+        """Ends a wait of the guard if the update was cancelled, or the node stops."""
+        self._check_wanted(())
+        self._check_cancelled()
+
     def cancel(self, by: str, stopped: Path | None = None) -> None:
         super().cancel(by, stopped)
         self._wake_soon()
@@ -90,6 +104,15 @@ class SwapUpdate(Update):
 
     def _swap(self, old: ChildProcess, code: NewCode) -> Steps[Swapped]:
         """Replaces a process. If the new one fails, starts the old code and raises `Ended`."""
+
+        def interrupt() -> None:
+            self._check_wanted(_path(old))
+            if code.can_cancel:
+                self._check_cancelled()
+
+        return self._guard.replacing({_path(old): None}, self._swap_now(old, code), interrupt)
+
+    def _swap_now(self, old: ChildProcess, code: NewCode) -> Steps[Swapped]:
         if (place := self._supervisors.place_of(old)) is None:
             return Swapped(old)
         supervisor, key = place

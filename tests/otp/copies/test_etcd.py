@@ -219,8 +219,9 @@ def test_a_store_that_has_lost_changes_is_refused(tmp_path: Path) -> None:
         members.kill(0)
         shutil.rmtree(tmp_path / "0")
         members.start(0)
-        with pytest.raises(CoordinationError, match=r"it has lost changes: .* \(revision 1, "):
+        with pytest.raises(CoordinationError, match="it has lost changes; rebuild") as caught:
             store.read(KEY)
+        assert caught.value.is_damaged
 
 
 @pytest.mark.long
@@ -484,6 +485,8 @@ def test_a_full_etcd_says_what_to_do(full: tuple[Records, ClusterNodes, str]) ->
     says = "record store etcd: its database is full, so it refuses changes; compact and defragment"
     assert error.startswith(says)
     assert "may have been saved" not in error
+    with pytest.raises(CoordinationError, match=says):
+        store.check_writable()
     assert store.changes(0).members == known
 
 

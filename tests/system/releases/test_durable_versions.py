@@ -27,6 +27,10 @@ class Order(otp.Durable{keywords}):
         self.{field} += 1
         return [VERSION, self.{field}]
 """
+SLOW = """
+    def slow(self) -> None:
+        time.sleep(1.5)
+"""
 MODEL = {"id": "model", "start": "shop:Model"}
 
 
@@ -139,6 +143,15 @@ def test_data_inside_a_release_folder_is_not_left_behind(project, is_in_release)
     assert project.actor("orders", "7").add() == [1, 1]
     assert "would leave its data behind" in project.otp("deploy", "releases/2").stderr
     assert project.actor("orders", "7").add() == [1, 2]
+
+
+def test_a_shard_that_is_always_busy_can_be_replaced(project):
+    project.code(1, order("count") + SLOW)
+    project.run(orders(shards=1))
+    handle = project.actor("orders", "7")
+    handle.add = handle.slow
+    with calls_to(handle):
+        project.node.restart("orders/0", rolling=True)
 
 
 def test_failed_trials_are_no_crash_loop(project, add):
