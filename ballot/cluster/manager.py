@@ -73,6 +73,8 @@ from otp.copies.copy_requests import (
 )
 from otp.copies.directory import QUIET_SECONDS, REPLACE_SECONDS, Directory
 from otp.copies.disks import is_on_disk
+from otp.core.messages import NODE
+from otp.core.requests import Certificates, GetCertificates
 from otp.replication.messages import Record, holders
 
 WAITING_MAX = 20_000
@@ -488,7 +490,14 @@ class Manager(otp.GenServer):
         if at := self.certificate_expires_at:
             text = "When this node's certificate expires, in seconds since 1970."
             metrics.append(otp.Metric("ballot_certificate_expires_at", at, help=text))
+            with suppress(otp.Overloaded):  # the next scan asks again
+                self.send_request(NODE, GetCertificates(), self._certificates_read)
         self.set_metrics(metrics)
+
+    def _certificates_read(self, reply: Certificates | None, error: Exception | None) -> None:
+        """The node loads renewed files while it runs."""
+        if reply is not None and reply.chain:
+            self.certificate_expires_at = min(one.ends for one in reply.chain)
 
     def _move_elections(self) -> None:
         for key, step in self.directory.steps(time.monotonic()):

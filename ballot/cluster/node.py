@@ -39,6 +39,7 @@ from ballot.requests import COORDINATION
 from otp.copies.copy_requests import ClusterNodes
 from otp.copies.disks import is_on_disk, make_folder, write_file
 from otp.copies.records import CoordinationError, Records
+from otp.telemetry.certificates import expiry_text
 
 CONFIG: Final = "BALLOT_CONFIG"
 """The environment variable with the path of the node's file, for all commands."""
@@ -349,10 +350,7 @@ def expiry_warning(node: str, expires_at: float, now: float) -> str:
     """
     if not expires_at or expires_at - now > EXPIRY_WARNING_SECONDS:
         return ""
-    at = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(expires_at))
-    if expires_at <= now:
-        return f"the certificate of {node} or its authority expired on {at}: renew it now"
-    return f"the certificate of {node} or its authority expires on {at}: renew it before then"
+    return expiry_text(f"the certificate of {node} or its authority", expires_at, now)
 
 
 def check_owner(folder: Path) -> None:

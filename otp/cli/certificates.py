@@ -9,11 +9,13 @@ from __future__ import annotations
 import datetime
 import ipaddress
 import os
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -27,6 +29,8 @@ COMMON_NAME_BYTES_MAX = 64
 """Limit of X.509; the full name of the node is in its `otp://` URI."""
 BACKDATED = datetime.timedelta(hours=1)
 """Makes new certificates valid on machines whose clock is behind."""
+AUTHORITY_DAYS = 3_653
+"""Ten years."""
 Signer: TypeAlias = tuple[x509.Certificate, ec.EllipticCurvePrivateKey]
 """A certificate and its key."""
 
@@ -39,13 +43,13 @@ def make(folder: Path, nodes: Sequence[str], *, days: int, hosts: Sequence[str])
     names = [AUTHORITY, *nodes] if not (folder / f"{AUTHORITY}.pem").exists() else list(nodes)
     files = [folder / f"{name}.{kind}" for name in names for kind in ("pem", "key")]
     if taken := [str(file) for file in files if file.exists()]:
-        raise OtpError(f"nothing was created: {', '.join(taken)} already exists; remove it first")
+        remedy = "remove it first, or extend it with --renew"
+        raise OtpError(f"nothing was created: {', '.join(taken)} already exists; {remedy}")
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    end = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
     if AUTHORITY in names:
         limits = x509.BasicConstraints(ca=True, path_length=0)
         extensions = [(limits, True), (_usage(signs_certificates=True), True)]
-        _write(folder, AUTHORITY, *_new("otp test authority", end, extensions))
+        _write(folder, AUTHORITY, *_new("otp test authority", AUTHORITY_DAYS, extensions))
     authority = _load(folder)
     for node in nodes:
         uri: x509.GeneralName = x509.UniformResourceIdentifier(uri_of(node))
@@ -59,8 +63,77 @@ def make(folder: Path, nodes: Sequence[str], *, days: int, hosts: Sequence[str])
             (x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key), False),
         ]
         common_name = node.encode()[:COMMON_NAME_BYTES_MAX].decode(errors="ignore")
-        _write(folder, node, *_new(common_name, end, extensions, authority))
+        _write(folder, node, *_new(common_name, days, extensions, authority))
     return files
+
+
+def renew(folder: Path, days: Mapping[str, int]) -> list[Path]:
+    """Makes each NAME.pem valid for so many days from now. Returns the files. Raises OtpError.
+
+    Keys, names and hosts stay, so old and new files work together, in whatever order they arrive.
+    """
+    authority, key = _load(folder)
+    renewed = {}
+    for name, count in days.items():
+        file = folder / f"{name}.pem"
+        old = _issued_by(authority, file)
+        # A certificate from another tool may refer to its authority by the serial number.
+        serial = old.serial_number if name == AUTHORITY else x509.random_serial_number()
+        builder = _valid_for(count).subject_name(old.subject).issuer_name(old.issuer)
+        builder = builder.public_key(old.public_key()).serial_number(serial)
+        for extension in old.extensions:
+            builder = builder.add_extension(extension.value, extension.critical)
+        renewed[file] = builder.sign(key, hashes.SHA256())
+    for file, certificate in renewed.items():
+        try:
+            _replace(file.resolve(), certificate.public_bytes(serialization.Encoding.PEM))
+        except OSError as error:
+            text = f"cannot replace {file}: {error.strerror}"
+            raise OtpError(f"{text}; fix the cause and repeat the command") from error
+    return list(renewed)
+
+
+def authority_ends(folder: Path) -> float:
+    """Returns when ca.pem expires, in seconds since 1970."""
+    return _load(folder)[0].not_valid_after_utc.timestamp()
+
+
+def _issued_by(authority: x509.Certificate, file: Path) -> x509.Certificate:
+    try:
+        data = file.read_bytes()
+        certificate = x509.load_pem_x509_certificate(data)
+        certificate.verify_directly_issued_by(authority)
+    except OSError as error:
+        problem = f"cannot read {file} ({error.strerror}); to create it, leave out --renew"
+    except (ValueError, TypeError, InvalidSignature):
+        problem = f"{file} is not a certificate of this authority; ask its issuer to renew it"
+    else:
+        if data.count(b"-----BEGIN ") == 1:
+            return certificate
+        problem = f"{file} contains more than a certificate; move the rest to another file first"
+    raise OtpError(f"nothing was renewed: {problem}")
+
+
+def _replace(path: Path, data: bytes) -> None:
+    """Replaces a file at once, and keeps its owner and mode: a running node may read it."""
+    old = path.stat()
+    fd, temporary = tempfile.mkstemp(dir=path.parent, prefix=".renewed-")
+    try:
+        with open(fd, "wb") as file:
+            os.fchown(fd, old.st_uid, old.st_gid)
+            os.fchmod(fd, old.st_mode & 0o777)
+            file.write(data)
+            file.flush()
+            os.fsync(fd)
+        os.replace(temporary, path)
+    finally:
+        Path(temporary).unlink(missing_ok=True)
+
+
+def _valid_for(days: int) -> x509.CertificateBuilder:
+    now = datetime.datetime.now(datetime.UTC)
+    builder = x509.CertificateBuilder().not_valid_before(now - BACKDATED)
+    return builder.not_valid_after(now + datetime.timedelta(days=days))
 
 
 def _load(folder: Path) -> Signer:
@@ -72,13 +145,16 @@ def _load(folder: Path) -> Signer:
         raise OtpError(
             f"{files[0]} and {files[1]} are not a valid certificate authority: {error}"
         ) from error
-    assert isinstance(key, ec.EllipticCurvePrivateKey)
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise OtpError(f"{files[1]} is not an elliptic curve key; use the tool that created it")
+    if key.public_key() != authority.public_key():
+        raise OtpError(f"{files[1]} is not the key of {files[0]}; restore the matching file")
     return authority, key
 
 
 def _new(
     name: str,
-    end: datetime.datetime,
+    days: int,
     extensions: Sequence[tuple[x509.ExtensionType, bool]],
     authority: Signer | None = None,
 ) -> Signer:
@@ -89,13 +165,11 @@ def _new(
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     builder = (
-        x509.CertificateBuilder()
+        _valid_for(days)
         .subject_name(subject)
         .issuer_name(authority[0].subject if authority else subject)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(datetime.datetime.now(datetime.UTC) - BACKDATED)
-        .not_valid_after(end)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )
     for extension, is_critical in extensions:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 import msgspec
@@ -228,3 +229,8 @@ def one_line(text: str, chars_max: int | None = TEXT_CHARS_MAX) -> str:
     if chars_max is None or len(shown) <= chars_max:
         return shown
     return shown[: chars_max - 3] + "..."
+
+
+def utc_minute(at: float) -> str:
+    """Returns seconds since 1970 as a text such as "2027-01-15 08:00 UTC"."""
+    return f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M} UTC"

@@ -8,17 +8,25 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import socket
 import ssl
+import time
 from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote, unquote
 
+from otp.core.errors import StartError
 from otp.core.frames import TlsPem
+from otp.core.requests import Validity
 from otp.core.system.linux import create_memory_file
+from otp.core.text import utc_minute
 from otp.core.transport import ProtocolError
 
 SCHEME = "otp://"
+_BLOCK = rb"(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----"
+_NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. `ssl` decodes a certificate only after accepting it."""
 
 
 class TlsSocket(ssl.SSLSocket):
@@ -45,6 +53,10 @@ class Tls:
     """Starts handshakes with the certificate of one node."""
 
     def __init__(self, pem: TlsPem) -> None:
+        self.load(pem)
+
+    def load(self, pem: TlsPem) -> None:
+        """Uses these certificates for all further handshakes."""
         self._accepting = _context(pem, ssl.PROTOCOL_TLS_SERVER)
         self._connecting = _context(pem, ssl.PROTOCOL_TLS_CLIENT)
 
@@ -108,31 +120,91 @@ def names_in(certificate: object) -> frozenset[str]:
     return frozenset(named)
 
 
-def problem_with(pem: TlsPem, node: str) -> str:
-    """Tests a node's certificate by a handshake with itself. Returns the problem, or ""."""
+def checked_chain(pem: TlsPem, file: str, node: str = "") -> tuple[Validity, ...]:
+    """Tests a certificate by a handshake with itself, and returns `chain_of` it.
+
+    Raises StartError for `file` if other nodes would refuse it, or if it is not for `node`.
+    """
+    chain: tuple[Validity, ...] = ()
     try:
-        names = names_in(_shown_to_itself(pem))
+        chain = chain_of(pem)
+        names = names_in(_shown_to_itself(pem, checks_time=True))
     except ProtocolError as error:
-        return str(error)
-    if node not in names:
-        return f"the certificate is for {', '.join(sorted(names)) or 'no node'}, not for {node}"
+        problem = _time_problem(chain, time.time())
+        refusal = StartError(who=file, reason=problem or str(error))
+        if problem:
+            refusal.args = (f"cannot use {file}: {problem}",)
+        raise refusal from error
+    if node and node not in names:
+        problem = f"the certificate is for {', '.join(sorted(names)) or 'no node'}, not for {node}"
+        raise StartError(who=file, reason=problem)
+    return chain
+
+
+def _time_problem(chain: tuple[Validity, ...], now: float) -> str:
+    for depth, one in reversed([*enumerate(chain)]):  # an authority must be renewed first
+        what = "its authority's certificate" if depth else "the certificate"
+        if one.ends < now:
+            command = "otp certs --renew-authority" if depth else "otp certs --renew"
+            remedy = f"renew it, for example with `{command}`"
+            return f"{what} has expired ({utc_minute(one.ends)}); {remedy}"
+        if now < one.begins:
+            return f"{what} is not yet valid (until {utc_minute(one.begins)}); check the clock"
     return ""
 
 
-def expires_at(pem: TlsPem) -> float:
-    """Returns when a certificate or its authority expires, in seconds since 1970.
+def chain_of(pem: TlsPem) -> tuple[Validity, ...]:
+    """Returns when a certificate is valid, then each of its authorities, even if they have expired.
 
-    Raises ProtocolError if the certificate is not valid now.
+    Raises ProtocolError if the files do not belong together.
     """
-    certificate: Any = _shown_to_itself(pem)
-    authorities: list[Any] = _context(pem, ssl.PROTOCOL_TLS_CLIENT).get_ca_certs()
-    issuers = [each for each in authorities if each["subject"] == certificate["issuer"]]
-    ends = [ssl.cert_time_to_seconds(each["notAfter"]) for each in (certificate, *issuers)]
-    # A renewed authority stands beside the old one until all machines have both.
-    return min(ends[0], max(ends[1:], default=ends[0]))
+    chain: list[Any] = [_shown_to_itself(pem, checks_time=False)]
+    unused = _authorities_in(pem.cert + pem.ca)
+    while (name := chain[-1]["issuer"]) != chain[-1]["subject"]:
+        issuers = [block for block, one in unused.items() if one["subject"] == name]
+        # During a renewal, several have this name. Only those with the right key count.
+        if len(issuers) > 1:
+            issuers = [one for one in issuers if _works_without(pem, {*issuers} - {one})]
+        if not issuers:
+            break
+        chain.append(max(map(unused.pop, issuers), key=_preference))
+    return tuple(map(_validity, chain))
 
 
-def _shown_to_itself(pem: TlsPem) -> object:
+def _preference(authority: Any) -> tuple[bool, bool, float]:
+    """Like OpenSSL, prefers an authority that is valid now, and a root to a cross-signed one."""
+    period = _validity(authority)
+    is_root = authority["issuer"] == authority["subject"]
+    return period.begins <= time.time() <= period.ends, is_root, period.ends
+
+
+def _validity(certificate: Any) -> Validity:
+    return Validity(*(ssl.cert_time_to_seconds(certificate[f]) for f in ("notBefore", "notAfter")))
+
+
+def _authorities_in(data: bytes) -> dict[bytes, Any]:
+    """Decodes the certificates that can sign others, by their PEM blocks."""
+    found = {}
+    for block in re.findall(_BLOCK, data):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        with contextlib.suppress(ssl.SSLError, ValueError):  # such as a block that is commented out
+            context.load_verify_locations(cadata=block.decode("ascii"))
+        for certificate in context.get_ca_certs():
+            found[block] = certificate
+    return found
+
+
+def _works_without(pem: TlsPem, blocks: set[bytes]) -> bool:
+    for block in blocks:
+        pem = TlsPem(pem.cert.replace(block, b""), pem.key, pem.ca.replace(block, b""))
+    try:
+        _shown_to_itself(pem, checks_time=False)
+    except ProtocolError:
+        return False
+    return True
+
+
+def _shown_to_itself(pem: TlsPem, *, checks_time: bool) -> object:
     """Returns a certificate as another node gets it. Raises ProtocolError if it is refused."""
     try:
         tls = Tls(pem)
@@ -141,6 +213,9 @@ def _shown_to_itself(pem: TlsPem) -> object:
         raise ProtocolError(
             f"the certificate, its key and the certificate authority do not match ({text})"
         ) from error
+    if not checks_time:
+        for context in (tls._accepting, tls._connecting):
+            context.verify_flags |= _NO_CHECK_TIME
     ours, theirs = socket.socketpair()
     with ours, theirs:
         for sock in (ours, theirs):

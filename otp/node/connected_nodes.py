@@ -5,13 +5,18 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 
+from msgspec.structs import replace
+
 from otp.core.messages import Message, NodeLost, NodeUp
 from otp.core.reports import PeerDown, PeerUp, Report
+from otp.core.requests import Certificates
 
 PROBLEMS_MAX = 8
 """How many different connection problems with a node are reported until it connects."""
 NODES_MAX = 4_096
 """For how many nodes problems are remembered; the oldest are forgotten first."""
+EXPIRED_SECONDS = 60.0
+"""How long a node's expired certificate is reported after the last attempt to connect to it."""
 
 
 class ConnectedNodes:
@@ -31,6 +36,14 @@ class ConnectedNodes:
         self._watchers: dict[str, None] = {}
         self._problems: dict[str, set[str]] = {}
         self.names: set[str] = set()
+        self.own_certificates = Certificates()
+        self._expired_at: dict[str, float] = {}
+
+    def certificates(self) -> Certificates:
+        """Answers `GetCertificates`."""
+        oldest = time.monotonic() - EXPIRED_SECONDS
+        peers = sorted(node for node, at in self._expired_at.items() if at > oldest)
+        return replace(self.own_certificates, expired_peers=tuple(peers))
 
     @property
     def watched(self) -> bool:
@@ -51,6 +64,7 @@ class ConnectedNodes:
     def connected(self, node: str) -> None:
         """Report a new connection, and notify the watchers."""
         self._problems.pop(node, None)
+        self._expired_at.pop(node, None)
         self._known.add(node)
         if node not in self.names:
             self.names.add(node)
@@ -60,6 +74,8 @@ class ConnectedNodes:
     def disconnected(self, node: str, problem: str) -> None:
         """Report a lost or failed connection. Each attempt to reconnect may fail: report a problem
         only once."""
+        if "certificate has expired" in problem and node in self._known:  # OpenSSL's wording
+            self._expired_at[node] = time.monotonic()
         problems = self._problems.setdefault(node, set())
         if len(self._problems) > NODES_MAX:
             del self._problems[next(iter(self._problems))]

@@ -14,6 +14,7 @@ from otp.core.messages import NODE, Message, Via, wire_address
 from otp.core.requests import (
     OWN_REQUESTS,
     DemonitorGroup,
+    GetCertificates,
     JoinGroup,
     KeysOf,
     LeaveGroup,
@@ -85,6 +86,7 @@ class NameService:
         )
         self._table: dict[type, Callable[[Any, str], Any]] = {
             Nodes: lambda *_: sorted(nodes.names),
+            GetCertificates: lambda *_: nodes.certificates(),
             RootId: lambda *_: root_id,
             SeeData: lambda r, _: see_data(r),
             SetPeers: lambda r, _: set_peers(r.peers),

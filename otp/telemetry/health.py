@@ -11,9 +11,17 @@ from posixpath import commonpath
 
 import msgspec
 
-from otp.core.requests import CallFigures, Metric, ProcessInfo, ReleaseInfo, UpdateInfo
+from otp.core.requests import (
+    CallFigures,
+    Certificates,
+    Metric,
+    ProcessInfo,
+    ReleaseInfo,
+    UpdateInfo,
+)
 from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop
 from otp.core.text import one_line
+from otp.telemetry.certificates import certificate_problems
 from otp.telemetry.durable_health import DATA_REMEDY, MISFIT_ADVICE
 
 STUCK_SECONDS = 10.0
@@ -52,6 +60,7 @@ class Facts(msgspec.Struct, frozen=True):
     store_errors: Mapping[str, str] = {}
     calls: Sequence[CallFigures] = ()
     releases: ReleaseInfo = ReleaseInfo()
+    certificates: Certificates = Certificates()
     misfits: Mapping[str, str] = {}
     """Like `store_errors`, for classes that do not fit their data."""
 
@@ -195,9 +204,19 @@ def _undeployed_code(facts: Facts) -> Findings:
         remedy = "restore them"
     else:
         return
-    root = next((row for row in reversed(facts.rows) if row.type == "supervisor"), facts.rows[0])
     text = f"a reboot would {effect}: {cause}"
-    yield root.path.partition("/")[0], 0.0, f"{text}; {remedy}, or use `otp deploy`"
+    yield _root(facts), 0.0, f"{text}; {remedy}, or use `otp deploy`"
+
+
+def _root(facts: Facts) -> str:
+    """Returns the path for a warning about the whole node."""
+    last = next((row for row in reversed(facts.rows) if row.type == "supervisor"), facts.rows[0])
+    return last.path.partition("/")[0]
+
+
+def _certificates(facts: Facts) -> Findings:
+    for since, text in certificate_problems(facts.certificates, facts.now):
+        yield _root(facts), since, text
 
 
 def _moved_links(facts: Facts) -> Findings:
@@ -324,4 +343,5 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "mixed_releases": _mixed_releases,
     "undeployed_code": _undeployed_code,
     "moved_link": _moved_links,
+    "certificate": _certificates,
 }

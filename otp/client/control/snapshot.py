@@ -7,7 +7,14 @@ from typing import NamedTuple
 import msgspec
 
 from otp.client.control.view import release_text, span, uptime
-from otp.core.requests import CallFigures, Metric, ProcessInfo, ReleaseInfo, UpdateInfo
+from otp.core.requests import (
+    CallFigures,
+    Certificates,
+    Metric,
+    ProcessInfo,
+    ReleaseInfo,
+    UpdateInfo,
+)
 from otp.core.states import is_down, pids_of
 from otp.core.text import short_size
 from otp.telemetry.health import Facts, NodeWarning, judge
@@ -61,12 +68,16 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     metrics: tuple[Metric, ...] = ()
     calls: dict[str, CallFigures] = {}
     releases: ReleaseInfo = ReleaseInfo()
+    certificates: Certificates = Certificates()
 
     def warnings(self) -> list[NodeWarning]:
         """The warnings that `otp status` would show."""
         updates = [one.info for one in self.updates]
         calls = [*self.calls.values()]
-        return judge(Facts(self.at, self.rows, updates, self.metrics, {}, calls, self.releases))
+        facts = Facts(
+            self.at, self.rows, updates, self.metrics, {}, calls, self.releases, self.certificates
+        )
+        return judge(facts)
 
     def other_release(self, row: ProcessInfo) -> str:
         """The release of a child, unless the summary already names it."""

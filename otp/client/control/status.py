@@ -13,7 +13,16 @@ from otp.client.control.running_code import releases_of
 from otp.client.control.selection import Selection, find_all
 from otp.client.control.updates import including, list_updates
 from otp.core.errors import OtpError, Undecodable
-from otp.core.requests import CallFigures, GetCallFigures, Metric, NodeInfo, ProcessInfo, UpdateInfo
+from otp.core.requests import (
+    CallFigures,
+    Certificates,
+    GetCallFigures,
+    GetCertificates,
+    Metric,
+    NodeInfo,
+    ProcessInfo,
+    UpdateInfo,
+)
 from otp.core.states import has_failed_run, is_down
 from otp.core.tree import FRONT
 from otp.telemetry.health import Facts, judge
@@ -53,6 +62,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     rows, named = selected_rows(paths, everything)
     releases = releases_of(control, compare=True)
     calls = call_figures(control)
+    tls = certificates_of(control)
     now = time.time()
     durable = []
     has_all_shards = True
@@ -75,7 +85,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     failed_jobs = [*filter(has_failed_run, rows)]
     infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
-    facts = Facts(now, everything, updates, metrics, store_errors, calls, releases, misfits=misfits)
+    facts = Facts(now, everything, updates, metrics, store_errors, calls, releases, tls, misfits)
     warnings = judge(facts)
     warnings = concerning(warnings, [row.path for row in named])
     is_ok = has_all_shards and not (down or (jobs and failed_jobs))
@@ -88,6 +98,15 @@ def call_figures(control: ControlConnection) -> list[CallFigures]:
         return list(control.ask(GetCallFigures(), timeout=ANSWER_SECONDS_MAX))
     except Undecodable:  # the node is too old to count calls
         return []
+
+
+def certificates_of(control: ControlConnection) -> Certificates:
+    """Returns the certificates that the node uses. Raises OtpError."""
+    try:
+        certificates: Certificates = control.ask(GetCertificates(), timeout=ANSWER_SECONDS_MAX)
+    except Undecodable:  # the node is too old to watch them
+        return Certificates()
+    return certificates
 
 
 def concerning(warnings: list[NodeWarning], paths: Sequence[str]) -> list[NodeWarning]:

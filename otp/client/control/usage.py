@@ -8,7 +8,7 @@ from contextlib import closing
 
 from otp.client.control.running_code import releases_of
 from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, ShownUpdate, Usage
-from otp.client.control.status import call_figures
+from otp.client.control.status import call_figures, certificates_of
 from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
 from otp.core import marker
@@ -94,6 +94,7 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
         metrics=metrics,
         calls=calls,
         releases=releases,
+        certificates=certificates_of(control),
     )
 
 

@@ -19,7 +19,8 @@ DAY = 86_400
 
 def files(folder: Path, days: int, authority_days: int = 3650) -> otp.TlsFiles:
     """The certificate of MI-A-1, which is valid for so many days."""
-    certificates.make(folder, ["other"], days=authority_days, hosts=[])
+    certificates.make(folder, ["other"], days=1, hosts=[])
+    certificates.renew(folder, {"ca": authority_days})
     certificates.make(folder, ["MI-A-1"], days=days, hosts=[])
     cert, key, ca = (str(folder / name) for name in ("MI-A-1.pem", "MI-A-1.key", "ca.pem"))
     return otp.TlsFiles(cert=cert, key=key, ca=ca)
@@ -31,13 +32,16 @@ def test_the_earlier_end_counts(tmp_path: Path, days: int, authority_days: int) 
     assert at == pytest.approx(time.time() + 40 * DAY, abs=60)
 
 
-def test_a_renewed_authority_beside_the_old_one_counts(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("other", "days"), [("a", 825), ("b", 10)])
+def test_a_second_authority_counts_if_it_has_the_key(tmp_path: Path, other: str, days: int) -> None:
     tls = files(tmp_path / "a", 825, 10)
     files(tmp_path / "b", 1)  # an authority with the same name
     both = tmp_path / "both.pem"
-    both.write_bytes(Path(tls.ca).read_bytes() + (tmp_path / "b/ca.pem").read_bytes())
+    old = Path(tls.ca).read_bytes()
+    (new,) = certificates.renew(tmp_path / other, {"ca": 3650})
+    both.write_bytes(old + new.read_bytes())
     renewed = otp.TlsFiles(cert=tls.cert, key=tls.key, ca=str(both))
-    assert otp.certificate_expires_at(renewed) == pytest.approx(time.time() + 825 * DAY, abs=60)
+    assert otp.certificate_expires_at(renewed) == pytest.approx(time.time() + days * DAY, abs=60)
 
 
 def test_files_with_which_no_node_starts_have_no_end(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ import otp
 from otp.cli import certificates
 from otp.core.codec import decode_envelope, encode
 from otp.core.frames import CALL, HELLO, PICKLE, REPLY, TlsPem
-from otp.core.tls import problem_with, uri_of
+from otp.core.tls import checked_chain, uri_of
 from otp.testing import Start
 from tests.errors import raises
 from tests.ports import free_ports
@@ -209,8 +209,9 @@ def test_a_certificate_names_a_node_whatever_letters_it_has(tmp_path: Path) -> N
     names = (f"{long[:90]}.pem", f"{long[:90]}.key", "ca.pem")
     cert, key, ca = ((tmp_path / name).read_bytes() for name in names)
     pem = TlsPem(cert, key, ca)
-    assert problem_with(pem, long[:90]) == ""
-    assert problem_with(pem, long) == f"the certificate is for {long[:90]}, not for {long}"
+    assert checked_chain(pem, "file", long[:90])
+    with raises(otp.StartError, f"the certificate is for {long[:90]}, not for {long}"):
+        checked_chain(pem, "file", long)
 
 
 def test_certificates_are_never_overwritten(folder: Path, tmp_path: Path) -> None:
