@@ -518,12 +518,12 @@ def describe(value: Any) -> str:
     return value.name if isinstance(value, Prepared) else type(value).__name__
 
 
-def to_failure(error: Exception, *, pickles: bool = False) -> Failure:
+def to_failure(error: Exception, *, pickles: bool = False, objects: bool = True) -> Failure:
     """Encodes an exception of a server for the caller, which raises it again.
 
     `pickles`: the caller accepts pickles of this process. The frame must then be TRUSTED.
     """
-    packed, cls = raised.pack(error, pickles=pickles), type(error)
+    packed, cls = raised.pack(error, pickles=pickles, objects=objects), type(error)
     arguments = values.encoded(list(error.args)) or encode([packed.text])
     earlier = encode((cls.__module__, cls.__qualname__, msgspec.Raw(arguments)))
     text = f"{cls.__name__}: {packed.text}"

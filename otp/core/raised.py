@@ -1,9 +1,10 @@
 """Carries an exception to another process, for servers, actors and tasks.
 
 An exception travels in two forms. Its pickle is exact, but only processes of the same node and user
-accept it. Its description has the names of its classes and its plain fields. To read that, a
-process imports nothing, and runs no code of a class that the data names. Only pydantic's
-ValidationError is built by its library, since it has no fields that could be set.
+accept it. Its description has the names of its classes, and the fields that are plain or have a
+form in `forms.tagged`. To read that, a process imports none of the user's modules, and runs no
+constructor of the user's classes. Only pydantic's ValidationError is built by its library, since it
+has no fields that could be set.
 """
 
 from __future__ import annotations
@@ -49,7 +50,8 @@ class Raised(msgspec.Struct, omit_defaults=True):
     `classes` are its class and the bases, each as (module, name). `arguments` is None if they are
     not plain. `members` are those of an exception group. msgpack turns tuples into lists, so
     `tuples` says which were tuples, by their positions in `_sequences([arguments, fields])`.
-    Older nodes ignore `tuples` and `validation`.
+    `objects` has the fields that are not plain, and such arguments under the name "args".
+    Older nodes ignore `tuples`, `validation` and `objects`.
     """
 
     classes: list[tuple[str, str]]
@@ -65,6 +67,7 @@ class Raised(msgspec.Struct, omit_defaults=True):
     traceback: str = ""
     tuples: list[int] = []
     validation: Validation | None = None
+    objects: dict[str, bytes] = {}
 
 
 def text_of(error: BaseException) -> str:
@@ -75,6 +78,15 @@ def text_of(error: BaseException) -> str:
         return "(no text: its __str__ raised)"
 
 
+def _tagged_forms() -> Any:
+    """Imports `forms.tagged`, which few processes need. A failure must not hide the exception."""
+    try:
+        from otp.core.forms import tagged
+    except (ImportError, OSError):  # such as too many open files
+        return None
+    return tagged
+
+
 def _encodable(text: str) -> str:
     return text.encode(errors="replace").decode()
 
@@ -82,23 +94,40 @@ def _encodable(text: str) -> str:
 # ---------------------------------------------------------------- in the process that raised it
 
 
-def pack(error: BaseException, *, pickles: bool) -> Raised:
-    """Describes an exception. `pickles`: the receiver accepts pickles of this process."""
-    raised = _pack(error, pickles, ())
+def pack(error: BaseException, *, pickles: bool, objects: bool = True) -> Raised:
+    """Describes an exception. `pickles`: the receiver accepts pickles of this process.
+
+    Without `objects`, the description has only plain fields.
+    """
+    raised = _pack(error, pickles, _Objects(FIELD_BYTES_MAX if objects else 0), ())
     if error.__traceback__ is not None:
         lines = "".join(traceback.format_exception(error))
         raised.traceback = _encodable(lines[-TEXT_CHARS_MAX:])
     return raised
 
 
-def _pack(error: BaseException, pickles: bool, outer: tuple[BaseException, ...]) -> Raised:
+class _Objects:
+    """Encodes the fields that are not plain. An exception shares `room` bytes with its causes."""
+
+    def __init__(self, room: int) -> None:
+        self._room = room
+
+    def add(self, raised: Raised, name: str, value: Any) -> None:
+        if (tagged := _tagged_forms()) and (data := tagged.dump(value, self._room)) is not None:
+            raised.objects[name] = data
+            self._room -= len(data)
+
+
+def _pack(
+    error: BaseException, pickles: bool, objects: _Objects, outer: tuple[BaseException, ...]
+) -> Raised:
     outer = (*outer, error)
 
     def linked(other: BaseException | None) -> Raised | None:
         is_circle = any(other is one for one in outer)
         if other is None or is_circle or len(outer) > LINKED_MAX:
             return None
-        return _pack(other, pickles, outer)
+        return _pack(other, pickles, objects, outer)
 
     bases = [cls for cls in type(error).__mro__ if issubclass(cls, BaseException)]
     fields, arguments = _fields(error), list(error.args)
@@ -114,7 +143,7 @@ def _pack(error: BaseException, pickles: bool, outer: tuple[BaseException, ...])
     if not raised.context_is_cause:
         raised.context = linked(error.__context__)
     if isinstance(error, BaseExceptionGroup):
-        raised.members = [_pack(member, pickles, outer) for member in error.exceptions]
+        raised.members = [_pack(member, pickles, objects, outer) for member in error.exceptions]
         raised.arguments = [_encodable(error.message)]
     sequences = _sequences([raised.arguments, raised.fields])
     raised.tuples = [at for at, one in enumerate(sequences) if type(one) is tuple]
@@ -125,6 +154,12 @@ def _pack(error: BaseException, pickles: bool, outer: tuple[BaseException, ...])
             raised.validation = None
     if pickles:
         raised.pickled = _pickle(error, fields)
+    if not raised.pickled:
+        for name, value in fields.items():
+            if name not in raised.fields:
+                objects.add(raised, name, value)
+        if raised.arguments is None:
+            objects.add(raised, "args", arguments)
     return raised
 
 
@@ -265,6 +300,8 @@ def _from_description(raised: Raised, group: list[Any]) -> BaseException:
         plain = [raised.arguments, raised.fields]
         arguments, fields = _with_tuples(plain, set(raised.tuples), itertools.count())
         raised = msgspec.structs.replace(raised, arguments=arguments, fields=fields)
+    if raised.objects:
+        raised = _with_objects(raised)
     if raised.validation is not None:
         # pydantic may not be imported here, or may refuse the data.
         with suppress(KeyError, TypeError, ValueError):
@@ -275,11 +312,21 @@ def _from_description(raised: Raised, group: list[Any]) -> BaseException:
         arguments = group or ([raised.text] if raised.arguments is None else raised.arguments)
         try:
             error = _create(classes[0], arguments, _plain_fields(raised))
-            str(error)  # it may need a field that is not plain
+            str(error)  # it may need a field that did not arrive
         except Exception:  # or the class is written in C, and has a constructor of its own
             return _stand_in(raised, classes)
         return error
     return _stand_in(raised, classes)
+
+
+def _with_objects(raised: Raised) -> Raised:
+    """Adds the objects that this process can read to the fields and the arguments."""
+    if (tagged := _tagged_forms()) is None:
+        return raised
+    found = ((name, tagged.load(data)) for name, data in raised.objects.items())
+    fields = {name: value for name, value in found if value is not msgspec.UNSET}
+    arguments = fields.pop("args", raised.arguments)
+    return msgspec.structs.replace(raised, arguments=arguments, fields=raised.fields | fields)
 
 
 def _with_tuples(value: Any, tuples: set[int], positions: Iterator[int]) -> Any:
@@ -320,9 +367,7 @@ def _plain_fields(raised: Raised) -> dict[str, Any]:
 
 def loaded_class(module: str, name: str) -> type[BaseException] | None:
     """Returns the class of exceptions with this name, if this process has imported it."""
-    found: Any = sys.modules.get(module)
-    for part in name.split("."):  # `getattr` could import a module
-        found = getattr(found, "__dict__", {}).get(part)
+    found = values.loaded(module, name)
     return found if isinstance(found, type) and issubclass(found, BaseException) else None
 
 

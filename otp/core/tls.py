@@ -19,7 +19,9 @@ from urllib.parse import quote, unquote
 from otp.core.errors import StartError
 from otp.core.frames import TlsPem
 from otp.core.requests import Validity
+from otp.core.system.key_files import read_key_file
 from otp.core.system.linux import create_memory_file
+from otp.core.system.typed_paths import absolute
 from otp.core.text import utc_minute
 from otp.core.transport import ProtocolError
 
@@ -118,6 +120,21 @@ def names_in(certificate: object) -> frozenset[str]:
         fields = [field for group in certificate.get("subject", ()) for field in group]
         named = [value for key, value in fields if key == "commonName"]
     return frozenset(named)
+
+
+def read_tls_files(cert: str, key: str, ca: str) -> TlsPem:
+    """Raises StartError, which names the file."""
+    paths = tuple(absolute(os.fspath(path)) for path in (cert, key, ca))
+    if not all(map(str.isprintable, paths)):  # a node stores only UTF-8
+        paths = ()
+    return TlsPem(_read_pem(cert), _read_pem(key, secret=True), _read_pem(ca), paths)
+
+
+def _read_pem(path: str, *, secret: bool = False) -> bytes:
+    data = read_key_file(path, secret=secret)
+    if b"-----BEGIN " not in data:
+        raise StartError(who=path, reason="it is not a PEM file (-----BEGIN ..)")
+    return data
 
 
 def checked_chain(pem: TlsPem, file: str, node: str = "") -> tuple[Validity, ...]:

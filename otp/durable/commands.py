@@ -64,6 +64,7 @@ class Invoked(msgspec.Struct, frozen=True):
     digest: bytes = b""
     is_timer: bool = False
     retry: bool = False
+    is_cast: bool = False
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -291,6 +292,8 @@ class ShardCommands:
         if invoked.id and (first := self._first_answer(key, invoked, now)) is not None:
             return first, False
         state = table.state(key)
+        if call.is_cast:
+            invoked = replace(invoked, is_cast=True)
         outcome = self._methods.run(key, state, invoked)
         failure = outcome.answer.failure
         if not outcome.has_run:

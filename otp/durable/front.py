@@ -18,6 +18,7 @@ from otp.core.frames import CALL, CAST, MSGPACK, REPLY, Envelope, Failure
 from otp.core.messages import NodeLost, NodeUp, Reason
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.call_queue import CallQueue, Waiting
+from otp.durable.care.tracking import report_in_front, report_once
 from otp.durable.commands import not_run
 from otp.durable.health import CopyTrouble, GetNodeFigures
 from otp.durable.missing.messages import (
@@ -150,6 +151,8 @@ class Front(GenServer):
         waiting = queue.add(key, body, envelope, until, now, _later_id(body))
         if envelope.kind == CALL:
             self._calls[envelope.frm, envelope.ref] = waiting
+        else:
+            waiting.call.is_cast = True
 
     def handle_call(
         self,
@@ -325,13 +328,17 @@ class Front(GenServer):
             self._calls.pop((envelope.frm, envelope.ref), None)
             if answer is not None:
                 self._reply(envelope, answer)
+                if waiting.later and answer.failure is not None:
+                    report_in_front(answer.failure, envelope.via, waiting.later)
             elif envelope.kind == CAST:
                 self._log(envelope, f"no answer within {CAST_SECONDS:g} s")
+                report_once(CallTimeout(what="cast", to=envelope.via, seconds=CAST_SECONDS))
 
     def _reply(self, envelope: Envelope, answer: Answer) -> None:
         if envelope.kind != CALL:
             if answer.failure is not None:
                 self._log(envelope, answer.failure.text)
+                report_in_front(answer.failure, envelope.via)
         elif answer.failure is None:
             self._process.post(REPLY, envelope.frm, envelope.ref, answer.body)
         else:

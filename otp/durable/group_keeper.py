@@ -53,7 +53,7 @@ from otp.durable.missing.peers import DataPeers
 from otp.durable.rows import KnownRecords
 from otp.replication.messages import Record, holders
 from otp.spec.etcd import EtcdOptions
-from otp.telemetry.durable_health import CheckStore
+from otp.telemetry.durable_health import CheckStore, StoreHealth
 from otp.worker.gen_server import From, NoReply
 from otp.worker.rights import Rights, Senders, grant
 
@@ -171,7 +171,7 @@ class GroupKeeper(Coordinator):
         if isinstance(request, DataRequest):
             return self._handle_data(request, sender)
         if isinstance(request, CheckStore):
-            return self.check_store() if self._has_store else "this node is waiting for its data"
+            return self.check_store() if self._has_store else StoreHealth("it is not open yet")
         if isinstance(request, Greet):
             if request.group == self._layout.group and request.node in self._layout.nodes:
                 self._greet([request.node])

@@ -28,7 +28,7 @@ ARGUMENTS_CHARS_MAX = 1000
 
 decode_operation = msgspec.msgpack.Decoder(q.Operation).decode
 _decode_call = msgspec.msgpack.Decoder(dict[str, Any]).decode
-_NEEDS_ALL_ROWS = (ListKeys, ListStates, q.TakeSnapshot, q.EraseKeys, q.SettleFailed)
+_NEEDS_ALL_ROWS = (ListKeys, ListStates, q.TakeSnapshot, q.EraseKeys, q.SettleFailed, q.ListTimers)
 
 
 def carry_out(operation: q.TableOperation, table: Table, snapshots: Snapshots, now: float) -> Any:
@@ -43,6 +43,8 @@ def carry_out(operation: q.TableOperation, table: Table, snapshots: Snapshots, n
             return _states(table, after, count)
         case q.ListOverdue() | q.ListFailed() | q.DropCall() | q.SettleFailed():
             return _on_calls(operation, table, now)
+        case q.ListTimers(_, key):
+            return pending_timers(table, key)
         case q.TakeSnapshot(_, pause):
             return snapshots.take(now, pause=pause), snapshots.node
         case q.ReadSnapshot(_, id, start, only_calls):
@@ -111,6 +113,16 @@ def described(table: Table, key: str, id: str, error: str = "") -> q.OverdueCall
     method, arguments = _method_and_arguments(call)
     due = call.failed_at if call.has_failed else call.at
     return q.OverdueCall(id, key, call.to, method, due, call.error or error, arguments)
+
+
+def pending_timers(table: Table, key: str) -> list[q.PendingTimer]:
+    """Returns the timers of a key that have neither run nor failed, the earliest first."""
+    timers = []
+    for id in table.calls.timers(key):
+        if (call := table.later(key, id)) is not None and not call.has_failed:
+            method, arguments = _method_and_arguments(call)
+            timers.append(q.PendingTimer(id, call.name, method, call.at, arguments))
+    return sorted(timers, key=lambda timer: timer.due)
 
 
 def _method_and_arguments(call: Later) -> tuple[str, str]:

@@ -39,6 +39,23 @@ class ListOverdue(Request[tuple[int, list[OverdueCall]]], frozen=True, tag="otp.
     shard: int
 
 
+class PendingTimer(msgspec.Struct, frozen=True):
+    """A timer that has yet to run. `name` may be empty; the rest is as in `OverdueCall`."""
+
+    id: str
+    name: str
+    method: str
+    due: float
+    arguments: str
+
+
+class ListTimers(Request[list[PendingTimer]], frozen=True, tag="otp.ListTimers"):
+    """Returns the pending timers of a key, the earliest first."""
+
+    shard: int
+    key: str
+
+
 class DropCall(Request[OverdueCall | None], frozen=True, tag="otp.DropCall"):
     """Removes a call for later and returns it. None: the shard has no such call."""
 
@@ -165,7 +182,8 @@ class EndImport(Request[ImportState], frozen=True, tag="otp.EndImport"):
 
 
 ImportStep = GetImport | BeginImport | ImportRows | EndImport
-Reading = ListKeys | ListStates | ListOverdue | ListFailed | TakeSnapshot | ReadSnapshot | GetImport
+Listing = ListKeys | ListStates | ListOverdue | ListFailed | ListTimers
+Reading = Listing | TakeSnapshot | ReadSnapshot | GetImport
 """The operations that change no row, so their replies need not be saved."""
 TableOperation = Reading | DropCall | SettleFailed | EraseKeys | ImportStep | AcceptClass
 Operation = TableOperation | CompareFields

@@ -177,6 +177,7 @@ class Call(msgspec.Struct, array_like=True, gc=False):
     key: str
     body: bytes
     repeated: bool = False
+    is_cast: bool = False
 
 
 class Retry(msgspec.Struct, frozen=True):

@@ -51,6 +51,7 @@ from otp.core.messages import NODE, Reason, Via, parse_via, wire_address
 from otp.core.requests import Whereis
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.care.repair import FoundEntry, GetEntry, PeerRepair, find_entry
+from otp.durable.care.tracking import report_in_sender, report_once
 from otp.durable.care.writer_watch import WriterWatch
 from otp.durable.checks.watch import FitWatch
 from otp.durable.classes.fields import fields_of
@@ -175,7 +176,7 @@ class Shard(CopyServer):
 
     def _start_copy(self) -> None:
         config, is_single = self._config, self._is_single
-        runner = Runner(self._otp_class, self._group, self._process.limits)
+        runner = Runner(self._otp_class, self._group, self._process.limits, report_once)
         try:
             copy = ShardCopy(
                 key=self.key,
@@ -432,6 +433,8 @@ class Shard(CopyServer):
         later, error = call.request, call.error
         what = f"the call of key {later.key!r} to {call.to}"
         failures = self.copy.call_ended(later, time.time(), Attempt(error, call.has_raised))
+        if error is not None:
+            report_in_sender(later, error, has_raised=call.has_raised)
         if call.has_raised and failures <= 1:
             text = "".join(traceback.format_exception(error)).rstrip()
             fate = "will be retried" if later.retry else "is kept as failed"

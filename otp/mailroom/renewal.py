@@ -12,8 +12,7 @@ from math import inf
 from otp.core.errors import StartError
 from otp.core.frames import TlsLoaded, TlsPem
 from otp.core.requests import Certificates
-from otp.core.system.key_files import read_tls_files
-from otp.core.tls import Tls, TlsHandshake, chain_of, checked_chain
+from otp.core.tls import Tls, TlsHandshake, chain_of, checked_chain, read_tls_files
 
 RETRY_SECONDS = 10.0
 """How often unusable files are tried again, since a certificate may not be valid yet."""

@@ -14,6 +14,7 @@ from otp.cli.durable.child import SHARD_SECONDS
 
 _OF_ONE_CHILD = {
     "keys": "shards:keys",
+    "timers": "calls:timers",
     "overdue": "calls:overdue",
     "failed": "calls:failed",
     "retry": "calls:retry",
@@ -61,6 +62,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     action.add_argument(
         "--keys", action="store_true", help="print all keys of the child in sorted order"
     )
+    action.add_argument("--timers", metavar="KEY", help="list the pending timers of this key")
     text = "list deferred calls (made with self.otp.later) that are still waiting for an answer"
     action.add_argument("--overdue", action="store_true", help=text)
     text = "list deferred calls that have raised an exception, and are not being retried"

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from otp.cli.command import (
+    UsageError,
     print_answer,
 )
 from otp.cli.durable.child import (
@@ -19,14 +20,32 @@ from otp.cli.durable.child import (
 from otp.client.control import view
 from otp.core.errors import OtpError
 from otp.durable.deferred.failed import FAILED_MAX
-from otp.durable.requests import DropCall, ListFailed, ListOverdue, SettleFailed
+from otp.durable.requests import DropCall, ListFailed, ListOverdue, ListTimers, SettleFailed
+from otp.durable.rows import shard_of
+from otp.worker.handles import key_problem
 
 if TYPE_CHECKING:
-    from otp.durable.requests import OverdueCall
+    from otp.durable.requests import OverdueCall, PendingTimer
 
 ARGUMENTS_SHOWN = 60
 """The width of that column. `--json` has more."""
 SETTLED_AT_ONCE = 100
+
+
+def timers(arguments: argparse.Namespace) -> None:
+    key = arguments.timers
+    try:
+        problem = key_problem("key", key)
+    except UnicodeError:
+        problem = "the key is not valid UTF-8"
+    if problem:
+        raise UsageError(f"--timers: {problem}")
+    with chosen_child(arguments) as child:
+        found = child.ask(ListTimers(shard_of(key, len(child.shards())), key))
+    rows = [(t.id, t.name or "-", t.method, _arguments(t), _time(t.due)) for t in found]
+    headings = ("ID", "NAME", "METHOD", "ARGUMENTS", "DUE")
+    lines = table(headings, rows, left=len(headings)) if found else [f"key {key!r} has no timers"]
+    print_answer(arguments, {"count": len(found), "timers": found}, *lines)
 
 
 def overdue(arguments: argparse.Namespace) -> None:
@@ -72,7 +91,7 @@ def _receiver(call: OverdueCall) -> str:
     return call.to or "(timer)"
 
 
-def _arguments(call: OverdueCall) -> str:
+def _arguments(call: OverdueCall | PendingTimer) -> str:
     return view.one_line(call.arguments, ARGUMENTS_SHOWN)
 
 

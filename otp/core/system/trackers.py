@@ -15,25 +15,34 @@ FLUSH_SECONDS_MAX = 2.0
 _crashes: list[BaseException] = []
 
 
-def note_crash(error: BaseException) -> None:
-    """Keeps an exception, whose traceback is in the log already, for `report_crashes`."""
+def is_listening() -> bool:
+    """Whether an error tracker has replaced `sys.excepthook`."""
     hook = getattr(sys, "excepthook", sys.__excepthook__)
     # Ubuntu's hook is for its own packages, and its imports would delay every restart.
-    if hook is sys.__excepthook__ or getattr(hook, "__module__", "") == "apport_python_hook":
-        return
-    if not any(error is known for known in _crashes):
+    return (
+        hook is not sys.__excepthook__ and getattr(hook, "__module__", "") != "apport_python_hook"
+    )
+
+
+def note_crash(error: BaseException) -> None:
+    """Keeps an exception, whose traceback is in the log already, for `report_crashes`."""
+    if is_listening() and not any(error is known for known in _crashes):
         _crashes.append(error)
 
 
 def report_crashes() -> None:
-    """Calls `sys.excepthook`. Most hooks print the traceback, which the log must not get twice."""
+    """Reports the exceptions that have ended this worker."""
     while _crashes:
-        error = _crashes.pop(0)
-        repeats = (_output(sys.__excepthook__, error), _output(traceback.print_exception, error))
-        text = _output(sys.excepthook, error)
-        for repeat in repeats:
-            text = text.replace(repeat, "")
-        print(text, end="", file=sys.stderr)
+        report(_crashes.pop(0))
+
+
+def report(error: BaseException) -> None:
+    """Calls `sys.excepthook`. Most hooks print the traceback, which the log must not get twice."""
+    repeats = (_output(sys.__excepthook__, error), _output(traceback.print_exception, error))
+    text = _output(sys.excepthook, error)
+    for repeat in repeats:
+        text = text.replace(repeat, "")
+    print(text, end="", file=sys.stderr)
 
 
 class _HeldStream:
@@ -61,7 +70,7 @@ def _output(hook: Callable[..., object], error: BaseException) -> str:
     try:
         hook(type(error), error, error.__traceback__)
     except SystemExit:
-        pass  # the process is exiting already
+        pass  # a hook does not decide when the worker exits
     except BaseException as problem:
         print("Error in sys.excepthook:", file=sys.stderr)
         traceback.print_exception(problem, chain=False)

@@ -22,8 +22,8 @@ from otp.durable.commands import ShardCommands
 from otp.durable.deferred.attempt import Attempt
 from otp.durable.deferred.outbox import Outbox
 from otp.durable.kit.receivers import deliver
-from otp.durable.operations import described
-from otp.durable.requests import OverdueCall
+from otp.durable.operations import described, pending_timers
+from otp.durable.requests import OverdueCall, PendingTimer
 from otp.durable.rows import Answer, Call, Later, decode_row
 from otp.durable.runner import NoLimits, Runner
 from otp.durable.table import Table
@@ -203,6 +203,10 @@ class DurableKit:
         state = shard.table.state(key)
         with self._at_now():
             return None if state is None else shard.cls._otp_load(key, state)
+
+    def timers(self, path: str, key: str) -> list[PendingTimer]:
+        """Returns a key's pending timers, earliest first: `name`, `method`, `due`, `arguments`."""
+        return pending_timers(self._shard(path).table, key)
 
     @property
     def failed(self) -> list[OverdueCall]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import inspect
+import time
+import traceback
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
 from typing import Any, Protocol
@@ -90,6 +92,21 @@ def headers_for(method: str) -> Headers:
     finally:
         _is_sending.reset(token)
     return headers
+
+
+def note_failure(method: str, headers: Headers | None, error: Exception, began: float) -> None:
+    """Tells `otp.OpenTelemetry` that a call has failed. `began` is from `time.monotonic`."""
+    if headers is None or _is_sending.get():
+        return
+    token = _is_sending.set(True)
+    try:
+        for hook in tuple(active_hooks):
+            if (failed := getattr(hook, "_otp_failed", None)) is not None:
+                failed(method, headers, error, time.monotonic() - began)
+    except Exception:  # it must not replace the call's own error
+        traceback.print_exc()
+    finally:
+        _is_sending.reset(token)
 
 
 def failure_of(

@@ -2,11 +2,35 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from otp.core.errors import (
+    CallTimeout,
+    Disconnected,
+    NodeDown,
+    NoProcess,
+    Overloaded,
+    ServerDown,
+    Stop,
+    StreamClosed,
+    Undecodable,
+)
+from otp.core.messages import NORMAL, stop_reason
 from otp.worker.hooks.call_hooks import CallHook
+
+_UNANSWERED = (
+    CallTimeout,
+    Disconnected,
+    NodeDown,
+    NoProcess,
+    Overloaded,
+    ServerDown,
+    StreamClosed,
+    Undecodable,
+)
 
 
 class OpenTelemetry(CallHook):
@@ -25,7 +49,7 @@ class OpenTelemetry(CallHook):
         self._propagate = propagate
         self._provider = tracer_provider
         self._tracer = trace.get_tracer("otp", tracer_provider=tracer_provider)
-        self._kind = trace.SpanKind.SERVER
+        self._trace = trace
 
     def __eq__(self, other: Any) -> bool:
         """Lets `add_hook` skip a second instance, which would record every span twice."""
@@ -43,8 +67,37 @@ class OpenTelemetry(CallHook):
         """Continues the caller's trace, or starts a new one."""
         # By default, a propagator may build on whatever context the actor has attached.
         token = self._context.attach(self._propagate.extract(headers, self._context.Context()))
+        normal_stop = None
         try:
-            with self._tracer.start_as_current_span(method, kind=self._kind):
-                yield
+            with self._tracer.start_as_current_span(method, kind=self._trace.SpanKind.SERVER):
+                try:
+                    yield
+                except Stop as stop:
+                    if stop_reason(str(stop.reason)).kind not in ("normal", "shutdown"):
+                        raise
+                    normal_stop = stop  # the span would count it as an error
         finally:
             self._context.detach(token)
+        if normal_stop is not None:
+            raise normal_stop
+
+    def _otp_failed(
+        self, method: str, headers: dict[str, str], error: Exception, seconds: float
+    ) -> None:
+        """Records a failure in the caller, if the actor's own span cannot show it.
+
+        The span is made afterwards, so that successful calls need no second one.
+        """
+        is_stop = isinstance(error, ServerDown) and getattr(error, "reason", None) == NORMAL
+        if is_stop or not isinstance(error, _UNANSWERED):
+            return
+        span = self._tracer.start_span(
+            method,
+            self._propagate.extract(headers, self._context.get_current()),
+            kind=self._trace.SpanKind.CLIENT,
+            attributes={"error.type": type(error).__name__},
+            start_time=time.time_ns() - int(seconds * 1e9),
+        )
+        span.record_exception(error)
+        span.set_status(self._trace.StatusCode.ERROR, f"{type(error).__name__}: {error}")
+        span.end()

@@ -175,7 +175,7 @@ def test_elections_survive_a_restart_of_all_machines(
 def test_certificates_are_renewed_while_people_vote(
     machines: Machines, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """One machine after the other restarts with the files that `maintenance.md` makes."""
+    """Machines load the files that `maintenance.md` makes, and can restart with them."""
     monkeypatch.chdir(machines.folder)
     (renew,) = [one for one in blocks("bash", "maintenance.md") if one.startswith("domain=")]
     files = [Path("machines/MI-A-1", name) for name in ("ca.pem", "node.pem")]
@@ -190,10 +190,18 @@ def test_certificates_are_renewed_while_people_vote(
         config = str(machines.config(name))
         assert main([*words, "--config", config]) == 0, capsys.readouterr().err
 
+    def warns() -> bool:
+        main(["status", "--config", str(machines.config("CA-A-1"))])
+        return "the certificate of MI-A-1" in "".join(capsys.readouterr())
+
+    for commands, expected in ((script.replace("-days 825", "-days 9"), True), (script, False)):
+        subprocess.run(["bash", "-ec", commands], check=True, capture_output=True)
+        eventually(lambda expected=expected: warns() == expected, within=60)
+
     run("CA-A-1", "create", "renewed.yaml")
     run("CA-A-1", "open", "lake/renewed")
     for name in MACHINES[:3]:
-        run(name, "nodes", "drain")  # needs the copies on all others, with old and new certificates
+        run(name, "nodes", "drain")  # needs the copies on all others
         machines.stop(name)
         machines.start(name)
         run(name, "cast", "lake/renewed", "--credential", name, "b")
