@@ -125,8 +125,8 @@ def names_in(certificate: object) -> frozenset[str]:
 def read_tls_files(cert: str, key: str, ca: str) -> TlsPem:
     """Raises StartError, which names the file."""
     paths = tuple(absolute(os.fspath(path)) for path in (cert, key, ca))
-    if not all(map(str.isprintable, paths)):  # a node stores only UTF-8
-        paths = ()
+    if not all(map(str.isprintable, paths)):  # a node stores only UTF-8, so it cannot watch these
+        paths = ("", "", "")
     return TlsPem(_read_pem(cert), _read_pem(key, secret=True), _read_pem(ca), paths)
 
 

@@ -40,6 +40,8 @@ class RenewingTls(Tls):
 
     def refresh(self) -> None:
         """Reads the files if they have changed."""
+        if not self._pem.paths:  # the node began before an upgrade, and would refuse the report
+            return
         versions = _versions_of(self._pem.paths)  # first, so that no later change is missed
         if versions == self._versions and time.monotonic() < self._retry_at:
             return

@@ -162,3 +162,15 @@ def test_a_refused_renewal_changes_nothing(tmp_path, name):
     (folder / "bundle.pem").write_bytes(before * 2)
     assert main(["certs", str(folder), "--renew", "--node", "a", "--node", name]) == 1
     assert (folder / "a.pem").read_bytes() == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("root", "middle"), [(20, 50), (50, 20)])
+def test_each_authority_of_a_chain_counts(tmp_path, root, middle):
+    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
+    for name, days, signer in (("ca", root, ""), ("middle", middle, "ca"), ("a", 90, "middle")):
+        by = f"-CA {signer}.pem -CAkey {signer}.key" if signer else ""
+        out = f"-keyout {name}.key -out {name}.pem"
+        type_in(tmp_path, f"{new} -subj /CN={name} -days {days} {by} {out}")
+    type_in(tmp_path, "cat middle.pem >> a.pem")
+    assert round((otp.certificate_expires_at(files(tmp_path, "a")) - time.time()) / DAY) == 20
