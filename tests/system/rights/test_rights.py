@@ -41,13 +41,13 @@ ALLOWED = {
     "node": {
         ALL: "Nodes RootId Whereis WillRun Lookup KeysOf Members WhichGroups",
         (GUEST,): "Register Unregister JoinGroup LeaveGroup MonitorGroup DemonitorGroup",
-        NONE: "SetPeers SeeData",
+        NONE: "SetPeers SeeData GetCertificates",
     },
     "control socket": {
         NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe Reload "
         "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates "
         "Deploy Rollback UpdateCode GetReleases "
-        "GetCallFigures",
+        "GetCallFigures GetCertificates",
     },
     "supervisor": {
         ALL: "TerminateChild RestartChild DeleteChild WhichChildren CountChildren",
@@ -66,15 +66,14 @@ ALLOWED = {
     "Front": {
         ALL: "ListKeys CountShards GetHealth GetNodeFigures",
         NONE: "ListOverdue DropCall GetImport BeginImport ImportRows EndImport CopyReady "
-        "CreateData AcceptData GetDataStatus DataStatus "
-        "AcceptClass "
+        "CreateData AcceptData GetDataStatus DataStatus AcceptClass PingShard "
         "ListStates ListFailed SettleFailed EraseKeys TakeSnapshot ReadSnapshot CompareFields "
-        "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost Relay CopyTrouble",
+        "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost Relay CopyTrouble ListTimers",
     },
     "Shard": {
         ALL: "GetCopy GetFigures GetVersion",
         (PEER,): "Prepare Fetch Append Adopt WriterHeartbeat HandOver Leave Promise Refuse NoCopy "
-        "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard "
+        "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard ReadsReceipts "
         "GetEntry",
         NONE: "Calls Wake FilesDeleted CheckRecord ReplaceCopies MoveWriter StartCopy Down NodeUp "
         "NodeLost LookDue",
