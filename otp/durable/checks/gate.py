@@ -23,6 +23,7 @@ from otp.durable.backup.live import Call
 from otp.durable.checks.checking import ReceiverCheck
 from otp.durable.checks.fingerprint import fingerprint_of
 from otp.durable.checks.running import check_running, local_figures, stranded_calls
+from otp.durable.missing.messages import GetDataStatus
 from otp.durable.requests import AcceptClass, GetVersion
 
 ANSWER_SECONDS_MAX = 30.0
@@ -58,13 +59,16 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
         with suppress(OtpError):
             versions.append(call(shard, GetVersion()))
     rises = cls._otp_version > min(versions, default=1)
+    if _waits_for_data(check.child, call):
+        return Verdict(rises)
     if check.overrides and not _tell_shards(check, cls, call) and protect:
         text = "a shard has missed the override; if it refuses calls, use"
         return Verdict(rises, warnings=[f"{text} `otp durable {check.child} --accept-class`"])
     if not check.reads_data:
         return Verdict(rises)
+    senders = [one for one in check.senders if not _waits_for_data(one, call)]
     try:
-        done = check_running(cls, check.child, check.senders, call, replaces=True)
+        done = check_running(cls, check.child, senders, call, replaces=True)
     except OtpError as error:
         return Verdict(rises, f"its data could not be checked: {error}")
     if done.report.errors:
@@ -77,6 +81,14 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
             return Verdict(rises, text) if protect else Verdict(rises, warnings=[text])
     _tell_shards(check, cls, call)
     return Verdict(rises)
+
+
+def _waits_for_data(child: str, call: Call) -> bool:
+    """Such a child has nothing to check yet. Its shards check the data when that arrives."""
+    with suppress(OtpError):
+        status = call(f"{child}/{FRONT}", GetDataStatus(), timeout=OPTIONAL_SECONDS_MAX)
+        return status.state in ("missing", "held")
+    return False
 
 
 def _tell_shards(check: DataCheck, cls: Any, call: Call) -> bool:
@@ -114,6 +126,8 @@ def _judge_calls(check: CallsCheck, call: Call) -> Verdict:
         return ReceiverCheck(cls, address, types)
 
     for sender, protect in check.senders.items():
+        if _waits_for_data(sender, call):
+            continue
         try:
             findings = stranded_calls(sender, check_for, call)
         except OtpError as error:

@@ -198,6 +198,16 @@ def test_a_deploy_can_repair_or_override_a_protected_child(project, add):
     assert add() == [5, 1]
 
 
+def test_a_child_that_waits_for_its_data_does_not_block_a_deploy(project):
+    project.code(1, order("count"))
+    project.run(orders(protect=True), MODEL)
+    project.code(2, order("total"))
+    done = project.otp("deploy")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert project.otp("durable", "orders", "--init").returncode == 0
+    assert project.actor("orders", "7").add() == [2, 1]
+
+
 BILLING = """
     def bill(self) -> None:
         self.otp.later(Bank, "bank", after=3600).charge(5)
