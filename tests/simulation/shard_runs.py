@@ -79,7 +79,7 @@ def surroundings(world: ShardWorld) -> tuple[Change, ...]:
         token_hex=lambda size: f"later {next(world.moments)}",
         token_urlsafe=lambda size: f"{next(world.moments):016}",
     )
-    failures = SimpleNamespace(to_failure=lambda error: Failure("refused", repr(error)))
+    failures = SimpleNamespace(to_failure=lambda error, **_: Failure("refused", repr(error)))
     return (
         Change(accounts, "world", world),
         Change(later, "time", world),

@@ -14,6 +14,7 @@ from otp.durable import receipts
 from otp.durable.backup.importing import import_file
 from otp.durable.backup.lines import lines_of, rows_in
 from otp.durable.deferred import failed
+from otp.durable.missing.messages import AcceptData
 from otp.durable.requests import EraseKeys, ReadSnapshot, TakeSnapshot
 from otp.durable.rows import Answer, Call, Later, Remembered, encode, shard_of
 from otp.durable.table import Table
@@ -87,6 +88,8 @@ class Receiver:
         def ask(request):
             if isinstance(request, CountShards):
                 return len(self.shards)
+            if isinstance(request, AcceptData):
+                return ""
             return self.shards[request.shard].operate(request)
 
         import_file(io.BytesIO(backup), "tills", ask)

@@ -61,7 +61,7 @@ ALLOWED = {
     "SingleKeeper": {NONE: f"{RECORDS} Wake CreateData AcceptData GetDataStatus"},
     "GroupKeeper": {
         (PEER,): "Greet StartCopy RecordsChanged GetDataStatus",
-        NONE: f"{RECORDS} CopyReady Wake _Scan Down CreateData AcceptData",
+        NONE: f"{RECORDS} CopyReady Wake _Scan Down CreateData AcceptData CheckStore",
     },
     "Front": {
         ALL: "ListKeys CountShards GetHealth GetNodeFigures",
@@ -73,8 +73,8 @@ ALLOWED = {
     "Shard": {
         ALL: "GetCopy GetFigures GetVersion",
         (PEER,): "Prepare Fetch Append Adopt WriterHeartbeat HandOver Leave Promise Refuse NoCopy "
-        "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard ReadsReceipts "
-        "GetEntry",
+        "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard "
+        "GetEntry ReadsReceipts",
         NONE: "Calls Wake FilesDeleted CheckRecord ReplaceCopies MoveWriter StartCopy Down NodeUp "
         "NodeLost LookDue",
     },
