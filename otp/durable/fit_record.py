@@ -15,6 +15,9 @@ Names = frozenset[str]
 """Fields at any depth, each as `Class.field`."""
 
 RENAME_ADVICE = "move or delete the old value with `version` and `upgrade`"
+CHECKING = "its class is being checked against its data, since it has `protect`"
+REFUSING = "it runs no call, since"
+"""Each refusal of the check begins with one of these two texts."""
 
 
 class Baseline(msgspec.Struct, frozen=True):

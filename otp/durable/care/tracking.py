@@ -19,6 +19,8 @@ from otp.core.errors import CallTimeout, HookFailed, ServerDown, Undecodable
 from otp.core.frames import Failure
 from otp.core.messages import DEFAULTS
 from otp.core.system import trackers
+from otp.durable.fit_record import CHECKING, REFUSING
+from otp.durable.missing.messages import NO_DATA
 from otp.durable.rows import LATER_ID, Later
 from otp.telemetry.durable_health import UNFINISHED_IMPORT
 from otp.worker.hooks.call_hooks import active_hooks, note_failure
@@ -26,6 +28,8 @@ from otp.worker.hooks.headers import HEADERS, Headers
 
 REPORTED_MAX = 100_000
 """So many reported calls are remembered, in case they are retried."""
+_OUT_OF_SERVICE = (UNFINISHED_IMPORT, NO_DATA, CHECKING, REFUSING)
+"""These refusals are no fault of a deferred call, so they must not use up its report."""
 
 _reported: OrderedDict[str, None] = OrderedDict()
 
@@ -53,7 +57,7 @@ def report_once(error: Exception, id: str = "") -> None:
 
 def report_in_front(failure: Failure, to: str, id: str = "") -> None:
     """Takes the answer to a cast, or to the deferred call with this id."""
-    is_temporary = failure.kind == "overloaded" or failure.text == UNFINISHED_IMPORT
+    is_temporary = failure.kind == "overloaded" or failure.text.startswith(_OUT_OF_SERVICE)
     has_raised = failure.kind == "refused" or bool(failure.error)
     if not has_raised and not (id and is_temporary):
         what = "deferred call" if id else "cast"

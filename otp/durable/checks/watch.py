@@ -20,7 +20,7 @@ from otp.copies.copy_server import CopyServer
 from otp.core.tree import DurableConfig
 from otp.durable.checks.background import BackgroundCheck
 from otp.durable.checks.fingerprint import fingerprint_of
-from otp.durable.fit_record import FitFigures, FitRecord, Scan
+from otp.durable.fit_record import CHECKING, REFUSING, FitFigures, FitRecord, Scan
 from otp.durable.folder import known_nodes
 from otp.durable.health import CopyFigures, GetFigures
 from otp.durable.rows import ShardNotes
@@ -39,7 +39,6 @@ HAND_OVER_SECONDS_MAX = 10.0
 """Calls wait so long for a copy whose class may fit, before they are refused."""
 RETRY_SECONDS = 60.0
 """The pause after a check that did not finish, perhaps for lack of memory."""
-CHECKING = "its class is being checked against its data, since it has `protect`"
 _NEVER = float("inf")
 
 
@@ -213,7 +212,7 @@ class FitWatch:
         problem = self._problem if self._verdict.is_misfit else self._elsewhere
         if problem and self._check is None:
             advice = MISFIT_ADVICE.format(self._child)
-            self.refusal = f"it runs no call, since {problem}. {advice}"
+            self.refusal = f"{REFUSING} {problem}. {advice}"
             now = time.monotonic()
             self._refuse_at = min(self._refuse_at, now + HAND_OVER_SECONDS_MAX)
             if now < self._refuse_at:

@@ -6,16 +6,16 @@ from otp.core.errors import Undecodable
 from otp.core.messages import Message, Request
 from otp.telemetry.durable_health import DATA_REMEDY, DataState
 
-_NO_DATA = "the child has `protect`, and its data is missing"
+NO_DATA = "the child has `protect`, and its data is missing"
 
 
 def no_data(child: str) -> str:
     """Returns why a child that is `missing` or `held` refuses a call."""
-    return f"{_NO_DATA}; {DATA_REMEDY.format(child)}"
+    return f"{NO_DATA}; {DATA_REMEDY.format(child)}"
 
 
 def is_no_data(error: Undecodable) -> bool:
-    return error.problem.startswith(_NO_DATA)
+    return error.problem.startswith(NO_DATA)
 
 
 class DataStatus(Message, frozen=True, tag="otp.DataStatus"):

@@ -11,6 +11,10 @@ import pytest
 
 import otp
 from otp.cli.main import main
+from otp.durable.care.tracking import report_in_front
+from otp.durable.commands import not_run
+from otp.durable.fit_record import CHECKING, REFUSING
+from otp.durable.missing.messages import no_data
 from otp.testing import DurableKit, eventually
 
 pytestmark = pytest.mark.long
@@ -187,3 +191,15 @@ def test_the_kit_lists_only_pending_timers(tmp_path, monkeypatch):
         kit.ref(Order, "orders", key="7").plan(name, after)
     kit.advance(10)
     assert [(t.name, t.due) for t in kit.timers("orders", "7")] == [("soon", 1020), ("late", 1030)]
+
+
+def test_a_deferred_call_that_waits_for_a_protected_child_is_no_event(monkeypatch):
+    events = []
+    monkeypatch.setattr("sys.excepthook", lambda _, error, __: events.append(error))
+    id = os.urandom(8).hex()
+    for text in (no_data("orders"), CHECKING, f"{REFUSING} Order does not fit its data"):
+        report_in_front(not_run(text).failure, "orders", id)
+    assert not events
+    report_in_front(not_run("no such method").failure, "orders", id)
+    report_in_front(not_run(CHECKING).failure, "orders")  # a cast is lost
+    assert [error.problem for error in events] == ["no such method", CHECKING]
