@@ -10,6 +10,7 @@ import gc
 import marshal
 import os
 import signal
+import sys
 import traceback
 import warnings
 from collections.abc import Iterable, Iterator
@@ -20,6 +21,7 @@ import msgspec
 
 from otp.core.system import linux
 from otp.durable.checks.checking import ClassCheck
+from otp.durable.checks.inherited import Inherited
 from otp.durable.fit_record import Baseline, Scan
 from otp.durable.rows import Row, decode_row, encode
 from otp.durable.runner import NoLimits, Runner
@@ -27,7 +29,8 @@ from otp.durable.table import Table
 
 PAGE_ROWS = 16
 PAGE_SECONDS_MIN = 10.0
-"""A page of rows gets `call_timeout` for each, and at least so long."""
+PAGE_SECONDS_MAX = 86_400.0
+"""A page of rows gets `call_timeout` for each, within these limits."""
 
 
 def scan_rows(cls: Any, child: str, baseline: Baseline | None, rows: Iterable[Row]) -> Scan:
@@ -68,9 +71,7 @@ class BackgroundCheck:
                 return
             try:
                 if linux.die_with_parent(parent):
-                    _detach(folder)
-                    rows = _read_rows(file, max(PAGE_SECONDS_MIN, PAGE_ROWS * cls.call_timeout))
-                    scan = scan_rows(cls, child, table.notes.fit.baseline, rows)
+                    scan = _scan_in_fork(cls, child, folder, table.notes.fit.baseline, file)
                     self._output.write(encode(scan))
                     self._output.flush()
             except BaseException:  # the user's code can raise anything
@@ -125,13 +126,19 @@ def _read_rows(file: BinaryIO, page_seconds: float) -> Iterator[Row]:
         yield from map(decode_row, page)
 
 
-def _detach(folder: str) -> None:
-    """Lets go of the shard's locks and signal handlers. The user's code may need other files."""
+def _scan_in_fork(
+    cls: Any, child: str, folder: str, baseline: Baseline | None, file: BinaryIO
+) -> Scan:
     gc.freeze()
     signal.set_wakeup_fd(-1)
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
-    inside = os.path.join(os.path.realpath(folder), "")
-    for number in os.listdir("/proc/self/fd"):
-        with suppress(OSError):
-            if os.readlink(f"/proc/self/fd/{number}").startswith(inside):
-                os.close(int(number))
+    inherited = Inherited(folder)
+    seconds = min(max(PAGE_SECONDS_MIN, PAGE_ROWS * cls.call_timeout), PAGE_SECONDS_MAX)
+    scan = scan_rows(cls, child, baseline, inherited.watching(_read_rows(file, seconds)))
+    if not (scan.error and inherited.has_used_connection):
+        return scan
+    # The error proves nothing. If a state is really unreadable, its first call causes a warning.
+    text = "was not fully checked, since it loads its data through a connection of the shard"
+    advice = f"use `otp durable {child} --check {cls.__module__}:{cls.__name__}`"
+    print(f"{child}: warning: {cls.__name__} {text}; {advice}", file=sys.stderr, flush=True)
+    return msgspec.structs.replace(scan, error="")

@@ -1,18 +1,21 @@
 """The check that shards and the kit run by themselves, without a node."""
 
 import os
+import socket
 import subprocess
 import sys
+from contextlib import closing
 from dataclasses import make_dataclass
 
 import pytest
 
 import otp
-from otp.durable.checks.background import scan_rows
+from otp.durable.checks.background import BackgroundCheck, scan_rows
 from otp.durable.checks.fingerprint import fingerprint_of
 from otp.durable.fit_record import Baseline, FitRecord, Rename
 from otp.durable.rows import State, encode
-from otp.testing import DurableKit
+from otp.durable.table import Table
+from otp.testing import DurableKit, eventually
 
 
 def wallet(*names, title="Wallet"):
@@ -215,3 +218,41 @@ def test_the_kit_logs_what_a_deploy_would_refuse(path, new, word, caplog):
     assert not caplog.text
     kit.deploy(path, new)
     assert problem in caplog.text
+
+
+def checked_in_a_fork(look_up, folder, seconds=5.0):
+    class Priced(otp.Durable, version=2, upgrade=lambda *_: {"cents": int(look_up())}):
+        call_timeout = seconds
+        cents: int = 0
+
+    table = Table(0, 60.0, 0.0)
+    table.write(State("ann", encode({"cents": 1})))
+    with closing(BackgroundCheck(Priced, "c", str(folder / "data"), table)) as check:
+        return eventually(check.poll, within=60)
+
+
+def test_the_check_takes_no_reply_from_a_connection_of_the_shard(tmp_path):
+    client, database = socket.socketpair()
+
+    def look_up():
+        client.sendall(b"?")
+        return client.recv(1)
+
+    with client, database:
+        database.sendall(b"12")
+        assert not checked_in_a_fork(look_up, tmp_path).error
+        assert look_up() == b"1"
+        assert database.recv(9) == b"?"
+        assert checked_in_a_fork(lambda: "no number", tmp_path).error
+
+
+def test_the_check_reads_a_file_of_the_shard_without_moving_its_offset(tmp_path):
+    (tmp_path / "prices").write_text("x12")
+    with open(tmp_path / "prices", "rb", buffering=0) as file:
+        file.seek(1)
+        assert not checked_in_a_fork(file.read, tmp_path).error
+        assert file.read() == b"12"
+
+
+def test_a_very_long_call_timeout_is_no_misfit(tmp_path):
+    assert not checked_in_a_fork(int, tmp_path, seconds=1e9).error
