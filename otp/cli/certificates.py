@@ -67,7 +67,7 @@ def make(folder: Path, nodes: Sequence[str], *, days: int, hosts: Sequence[str])
     return files
 
 
-def renew(folder: Path, days: Mapping[str, int]) -> list[Path]:
+def renew(folder: Path, days: Mapping[str, int], *, may_shorten: bool = True) -> list[Path]:
     """Makes each NAME.pem valid for so many days from now. Returns the files. Raises OtpError.
 
     Keys, names and hosts stay, so old and new files work together, in whatever order they arrive.
@@ -77,6 +77,10 @@ def renew(folder: Path, days: Mapping[str, int]) -> list[Path]:
     for name, count in days.items():
         file = folder / f"{name}.pem"
         old = _issued_by(authority, file)
+        left = (old.not_valid_after_utc - datetime.datetime.now(datetime.UTC)).days
+        if count < left and not may_shorten:
+            problem = f"{file} still lasts {left} days, so {count} would shorten it"
+            raise OtpError(f"nothing was renewed: {problem}; leave it out, or use a higher --days")
         # A certificate from another tool may refer to its authority by the serial number.
         serial = old.serial_number if name == AUTHORITY else x509.random_serial_number()
         builder = _valid_for(count).subject_name(old.subject).issuer_name(old.issuer)

@@ -64,7 +64,9 @@ def _run(arguments: argparse.Namespace) -> None:
         raise OtpError(f"cannot import `cryptography` ({error}); {remedy}") from error
     if renews:
         days = {AUTHORITY: AUTHORITY_DAYS} if arguments.renew_authority else {}
-        made = renew(arguments.folder, days | dict.fromkeys(nodes, arguments.days))
+        made = renew(
+            arguments.folder, days | dict.fromkeys(nodes, arguments.days), may_shorten=False
+        )
     else:
         made = make(arguments.folder, nodes, days=arguments.days, hosts=arguments.host)
     files = [str(file) for file in made]

@@ -140,8 +140,9 @@ def has_damaged_pages(folder: str) -> bool:
     verdict alone is no reason to give up a log.
     """
     data = os.path.join(folder, COPY_FILE)
+    verify: Callable[..., object] = lmdb.verify.verify  # it has no annotations
     try:
-        return bool(_file_bytes(data) and lmdb.verify.verify(data, subdir=False))
+        return bool(_file_bytes(data) and verify(data, subdir=False))
     except (OSError, MemoryError):
         return False
     except Exception:  # `VerifyError`, or bytes that the verifier does not expect

@@ -27,6 +27,11 @@ class Baseline(msgspec.Struct, frozen=True):
     unknown: Names = frozenset()
     missing: Names = frozenset()
 
+    def __or__(self, other: Baseline) -> Baseline:
+        return Baseline(
+            self.fields | other.fields, self.unknown | other.unknown, self.missing | other.missing
+        )
+
     def explains(self, unknown: set[str], missing: set[str]) -> tuple[set[str], set[str]]:
         """Returns those differences of another class that this one had, too."""
         return self._among(unknown, self.unknown), self._among(missing, self.missing)
@@ -101,6 +106,11 @@ class FitRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def warns(self) -> bool:
         return self.has_errors or self.rename is not None
+
+    @property
+    def baseline_for_backup(self) -> Baseline | None:
+        """None during a suspicion, which this baseline would explain away after a restore."""
+        return None if self.rename is not None and self.rename.is_suspicion else self.baseline
 
     def trusts(self, cls: str) -> bool:
         return cls in (self.approved, self.overridden)

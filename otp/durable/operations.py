@@ -145,7 +145,8 @@ def _method_and_arguments(call: Later) -> tuple[str, str]:
 def _import_state(table: Table) -> q.ImportState:
     notes = table.notes
     is_empty = not (table.keys or table.laters)
-    return q.ImportState(notes.file, notes.is_finished, is_empty, notes.is_restoring)
+    baseline = notes.fit.baseline_for_backup
+    return q.ImportState(notes.file, notes.is_finished, is_empty, notes.is_restoring, baseline)
 
 
 def _import(step: q.ImportStep, table: Table, now: float) -> None:
@@ -153,7 +154,7 @@ def _import(step: q.ImportStep, table: Table, now: float) -> None:
     notes = table.notes
     match step:
         case q.BeginImport(_, file) if state.is_finished and state.is_empty:
-            notes = replace(notes, fit=FitRecord())  # it says nothing about the new rows
+            notes = replace(notes, fit=FitRecord(baseline=step.baseline))
             table.write(replace(notes, file=file, is_finished=False, is_restoring=False))
             table.forget_numbered_calls()
         case q.ImportRows(_, file, rows) if state.is_loading(file):

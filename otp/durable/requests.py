@@ -12,6 +12,7 @@ import msgspec
 from otp.client.keys import ListKeys, ListStates
 from otp.core.errors import Undecodable
 from otp.core.messages import Request
+from otp.durable.fit_record import Baseline
 from otp.durable.rows import UserRow
 
 OLDER_NODE = "a node runs an older version of otp; upgrade all nodes first"
@@ -142,6 +143,7 @@ class ImportState(msgspec.Struct, frozen=True):
     is_finished: bool
     is_empty: bool
     is_restoring: bool = False
+    baseline: Baseline | None = None
 
     def is_loading(self, file: str) -> bool:
         """Returns whether the shard takes the rows of this file."""
@@ -159,6 +161,8 @@ class BeginImport(Request[ImportState], frozen=True, tag="otp.BeginImport"):
 
     shard: int
     file: str
+    baseline: Baseline | None = None
+    """The fields of the class that saved the rows, if the file records them."""
 
 
 class ImportRows(Request[ImportState], frozen=True, tag="otp.ImportRows"):

@@ -39,6 +39,9 @@ def check(arguments: argparse.Namespace) -> None:
         cls = _imported(arguments.check)
         call = partial(child.client.call, timeout=child.seconds)
         report = check_running(cls, child.target.address, children, call).report
+        misfit = "" if report.errors else child.ask(GetHealth()).misfit
+    if misfit:  # calls that have saved the defaults hide a rename from this check
+        warn(one_line(f"the warning about the running class still stands: {misfit}", None))
     for path in stopped:
         warn(f"{path} is not running, so its calls were not checked")
     lines = [*map(str, report.problems), *(f"note: {note}" for note in report.notes)]

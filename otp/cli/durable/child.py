@@ -21,7 +21,9 @@ from otp.client.run_dir import socket_in
 from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import NodeInfo, ProcessInfo
 from otp.core.tree import FRONT
+from otp.durable.missing.messages import no_data
 from otp.durable.requests import OLDER_NODE, why_refused
+from otp.telemetry.durable_health import OTHER_DATA, GetHealth
 
 SHARD_SECONDS = 30.0
 """Default of --timeout: the time for one reply of a shard."""
@@ -65,10 +67,26 @@ class Child:
 
 
 @contextmanager
-def chosen_child(arguments: argparse.Namespace) -> Iterator[Child]:
+def chosen_child(arguments: argparse.Namespace, *, needs_data: bool = True) -> Iterator[Child]:
+    """Yields the child. No action may pass off an empty folder as the data that is missing."""
     target = target_of(arguments, ask(arguments, NodeInfo()))
     with closing(client_of(arguments)) as client:
-        yield Child(client, target, arguments.timeout or SHARD_SECONDS)
+        child = Child(client, target, arguments.timeout or SHARD_SECONDS)
+        if needs_data:
+            _check_data(child)
+        yield child
+
+
+def _check_data(child: Child) -> None:
+    try:
+        state = child.ask(GetHealth()).data
+    except OtpError:  # the action itself will report this
+        return
+    address = child.target.address
+    if state == "other":
+        warn(f"{address}: {OTHER_DATA}. This command covers only the present folder")
+    elif state != "present":
+        raise OtpError(no_data(address))
 
 
 def target_of(arguments: argparse.Namespace, rows: Sequence[ProcessInfo]) -> Selection:

@@ -42,7 +42,7 @@ def export(arguments: argparse.Namespace) -> None:
 
 
 def load(arguments: argparse.Namespace) -> None:
-    with chosen_child(arguments) as child, open(arguments.source, "rb") as file:
+    with chosen_child(arguments, needs_data=False) as child, open(arguments.source, "rb") as file:
         counts = import_file(file, child.target.address, child.ask, hold=arguments.hold)
     held = f"loaded {counts}; to finish the import, repeat this command without --hold"
     line = held if arguments.hold else f"imported {counts}"
@@ -68,6 +68,8 @@ def restore(arguments: argparse.Namespace) -> None:
     for path, counts in summary.left_out.items():
         warn(f"left out {path}, which is no durable child of this node ({counts})")
     _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
+    if summary.lacks_data:
+        warn("this backup was made while data was missing; look for a *.kept-* file beside it")
     warn_of_misfits(arguments, summary.children)
     if RunOptions.of(declared.fixed).only:
         warn(

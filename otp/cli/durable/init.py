@@ -17,7 +17,7 @@ GROUP_SECONDS = 10.0
 
 
 def init(arguments: argparse.Namespace) -> None:
-    with chosen_child(arguments) as child:
+    with chosen_child(arguments, needs_data=False) as child:
         path = child.target.row.path
         before = child.ask(GetDataStatus()).state
         deadline = time.monotonic() + child.seconds

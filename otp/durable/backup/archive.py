@@ -10,8 +10,9 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
-from functools import partial
+from functools import partial, reduce
 from io import BufferedReader, BufferedWriter
+from operator import or_
 from typing import Any, BinaryIO, cast
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
@@ -20,10 +21,12 @@ import msgspec
 from otp.core.errors import OtpError
 from otp.core.tree import FRONT
 from otp.durable.backup import live
-from otp.durable.backup.earlier import keep_earlier, standing_warnings
+from otp.durable.backup.earlier import MISSING_DATA, keep_earlier, standing_warnings
 from otp.durable.backup.export import replacing
 from otp.durable.backup.importing import Source, restore_together
 from otp.durable.backup.lines import Counts, lines_of
+from otp.durable.fit_record import Baseline
+from otp.durable.requests import GetImport
 
 FORMAT = 1
 MANIFEST = "backup.json"
@@ -44,6 +47,8 @@ class _Format(msgspec.Struct):
 class _Manifest(_Format):
     time: datetime
     children: list[str]
+    classes: dict[str, Baseline] = {}
+    """The recorded fields by child, so that a renamed one is recognised after a restore."""
 
 
 class Summary(msgspec.Struct):
@@ -94,7 +99,8 @@ def back_up(call: live.Call, children: Sequence[str], path: str) -> Summary:
 def _fill(archive: ZipFile, call: live.Call, children: Sequence[str]) -> Summary:
     snapshots, pause = live.common_moment(call, live.answering_shards(call, children))
     summary = Summary(datetime.now(UTC), {}, pause)
-    archive.writestr(MANIFEST, msgspec.json.encode(_Manifest(FORMAT, summary.time, [*children])))
+    manifest = _Manifest(FORMAT, summary.time, [*children], _classes(call, snapshots))
+    archive.writestr(MANIFEST, msgspec.json.encode(manifest, order="deterministic"))
     for child in children:
         own = [(shard, id) for shard, id in snapshots.items() if shard.child == child]
         rows = (row for shard, id in own for row in live.rows_in_snapshot(call, shard, id))
@@ -106,6 +112,15 @@ def _fill(archive: ZipFile, call: live.Call, children: Sequence[str]) -> Summary
     if problem := _size_problem(archive):  # nobody should learn that only in a restore
         raise live.Hopeless(f"it {problem}; use --export instead")
     return summary
+
+
+def _classes(call: live.Call, shards: Collection[live.ShardId]) -> dict[str, Baseline]:
+    """Leaves out a child unless all its shards have a record."""
+    found: dict[str, list[Any]] = {}
+    for shard in shards:
+        state = call(shard.front, GetImport(shard.number))
+        found.setdefault(shard.child, []).append(state.baseline)
+    return {child: reduce(or_, records) for child, records in found.items() if all(records)}
 
 
 def _size_problem(archive: ZipFile) -> str:
@@ -131,6 +146,7 @@ def restore(
             source = _source(archive, call, child)
             if child in children:
                 live.require_current(call, child)
+                source.baseline = manifest.classes.get(child)
                 sources.append(source)
             else:
                 left_out[child] = source.check()
@@ -138,7 +154,9 @@ def restore(
         if not sources:
             text = f"this node has none of the children in the backup ({', '.join(left_out)})"
             raise OtpError(f"{text}; choose another node or another backup")
-        return Summary(manifest.time, restore_together(sources), left_out=left_out)
+        counts = restore_together(sources)
+        lacks_data = archive.comment.startswith(MISSING_DATA.encode())
+        return Summary(manifest.time, counts, left_out=left_out, lacks_data=lacks_data)
 
 
 def _require_consent(left_out: dict[str, Counts], without: Collection[str]) -> None:

@@ -23,6 +23,9 @@ from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
 from otp.durable.missing.messages import GetDataStatus
 
+MISSING_DATA = "missing_data"
+"""Begins each line of the comment."""
+
 
 def standing_warnings(call: Call, children: Sequence[str]) -> bytes:
     """Returns the comment for a backup of these children. Raises OtpError."""
@@ -30,7 +33,7 @@ def standing_warnings(call: Call, children: Sequence[str]) -> bytes:
     for child in children:
         with suppress(Undecodable):  # an older node has no such warnings
             if earlier := call(f"{child}/{FRONT}", GetDataStatus()).earlier:
-                lines.append(f"missing_data {earlier} {child}\n")
+                lines.append(f"{MISSING_DATA} {earlier} {child}\n")
     return "".join(lines).encode()
 
 

@@ -22,6 +22,7 @@ from typing import Any, BinaryIO
 from otp.client.keys import CountShards
 from otp.core.errors import OtpError, Undecodable
 from otp.durable.backup.lines import COPY_AGAIN, LINE_BYTES_MAX, Counts, rows_in
+from otp.durable.fit_record import Baseline
 from otp.durable.missing.messages import AcceptData, CreateData, is_no_data
 from otp.durable.receipts import shards_of_row
 from otp.durable.requests import (
@@ -54,6 +55,7 @@ class Source:
         self._file = file
         self.child = child
         self.ask = ask
+        self.baseline: Baseline | None = None
         self.digest = ""
         self._is_packed = False
 
@@ -184,7 +186,7 @@ def _begin(sources: Sequence[Source], digest: str) -> _States:
         if not problem:
             if states[source, shard] is _NO_FOLDER:
                 source.ask(CreateData())
-            states[source, shard] = source.ask(BeginImport(shard, digest))
+            states[source, shard] = source.ask(BeginImport(shard, digest, source.baseline))
             problem = obstacle(source, shard)
     if not problem:
         # Not at the end: an import that is interrupted after its last step cannot be repeated.

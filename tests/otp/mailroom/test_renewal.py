@@ -154,12 +154,13 @@ def test_the_command_says_when_a_certificate_outlives_its_authority(tmp_path, ca
     assert not warns("--node", "c", "--renew", "--renew-authority")
 
 
-@pytest.mark.parametrize("name", ["missing", "foreign", "bundle"])
+@pytest.mark.parametrize("name", ["missing", "foreign", "bundle", "lasting"])
 def test_a_refused_renewal_changes_nothing(tmp_path, name):
     folder = aged(tmp_path / "own", DAY)
     (aged(tmp_path / "other", DAY) / "a.pem").rename(folder / "foreign.pem")
     before = (folder / "a.pem").read_bytes()
     (folder / "bundle.pem").write_bytes(before * 2)
+    certificates.make(folder, ["lasting"], days=825, hosts=[])
     assert main(["certs", str(folder), "--renew", "--node", "a", "--node", name]) == 1
     assert (folder / "a.pem").read_bytes() == before
 

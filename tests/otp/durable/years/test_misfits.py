@@ -1,6 +1,7 @@
 """A class meets data without a deploy: at a start, after a restore, or in a failover."""
 
 import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -113,6 +114,8 @@ def test_a_warning_outlasts_calls_and_restarts_and_so_does_its_override(machine)
     machine.start(Renamed)
     assert machine.wallet().add(1) == 1
     assert machine.warns()
+    check = on(machine.node, "durable", "accounts", "--check", f"{__name__}:Renamed")
+    assert "still stands" in check.stderr
     machine.start(Renamed, protect=True)
     for key in KEYS:
         with pytest.raises(otp.Undecodable):
@@ -142,17 +145,24 @@ def test_an_upgrade_that_crashes_the_check_leaves_the_other_keys_alone(machine):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("saved_by", [Newer, Renamed])
-def test_a_restore_is_checked_but_a_suspicion_only_warns(otp_start, tmp_path, saved_by):
+@pytest.mark.parametrize(
+    ("saved_by", "has_record"), [(Newer, False), (Renamed, False), (Renamed, True)]
+)
+def test_a_restore_is_checked_but_a_suspicion_only_warns(otp_start, tmp_path, saved_by, has_record):
     machine = Machine(otp_start, tmp_path / "old")
     machine.start(saved_by)
     machine.wallet().add(500)
+    assert not machine.warns()
     durable(machine.node, "--backup", tmp_path / "all.zip")
+    shutil.unpack_archive(tmp_path / "all.zip", tmp_path)
     machine.folder = tmp_path / "new"
     machine.start(Wallet, protect=True)
-    done = on(machine.node, "durable", "--restore", tmp_path / "all.zip")
+    if has_record:
+        done = on(machine.node, "durable", "--restore", tmp_path / "all.zip")
+    else:
+        done = on(machine.node, "durable", "accounts", "--import", tmp_path / "accounts.jsonl")
     assert (done.returncode, "not fit" in done.stderr) == (0, True)
-    if saved_by is Renamed:
+    if saved_by is Renamed and not has_record:
         assert machine.wallet("bob").add(0) == 0
     else:
         with pytest.raises(otp.Undecodable):

@@ -49,6 +49,8 @@ def warns(node):
 def assert_refuses(node):
     with pytest.raises(otp.Undecodable, match="--init"):
         account(node).deposit(1)
+    check = on(node, "durable", "accounts", "--check", f"{Account.__module__}:Account")
+    is_one_line(check, 1, "--init")
 
 
 @pytest.fixture
@@ -110,9 +112,13 @@ def test_an_empty_folder_is_a_warning_and_the_good_backup_survives(run, tmp_path
     assert first["kept"] == str(kept)
     assert kept.read_bytes() == good != file.read_bytes()
 
+    assert "only the present folder" in on(node, "durable", "accounts", "--keys").stderr
+
     durable(node, "--restore", kept)
     assert not warns(node)
     assert account(node).deposit(1) == 501
+    restart(node, lambda: shutil.rmtree(volume))
+    assert "while data was missing" in on(node, "durable", "--restore", file).stderr
 
 
 @pytest.mark.long
