@@ -20,7 +20,8 @@ LINUX_PLATFORMS = ("linux", "android")
 _SYSTEM_CALLS: dict[str, Callable[[], object]] = {
     "pidfd_open": lambda: os.close(linux.open_pidfd(os.getpid())),
     "memfd_create": lambda: os.close(linux.create_memory_file("otp-probe")),
-    "epoll_create1": lambda: select.epoll().close(),
+    # gevent removes `epoll` from the caller. Only the node needs it, which is a new interpreter.
+    "epoll_create1": lambda: select.epoll().close() if hasattr(select, "epoll") else None,
     "prctl(PR_SET_CHILD_SUBREAPER)": linux.try_subreaper,
 }
 """A harmless use of each call without which no node runs. Calls that only some features need do

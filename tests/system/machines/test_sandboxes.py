@@ -144,6 +144,12 @@ def test_a_node_runs_without_the_optional_files_of_proc(folder):
     assert (folder / "done").exists()
 
 
+def test_only_the_node_needs_epoll(monkeypatch):
+    monkeypatch.delattr("select.epoll")  # as gevent does
+    with otp.start(otp.Supervisor("root")) as node, otp.connect(run_dir=node.run_dir) as other:
+        assert other.which_children() == []
+
+
 def test_a_node_says_that_it_needs_proc(monkeypatch):
     exists = os.path.exists
     monkeypatch.setattr(os.path, "exists", lambda p: exists(p) and not str(p).startswith("/proc"))
