@@ -20,7 +20,9 @@ from collections.abc import (
     Iterable,
     Sequence,
 )
-from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
+from contextvars import copy_context
 from typing import Any, Concatenate, ParamSpec, TypeVar, overload
 
 from otp.client.aio_tasks import AsyncTask, AsyncTasks
@@ -102,6 +104,10 @@ Reported = TypeVar("Reported", bound=Report)
 
 CANCEL_SECONDS_MAX = 0.2
 """The longest delay until a cancelled `expect` stops waiting."""
+QUESTION_TURN_SECONDS = 4.0
+"""How long a question to a supervisor waits for earlier requests before it is sent anyway."""
+QUESTION_THREADS_MAX = 64
+"""How many questions can be in flight at once. Further ones wait."""
 
 
 def _controls(
@@ -114,6 +120,29 @@ def _controls(
         return await self.control(lambda: method(self._node, *arguments, **keywords))
 
     return controls
+
+
+def _asks(
+    method: Callable[Concatenate[Node, P], T],
+) -> Callable[Concatenate[AsyncNode, P], Coroutine[Any, Any, T]]:
+    """Like `_controls`, for a question, which must be answered even if earlier requests hang."""
+
+    @functools.wraps(method)
+    async def asks(self: AsyncNode, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        self.client.check_loop()
+        lock = self._control_lock
+        with ExitStack() as turn:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(QUESTION_TURN_SECONDS):
+                    await lock.acquire()
+                    turn.callback(lock.release)
+            # The loop's default executor is small, and hung requests may have filled it.
+            async with self._question_threads:
+                thread = ThreadPoolExecutor(1, "otp-question")
+                turn.callback(thread.shutdown, wait=False)
+                return await _in_thread(lambda: method(self._node, *arguments, **keywords), thread)
+
+    return asks
 
 
 def _operates(
@@ -139,6 +168,7 @@ class AsyncNode(AsyncNames):
     def __init__(self, node: Node) -> None:
         self._node = node
         self._control_lock = asyncio.Lock()
+        self._question_threads = asyncio.Semaphore(QUESTION_THREADS_MAX)
         forked.add(self)
         self.client = AsyncClient(socket_in(node.run_dir, "mailroom.sock"))
         self.client.exit_reason = node.client.exit_reason
@@ -153,6 +183,7 @@ class AsyncNode(AsyncNames):
     def after_fork(self) -> None:
         """In a forked child, forgets who was using the parent's control connection."""
         self._control_lock = asyncio.Lock()
+        self._question_threads = asyncio.Semaphore(QUESTION_THREADS_MAX)
 
     @property
     def pid(self) -> int:
@@ -258,9 +289,9 @@ class AsyncNode(AsyncNames):
     terminate_child = _controls(Node.terminate_child)
     restart_child = _controls(Node.restart_child)
     delete_child = _controls(Node.delete_child)
-    which_children = _controls(Node.which_children)
-    count_children = _controls(Node.count_children)
-    get_childspec = _controls(Node.get_childspec)
+    which_children = _asks(Node.which_children)
+    count_children = _asks(Node.count_children)
+    get_childspec = _asks(Node.get_childspec)
 
     async def get_state(self, address: Address, *, timeout: float = 5.0) -> Any:
         """Returns the state of a server, as its `inspect_state` shows it. See also `otp.sys`."""
@@ -397,7 +428,7 @@ async def _expecting(
         expected.close()
 
 
-async def _in_thread(work: Callable[[], T]) -> T:
+async def _in_thread(work: Callable[[], T], executor: ThreadPoolExecutor | None = None) -> T:
     """Runs a blocking function in a thread. A cancellation waits until the thread is done."""
     is_wanted = True
     cancellation = threading.Event()
@@ -406,13 +437,16 @@ async def _in_thread(work: Callable[[], T]) -> T:
         # If no thread can start, asyncio raises, but leaves the work queued for a later thread.
         if not is_wanted:
             raise RuntimeError("the request has already failed")
-        cancelled.set(cancellation)  # `to_thread` gives each call its own context
+        cancelled.set(cancellation)  # each call has its own context
         try:
             return work()
         except StopIteration as error:  # Python 3.11 cannot put it into a future, which never ends
             raise RuntimeError("the request raised StopIteration") from error
 
-    task = asyncio.ensure_future(asyncio.to_thread(run))
+    async def submit() -> T:
+        return await asyncio.get_running_loop().run_in_executor(executor, copy_context().run, run)
+
+    task = asyncio.ensure_future(submit())
     try:
         return await asyncio.shield(task)
     except asyncio.CancelledError:

@@ -18,11 +18,19 @@ from otp.core.codec import decode_envelope, in_one_piece
 from otp.core.errors import Disconnected, OtpError
 from otp.core.frames import CALL, ERROR, INFO, REPLY, Envelope
 from otp.core.reports import AnyReport
-from otp.core.requests import KillProcess, StopChild, StopNode, SupervisorRequest
+from otp.core.requests import (
+    KillProcess,
+    StopChild,
+    StopNode,
+    SupervisorQuestion,
+    SupervisorRequest,
+)
 from otp.core.transport import peer_pid
 
 CONTROL_SECONDS_MAX = 30.0
 """How long a node may be silent, unless a request has its own timeout."""
+QUESTION_SECONDS_MAX = 30.0
+"""The longest wait for a supervisor to answer a question. Nodes of 0.3.0 have no limit."""
 TURN_SECONDS = 1.0
 """A request that waits for a child lets other threads use the connection after this time."""
 PING_SECONDS = 0.05
@@ -78,21 +86,30 @@ class ControlConnection:
 
         Without a `timeout`, a request that may have to wait for a child does so while the node
         answers. Only the node knows the limits of all children involved, and it enforces them.
+        A question to a supervisor waits at most `QUESTION_SECONDS_MAX`.
         """
         what = type(request).__name__
         is_patient = not timeout and isinstance(request, _WAITS_FOR_CHILD)
         seconds = TURN_SECONDS if is_patient else timeout or CONTROL_SECONDS_MAX
+        is_question = is_patient and isinstance(request, SupervisorQuestion)
+        if is_question:
+            seconds = PING_SECONDS  # or the turns of several threads would add up beyond the limit
         ref = next(self._channel.refs)
         frame = in_one_piece(envelope(CALL, to, "", ref, request))
         try:
             self._replies[ref] = None
             with self._lock:
-                deadline = time.monotonic() + seconds
+                sent_at = time.monotonic()
                 self._is_usable = False
                 self._channel.send(frame)
-                self._receive(ref, deadline)
+                self._receive(ref, sent_at + seconds)
                 self._is_usable = True
             while is_patient and self._replies[ref] is None:
+                if is_question and time.monotonic() - sent_at > QUESTION_SECONDS_MAX:
+                    raise NoReplyInTime(
+                        f"{what}: the supervisor {to} has not replied in time; "
+                        "`otp ps` shows which child is still starting or stopping"
+                    )
                 if (cancelled.get() or threading.Event()).wait(PING_SECONDS):
                     raise OtpError(f"{what}: the caller has stopped waiting")
                 if not self._ping():

@@ -223,6 +223,12 @@ class Call(msgspec.Struct, frozen=True):
     pid_alive: bool = False
 
 
+class Overdue(msgspec.Struct, frozen=True):
+    """A question has waited too long. If it still waits, it is answered from the current state."""
+
+    call: Call
+
+
 class RetryStart(msgspec.Struct, frozen=True):
     """The machine's message to itself: try again to start this child.
 
@@ -258,6 +264,7 @@ Input = (
     | ProcessDelayed
     | ProcessExited
     | Call
+    | Overdue
     | RetryStart
     | TrialOver
     | StopSupervisor

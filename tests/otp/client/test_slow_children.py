@@ -87,3 +87,32 @@ def test_with_asyncio_a_start_lets_others_pass_and_can_be_cancelled(gate, monkey
             assert await node.kill("slow", signal=0) == pid
 
     asyncio.run(main())
+
+
+def test_questions_end_while_a_supervisor_is_blocked(gate, monkeypatch):
+    monkeypatch.setattr(aio, "QUESTION_TURN_SECONDS", 0)
+    monkeypatch.setattr(aio, "CONTROL_SECONDS_MAX", 600)
+    script = f"trap 'echo $$ >> {gate.name}.arrived' TERM; echo up; while :; do sleep 0.1; done"
+    child = otp.ChildSpec(
+        "slow", command=["sh", "-c", script], cwd=gate.folder, ready={"log": "up"}, shutdown=600
+    )
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))  # the stop fills it
+        async with otp.aio.start(otp.Supervisor("root", [child])) as node:
+            stop = asyncio.create_task(node.terminate_child("/", "slow"))
+            with ThreadPoolExecutor(1) as thread:
+                pid, *_ = await loop.run_in_executor(thread, gate.arrived)
+            try:
+                assert (await node.get_childspec("/", "slow")).id == "slow"
+                # The client has its own limit, since an older node would never answer.
+                monkeypatch.setattr(control_connection, "QUESTION_SECONDS_MAX", 0)
+                with pytest.raises(otp.OtpError, match="still starting or stopping"):
+                    await node.which_children()
+                assert not stop.done()
+            finally:
+                os.kill(pid, signal.SIGKILL)
+            await stop
+
+    asyncio.run(main())
