@@ -34,8 +34,9 @@ class Exclusions(msgspec.Struct):
     """The findings of a zygote's earlier attempts.
 
     `modules` has the reason for each excluded module. Those in `reopened` start no threads, but
-    leave something open, and may read `variables`. `libraries` are the installed modules that the
-    excluded ones use; those in `unsafe_packages` cannot be shared either.
+    leave something open or follow a `preload` that does, and may read `variables`. `libraries` are
+    the installed modules that the excluded ones use; those in `unsafe_packages` cannot be shared
+    either.
     """
 
     modules: dict[str, str] = {}
@@ -128,7 +129,7 @@ class Attempt:
         if libraries.threads_remain():
             self._exclude(name, "it starts threads when it is imported", known, reopened=False)
             return False
-        is_marked = inspect.getattr_static(sys.modules.get(name), "__otp_shared__", False)
+        is_marked = _is_marked(name)
         left = LeftOpen() if is_marked else baseline.left_open()
         if left.unsafe and not left.intended:
             reason = f"it leaves {left.unsafe} open when it is imported"
@@ -142,6 +143,18 @@ class Attempt:
             return False
         if failure:  # a child that needs the module raises the error again
             self._report(name, failure)
+        if not is_marked and (awaited := ", ".join(self._awaited_by(name))):
+            marked = sorted(filter(_is_marked, sys.modules.keys() - known))
+            held = f"the shared module {marked[0]}" if marked else baseline.unrepeatable()
+            if not held:
+                self._exclude(name, f"it must be imported after {awaited}", known, reopened=True)
+                return False
+            text = (
+                f"it holds {held}, so it is imported before {awaited} of `preload`, and may miss "
+                f"settings made there. Leave nothing open in {awaited}; or move {held} to a module "
+                "of its own, and list that first in `preload`"
+            )
+            self._report(name, text, is_shared=True)
         if left.unsafe:
             text = (
                 f"it holds {left.intended}, but also leaves {left.unsafe} open, so workers can "
@@ -150,6 +163,22 @@ class Attempt:
             )
             self._report(name, text, is_shared=True)
         return True
+
+    def _awaited_by(self, name: str) -> list[str]:
+        """Returns the skipped modules of `preload` whose effects this module's top level may need.
+
+        Those with threads do not count: programs rely on the later modules being shared.
+        """
+        if _package(name) == "otp":
+            return []
+        is_library = _is_library(sys.modules.get(name))
+        return [
+            other
+            for other in self._skipped
+            if other in self._excluded.reopened
+            and other not in sys.modules  # a shared module has imported it after all
+            and (not is_library or _package(other) == _package(name))  # an installed project
+        ]
 
     def _report(self, name: str, text: str, *, is_shared: bool = False) -> None:
         self.reports.append(PreloadFailed(name, _encodable(text), is_shared))
@@ -189,6 +218,10 @@ def _try_import(name: str, failures: list[ImportFailed]) -> str:
         failures.append(ImportFailed(name, text, isinstance(error, SyntaxError)))
         return f"import failed: {type(error).__name__}: {error}"
     return ""
+
+
+def _is_marked(name: str) -> bool:
+    return bool(inspect.getattr_static(sys.modules.get(name), "__otp_shared__", False))
 
 
 def _is_library(module: object) -> bool:

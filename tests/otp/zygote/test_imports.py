@@ -101,6 +101,59 @@ def test_a_worker_imports_preload_then_calls_setup_then_imports_its_module(write
     assert ask(node, "a", "','.join(steps)") == "inn_first,inn_second,setup,inn_desk"
 
 
+def test_a_preload_that_leaves_a_file_open_still_runs_first(write, otp_start):
+    write("site-packages", inn_library=WORKER)
+    log = "import inn_library\nlog = open('log', 'a')"
+    write(inn_first=STEP + OPENS, inn_second=STEP + log, inn_desk=STEP + WORKER)
+    node = otp_start(tree(a={"cwd": "/"}), preload=["inn_first", "inn_library", "inn_second"])
+    assert ask(node, "a", "','.join(steps)") == "inn_first,inn_second,inn_desk"
+    assert ask(node, "a", "__import__('inn_library').PID == os.getppid()")
+
+
+@pytest.mark.long
+def test_a_preload_with_a_thread_leaves_later_modules_shared(write, otp_start):
+    write(inn_first=THREAD, inn_desk=WORKER)
+    node = otp_start(tree(a={}), preload=["inn_first"])
+    assert ask(node, "a", "PID == os.getppid()")
+
+
+@pytest.mark.long
+def test_modules_that_cannot_be_repeated_stay_shared_with_a_warning(write, otp_start):
+    held = {
+        "inn_log": "open('log', 'w')",
+        "inn_memory": "mmap.mmap(-1, 1)",
+        "inn_lock": "multiprocessing.get_context('fork').Lock()",
+        "inn_value": "multiprocessing.RawValue('i')",
+        "inn_same_arena": "multiprocessing.RawValue('i')",
+        "inn_listener": "socket.create_server(('127.0.0.1', 0))",
+        "inn_pair": "socket.socketpair()",
+        "inn_pipe": "os.pipe()",
+        "inn_importer": "__import__('inn_marked')",
+    }
+    start = STEP + "import mmap, multiprocessing, os, socket\nx = "
+    write(**{name: start + source for name, source in held.items()})
+    write(inn_first=STEP + OPENS, inn_desk=STEP + WORKER, inn_marked="__otp_shared__ = True")
+    node = otp_start(tree(a={}), preload=["inn_first", *held])
+    assert list(ask(node, "a", "steps")) == [*held, "inn_first", "inn_desk"]
+    assert sum("before inn_first" in text for text in notices(node)) == len(held)
+
+
+def test_a_locked_pid_file_is_shared_but_locked_data_is_not(write, otp_start):
+    locks = (
+        "import fcntl, os\nfile = open({!r}, 'a+')\nfcntl.{}(file, fcntl.LOCK_EX | fcntl.LOCK_NB)\n"
+        "print(os.getpid(), file=file, flush={})\n"
+    )
+    write(
+        inn_flock=locks.format("owner", "flock", True) + STEP,
+        inn_lockf=locks.format("inn.pid", "lockf", False) + STEP,
+        inn_desk=OPENS + STEP + "import fcntl\nfcntl.flock(fd, fcntl.LOCK_SH)" + WORKER,
+    )
+    node = otp_start(tree(a={}, b={}), preload=["inn_flock", "inn_lockf"])
+    for path in "ab":
+        assert ask(node, path, "','.join(steps)") == "inn_flock,inn_lockf,inn_desk"
+        assert ask(node, path, "os.read(fd, 1)") == b"a"
+
+
 @pytest.mark.long
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 def test_another_user_gets_its_module_from_root_and_calls_setup_itself(write, otp_start, tmp_path):
