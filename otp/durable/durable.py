@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dis
+import inspect
 from collections.abc import Callable, Iterator
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -180,6 +182,9 @@ class Durable:
         **others: Any,
     ) -> None:
         # These are keywords, since a class may have a field `version` or a method `upgrade`.
+        if upgrade is None and version is not None and _base_takes(cls, "version"):
+            others["version"] = version
+            version = None
         super().__init_subclass__(**others)
         if version is None and upgrade is None:
             return
@@ -265,3 +270,17 @@ class Durable:
             elif method.is_async:
                 text = "is an `async def`, but a durable method cannot wait"
                 yield f"{method.title} {text}: remove `async`"
+
+
+def _base_takes(cls: type, keyword: str) -> bool:
+    """Whether a base class after `Durable` names a class keyword, or keeps all of them.
+
+    `**kwargs` alone proves nothing: `Generic` forwards them to `object`, which refuses them.
+    """
+    for base in cls.__mro__[cls.__mro__.index(Durable) + 1 :]:
+        if code := getattr(inspect.unwrap(base.__init_subclass__), "__code__", None):
+            names, _, kwargs = inspect.getargs(code)
+            forwards = any(one.opname == "DICT_MERGE" for one in dis.get_instructions(code))
+            if keyword in names or (kwargs and (keyword in code.co_consts or not forwards)):
+                return True
+    return False

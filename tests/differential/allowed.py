@@ -143,6 +143,11 @@ RULES = (
     ),
     Rule("a generator's return value", lambda case: case.streams, adjust=_discard_return_value),
     Rule(
+        "a decorator that reads `kwargs` and only forwards `args`",
+        lambda case: case.decorator == "reads_keywords",
+        like={"decorator": "reads_all_by_name"},
+    ),
+    Rule(
         "a decorator that collects a generator's items in a list",
         lambda case: case.streams and case.decorator == "collects" and not case.is_async,
         like={"decorator": "collects_and_yields"},

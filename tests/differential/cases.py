@@ -48,8 +48,8 @@ CHOICES = {
     "has_async_sibling": (True,),
     "body": ("yields", "returns a generator"),
     "decorator": (
-        "records_call", "supplies_session", "takes_option", "collects", "lacks_wraps",
-        "makes_async", "functools.cache", "functools.partialmethod",
+        "records_call", "reads_keywords", "supplies_session", "takes_option", "collects",
+        "lacks_wraps", "makes_async", "functools.cache", "functools.partialmethod",
         "functools.singledispatchmethod", "otp.method",
     ),
     "parameter": ("type", "timeout", "cls", "args", "key"),

@@ -82,7 +82,7 @@ class _LaterActor(_LaterHandle):
             )
 
         def plan(*args: Any, **kwargs: Any) -> None:
-            arguments = method.bind(args, kwargs)
+            arguments = method.bind_deferred(args, kwargs)
             try:
                 body = SavedInvocation(method, "", arguments).dump("")[1]
             except Undecodable as error:

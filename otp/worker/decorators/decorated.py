@@ -1,7 +1,8 @@
 """Carries the call of a decorated method, so that the decorator gets it as the caller wrote it.
 
 Arguments travel by name, as in every call: pools, request digests and older nodes rely on that.
-A note lists those that were keywords, and the actor passes the others by position.
+A note lists those that were keywords, and the actor passes the others by position. The exception
+is a decorator that reads only keywords: it would overlook those, so it gets them by name.
 
 A decorator may also supply or consume arguments, and `wrappers` cannot always tell which. If the
 positional arguments do not fill the remaining parameters, they are numbered instead of named. The
@@ -134,6 +135,12 @@ class Decorated:
                 raise TypeError(f"got an unexpected keyword argument {name!r}")
         return WrittenArguments(packed, list(kwargs))
 
+    def foreseen_mismatch(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        """Returns why the function will refuse this call, or "" if a decorator may make it fit."""
+        if self._dispatches or (options := self._wrapping.options) is None:
+            return ""
+        return _mismatch(self._inner, args, {n: v for n, v in kwargs.items() if n not in options})
+
     def _shifts(self, names: list[str], count: int, keywords: Collection[str]) -> range:
         """Returns how many leading arguments the decorator may supply, or consume if negative."""
         if count > len(names) and not self._args:
@@ -163,6 +170,15 @@ class Decorated:
 
     def unpack(self, arguments: WrittenArguments, usual: Call | None) -> Call:
         """Returns the call of the wrapper. `usual` is the form that a plain method would get."""
+        args, kwargs = self._as_sent(arguments, usual)
+        if self._wrapping.reads_only_keywords and not self._dispatches:
+            named = dict(zip(self._positional, args, strict=False))
+            are_free = all(name in self._by_keyword and name not in kwargs for name in named)
+            if are_free and len(named) == len(args):
+                return (), named | kwargs
+        return args, kwargs
+
+    def _as_sent(self, arguments: WrittenArguments, usual: Call | None) -> Call:
         if arguments.keywords is not None:
             return self._split(arguments, arguments.keywords)
         # `otp call`, older nodes and their saved calls give only names. Keywords are the

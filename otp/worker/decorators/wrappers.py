@@ -21,6 +21,13 @@ CACHE = type(cache(len))
 _NOISE = frozenset({"PUSH_NULL", "EXTENDED_ARG", "NOP"})
 _LEADING = re.compile(r".*BUILD_LIST:(\d+) args LIST_EXTEND (?:LIST_TO_TUPLE|CALL_INTRINSIC_1)(.*)")
 _SAME_KEYWORDS = ("", " BUILD_MAP:0 kwargs DICT_MERGE")
+_READ = re.compile(
+    r"DICT_MERGE|CONTAINS_OP|FORMAT_|CONVERT_VALUE|GET_ITER|TO_BOOL|POP_JUMP|\w+ BINARY_SUBSCR"
+)
+_READING_METHODS = ("get", "items", "keys", "values", "copy")
+_READING_FUNCTIONS = re.compile(
+    "print|repr|str|len|list|dict|sorted|format|dumps|append|log|debug|info|warning|error|exception"
+)
 
 
 class Wrapping(NamedTuple):
@@ -33,6 +40,11 @@ class Wrapping(NamedTuple):
     """A decorator looks at `*args`, and none can need a keyword: a cache keyed on `args`."""
     only_forwards: bool
     """The function certainly gets nothing but the caller's arguments."""
+    reads_only_keywords: bool
+    """A decorator looks at keywords, and all only forward `*args`: a limit on `kwargs["n"]`."""
+    options: frozenset[str] | None
+    """The keywords that the decorators may take for themselves, while all other arguments reach
+    the function. None: they may supply or consume any argument."""
 
 
 def wrapping_of(
@@ -45,6 +57,10 @@ def wrapping_of(
     reads_positions = False
     may_need_keywords = False
     only_forwards = True
+    reads_keywords = False
+    ignores_positions = True
+    keeps_arguments = True
+    options: set[str] = set()
     for layer in reversed(layers):
         if type(layer) is FunctionType:
             wrapper = _Wrapper(layer, is_static)
@@ -52,10 +68,22 @@ def wrapping_of(
             reads_positions |= wrapper.reads_positions()
             may_need_keywords |= wrapper.may_need_keywords(names)
             only_forwards &= wrapper.only_forwards()
+            reads_keywords |= wrapper.looks_at_keywords(names)
+            ignores_positions &= wrapper.ignores_positions(positional)
+            keeps_arguments &= wrapper.keeps_arguments(positional)
+            options |= wrapper.options()
         elif type(layer) is not CACHE:
             may_need_keywords = True
             only_forwards = False
-    return Wrapping(filled, reads_positions and not may_need_keywords, only_forwards)
+            ignores_positions = False
+            keeps_arguments = False
+    return Wrapping(
+        filled,
+        reads_positions and not may_need_keywords,
+        only_forwards,
+        reads_keywords and ignores_positions,
+        frozenset(options.difference(names)) if keeps_arguments else None,
+    )
 
 
 class _Forward(NamedTuple):
@@ -71,6 +99,7 @@ class _Wrapper:
         named, self._args, self._kwargs = inspect.getargs(code)
         self._own = named[0 if is_static else 1 : code.co_argcount]
         self._keyword_only = named[code.co_argcount :]
+        self._has_defaults = bool(function.__defaults__)
         self._steps = [one for one in dis.get_instructions(code) if one.opname not in _NOISE]
         self._words = [self._word(step) for step in self._steps]
         wrapped = set(_names_of_wrapped(function))
@@ -141,6 +170,62 @@ class _Wrapper:
     def only_forwards(self) -> bool:
         is_plain = set(self._forwards) == {_Forward(0, True)}
         return is_plain and not self._own and not self._reads_keywords()
+
+    def looks_at_keywords(self, names: Collection[str]) -> bool:
+        is_read = self._words.count("kwargs") > len(self._forwards) or self._reads_keywords()
+        return is_read or any(name in names for name in self._keyword_only)
+
+    def ignores_positions(self, positional: list[str]) -> bool:
+        """Whether the wrapper works just as well if it gets every argument as a keyword."""
+        takes_names = self._code.co_posonlyargcount <= self._code.co_argcount - len(self._own)
+        if not takes_names or self._own != positional[: len(self._own)]:
+            return False
+        if self._args is None:
+            return self._kwargs is not None or self._own == positional
+        return (
+            self._kwargs is not None
+            and self._words.count("args") == len(self._forwards)
+            and all(one is not None and one.added == 0 for one in self._forwards)
+        )
+
+    def keeps_arguments(self, positional: list[str]) -> bool:
+        """Whether the wrapper neither supplies nor consumes arguments, apart from its options."""
+        uses = (at for at, word in enumerate(self._words) if word == "kwargs")
+        return (
+            set(self._forwards) == {_Forward(0, True)}
+            and self._own == positional[: len(self._own)]
+            and not self._has_defaults
+            and all(
+                self._only_reads(at) or self._popped(at) not in (None, *positional) for at in uses
+            )
+        )
+
+    def options(self) -> set[str]:
+        """Returns the keywords that the wrapper declares, or may look up in `kwargs`."""
+        constants = self._code.co_consts if self._reads_keywords() else ()
+        return {*self._keyword_only, *(one for one in constants if type(one) is str)}
+
+    def _popped(self, load: int) -> str | None:
+        """Returns the name if this instruction begins `kwargs.pop("name")`."""
+        match self._steps[load + 1 : load + 3]:
+            case [method, key] if method.argval == "pop" and key.opname == "LOAD_CONST":
+                return str(key.argval)
+        return None
+
+    def _only_reads(self, load: int) -> bool:
+        """Whether this use of `kwargs` leaves it unchanged. An unknown function may change it."""
+        step, *later = self._steps[load:]
+        if not step.opname.startswith("LOAD_FAST") or (start := _start_of(step)) is None:
+            return False
+        if later[0].opname in ("LOAD_ATTR", "LOAD_METHOD"):
+            return later[0].argval in _READING_METHODS
+        if _READ.match(" ".join(one.opname for one in later[:2])):
+            return True
+        # The innermost call around it is the next one that begins earlier in the source.
+        calls = (_start_of(one) for one in later if one.opname in ("CALL", "CALL_KW"))
+        around = next((at for at in calls if at is not None and at < start), None)
+        callee = [one.argval for one in self._steps[:load] if around and _start_of(one) == around]
+        return bool(callee and _READING_FUNCTIONS.fullmatch(str(callee[-1])))
 
 
 def _names_of_wrapped(function: Any) -> Iterator[str]:

@@ -1,0 +1,155 @@
+"""Decorators and base classes that were written for earlier releases."""
+
+import functools
+import logging
+from typing import Generic, TypeVar
+
+import pytest
+
+import otp
+from otp.worker.decorators.decorated import WrittenArguments
+from otp.worker.methods import methods_of
+
+T = TypeVar("T")
+
+
+def rationed(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        return "too many" if kwargs.get("count", 0) > 4 else function(self, *args, **kwargs)
+
+    return wrapper
+
+
+def forwards(function):
+    @functools.wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+def logs(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        logging.getLogger(__name__).debug("%s %s %s", args, kwargs, f"{kwargs}")
+        return function(self, *args, **kwargs)
+
+    return wrapper
+
+
+def declares_option(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, urgent=False, **kwargs):
+        return function(self, *args, **kwargs)
+
+    return wrapper
+
+
+def pops_option(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        kwargs.pop("urgent", None)
+        return function(self, *args, **kwargs)
+
+    return wrapper
+
+
+def supplies_count(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        dict.update(kwargs, count=1)
+        return function(self, *args, **kwargs)
+
+    return wrapper
+
+
+def shop_with(*decorators):
+    def sell(self, show: str, count: int) -> str:
+        return "sold"
+
+    for decorator in reversed(decorators):
+        sell = decorator(sell)
+    return type("Shop", (otp.Durable,), {"sell": sell})
+
+
+@pytest.mark.parametrize(
+    ("decorators", "answer"),
+    [
+        ([rationed], "too many"),
+        ([forwards, rationed], "too many"),
+        ([rationed, declares_option], "too many"),
+        ([logs, rationed], "sold"),
+    ],
+)
+def test_a_decorator_finds_an_argument_by_name_unless_another_reads_args(decorators, answer):
+    shop = shop_with(*decorators)
+    method = methods_of(shop)["sell"]
+    assert method.run(shop(), method.bind(("Tosca", 5), {})) == answer
+    assert method.run(shop(), method.bind(("Tosca", 4), {})) == "sold"
+
+
+@pytest.mark.parametrize("note", [None, []], ids=["0.2.0", "0.3.0"])
+def test_a_saved_call_reaches_such_a_decorator_by_name(note):
+    shop = shop_with(rationed)
+    saved = WrittenArguments({"show": "Tosca", "count": 5}, note)
+    assert methods_of(shop)["sell"].run(shop(), saved) == "too many"
+
+
+def later_sell(decorator):
+    shop = shop_with(decorator)
+    return shop().otp.later(shop, "shops", key="opera").sell
+
+
+@pytest.mark.parametrize("decorator", [forwards, logs, rationed, declares_option, pops_option])
+def test_a_wrong_deferred_call_is_refused_before_the_commit(decorator):
+    sell = later_sell(decorator)
+    sell("Tosca", count=1)
+    with pytest.raises(TypeError, match="unexpected keyword argument 'row'"):
+        sell("Tosca", 1, row=3)
+    with pytest.raises(TypeError, match="missing a required argument: 'count'"):
+        sell("Tosca")
+    with pytest.raises(TypeError, match="too many positional"):
+        sell("Tosca", 1, 3)
+
+
+def test_a_deferred_call_may_rely_on_its_decorator():
+    assert later_sell(declares_option)("Tosca", 1, urgent=True) is None
+    assert later_sell(pops_option)("Tosca", 1, urgent=True) is None
+    assert later_sell(supplies_count)("Tosca") is None
+
+
+class Declares:
+    def __init_subclass__(cls, version=None):
+        cls._seen = version
+
+
+class Pops:
+    def __init_subclass__(cls, **kwargs):
+        cls._seen = kwargs.pop("version", None)
+        super().__init_subclass__(**kwargs)
+
+
+class KeepsAll:
+    def __init_subclass__(cls, **kwargs):
+        cls._seen = max(kwargs.values(), default=None)
+
+
+@pytest.mark.parametrize("base", [Declares, Pops, KeepsAll])
+@pytest.mark.parametrize("version", [1, 3, "beta"])
+def test_a_base_class_gets_the_version_unless_there_is_an_upgrade(base, version):
+    class Theirs(otp.Durable, base, version=version):
+        pass
+
+    class Ours(otp.Durable, base, version=2, upgrade=lambda state, _: state):
+        pass
+
+    assert (Theirs._seen, Theirs._otp_version) == (version, 1)
+    assert (Ours._seen, Ours._otp_version) == (None, 2)
+
+
+def test_a_base_class_that_only_forwards_keywords_does_not_get_the_version():
+    with pytest.raises(TypeError, match="every later version needs one"):
+
+        class Shelf(otp.Durable, Generic[T], version=2):
+            pass
