@@ -33,13 +33,22 @@ OPTIONAL_SECONDS_MAX = 5.0
 
 
 def run(order: bytes) -> None:
-    check = msgspec.msgpack.decode(order, type=DataCheck | CallsCheck)
+    check = decode_order(order)
     with Client(socket_in(check.run_dir, "mailroom.sock")) as client:
         if isinstance(check, CallsCheck):
             verdict = _judge_calls(check, partial(client.call, timeout=OPTIONAL_SECONDS_MAX))
         else:
             verdict = _judge(check, partial(client.call, timeout=ANSWER_SECONDS_MAX))
     Path(check.verdict_file).write_bytes(msgspec.msgpack.encode(verdict))
+
+
+def decode_order(order: bytes) -> DataCheck | CallsCheck:
+    """Also accepts the untagged order of a 0.3.0 node, after an upgrade in place."""
+    fields = msgspec.msgpack.decode(order)
+    if "type" in fields:
+        return msgspec.convert(fields, DataCheck | CallsCheck)
+    # A dry run sends no `AcceptClass`, which the processes of that node do not know.
+    return DataCheck(**fields, overrides=False, is_dry_run=True)
 
 
 def _unpacked(payload: bytes) -> tuple[Any, dict[str, Any], dict[str, Any] | None]:

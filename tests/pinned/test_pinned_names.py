@@ -1,0 +1,101 @@
+"""Names that other versions know: see "Move or rename code" in CONTRIBUTING.md."""
+
+import importlib
+import pkgutil
+from collections import Counter
+from functools import cache
+from pathlib import Path
+from types import ModuleType
+from typing import get_args
+
+import msgspec
+
+import ballot
+import otp
+
+LISTS = Path(__file__).parent
+
+
+def entries(name):
+    lines = (LISTS / name).read_text().splitlines()
+    return [entry for line in lines if (entry := line.partition("#")[0].strip())]
+
+
+@cache
+def all_classes():
+    modules = [
+        importlib.import_module(module.name)
+        for package in (otp, ballot)
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")
+        if not module.name.endswith(".__main__")
+    ]
+    return {
+        value
+        for module in modules
+        for value in vars(module).values()
+        if isinstance(value, type) and value.__module__ == module.__name__
+    }
+
+
+def all_structs():
+    return {cls for cls in all_classes() if issubclass(cls, msgspec.Struct)}
+
+
+def shape(cls):
+    """Describes the encoding, which depends on neither the module nor the name of the class."""
+    config = cls.__struct_config__
+    tag = "" if config.tag is None else f"{config.tag_field}={config.tag} "
+    if config.array_like:
+        return f"{tag}[{' '.join(cls.__struct_encode_fields__)}]"
+    return f"{tag}{{{' '.join(sorted(cls.__struct_encode_fields__))}}}"
+
+
+def with_nested(structs):
+    known = all_structs()
+    found = set()
+    hints = list(structs)
+    while hints:
+        hint = hints.pop()
+        hints.extend(get_args(hint))
+        if isinstance(hint, type) and hint in known and hint not in found:
+            found.add(hint)
+            hints.extend(field.type for field in msgspec.structs.fields(hint))
+    return found
+
+
+def path_of(value):
+    """Returns what pickle writes: the defining module, and a struct's fields by position."""
+    if isinstance(value, ModuleType):
+        return value.__name__
+    fields = getattr(value, "__struct_fields__", ())
+    return " ".join([f"{value.__module__}:{value.__qualname__}", *fields])
+
+
+def test_pinned_paths_are_unchanged():
+    changed = []
+    for entry in entries("paths.txt"):
+        try:
+            found = path_of(pkgutil.resolve_name(entry.split()[0]))
+        except (ImportError, AttributeError) as error:
+            found = error
+        if found != entry:
+            changed.append(f"{entry}\n    now: {found}")
+    assert not changed, "Other versions need these paths:\n" + "\n".join(changed)
+
+
+def test_pinned_structs_keep_their_tags_and_fields():
+    # Counting keeps one struct from standing in for another with the same fields.
+    lost = Counter(entries("structs.txt")) - Counter(map(shape, all_structs()))
+    assert not lost, "Other versions need these tags and fields:\n" + "\n".join(lost)
+
+
+def test_tagged_and_nested_structs_are_pinned():
+    pinned = Counter(entries("structs.txt"))
+    structs = with_nested(
+        cls
+        for cls in all_structs()
+        if cls.__struct_config__.tag is not None or shape(cls) in pinned
+    )
+    missing = Counter(map(shape, structs)) - pinned
+    lines = sorted(f"{shape(cls)}  # {cls.__name__}" for cls in structs if shape(cls) in missing)
+    assert not lines, "Add to tests/pinned/structs.txt:\n" + "\n".join(lines)
