@@ -69,6 +69,11 @@ class Raised(msgspec.Struct, omit_defaults=True):
     validation: Validation | None = None
     objects: dict[str, bytes] = {}
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A program of 0.3.0 unpickles a task's exception by position, and knows no `objects`.
+        fields = msgspec.structs.astuple(self)
+        return Raised, fields if self.objects else fields[:-1]
+
 
 def text_of(error: BaseException) -> str:
     """Returns the text of an exception, also if its `__str__` is broken."""

@@ -192,3 +192,10 @@ def test_earlier_versions_read_the_failure_and_are_read():
 def test_another_node_can_name_only_exceptions(name):
     packed = raised.Raised([("builtins", name)], "text", [])
     assert type(raised.unpack(packed, trusted=False, where="")) is otp.OtpError
+
+
+def test_a_pickled_description_has_only_the_fields_of_older_versions() -> None:
+    packed = raised.pack(ValueError("no"), pickles=True)
+    cls, fields = packed.__reduce__()
+    assert cls.__struct_fields__[len(fields) :] == ("objects",)
+    assert cls(*fields) == packed
