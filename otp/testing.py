@@ -64,13 +64,13 @@ from otp.core.reports import Report
 from otp.core.states import pids_of
 from otp.core.system.requirements import check_can_start
 from otp.core.text import split_host_port
-from otp.durable.kit import kit
+from otp.durable import testing
 from otp.spec.tree import Supervisor
 from otp.zygote import faults
 
 BenchResult: TypeAlias = results.BenchResult
 ChildResult: TypeAlias = results.ChildResult
-DurableKit: TypeAlias = kit.DurableKit
+DurableKit: TypeAlias = testing.DurableKit
 Kill: TypeAlias = results.Kill
 
 BUFFER_BYTES_MAX = 256 * 1024

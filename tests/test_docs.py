@@ -37,12 +37,12 @@ from ballot.requests import WORDING
 from otp.cli.main import parser
 from otp.cli.schema import schema
 from otp.core.errors import NotRestarted
-from otp.core.forms.sameness import difference
 from otp.core.messages import Reason
 from otp.core.reports import report_text
 from otp.spec.tree import ChildSpec, Ready, Supervisor
 from otp.supervisor.spawner import open_files_text, unkillable_text
 from otp.testing import eventually
+from otp.values.compare import difference
 from otp.web import hosting
 from tests.otp.programs import ONLY_OUR_PLUGIN
 from tests.ports import ports_in_a_row

@@ -40,8 +40,8 @@ from ballot.requests import (
 from ballot.waking import may_wake
 from otp.copies.copy_requests import EndReader, GetCopy, ReadRecord, Sleeps
 from otp.copies.copy_server import CopyNotice, CopyServer, open_store
+from otp.copies.failure_detector import LOOK_SECONDS, LookDue, SilenceWatch
 from otp.copies.log_user import Wording
-from otp.copies.silent_writer import LOOK_SECONDS, LookDue, SilenceWatch
 from otp.copies.sleeping_files import remove_mark, write_mark
 from otp.copies.store import StoreFull
 from otp.replication.events import GetRecord, RecordRead

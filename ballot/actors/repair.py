@@ -7,7 +7,7 @@ from functools import partial
 
 from ballot.requests import JOURNAL, GetJournalPart, JournalPart
 from otp.copies.copy_server import CopyServer
-from otp.copies.log_check import LogCheck, is_same_entry
+from otp.copies.repair import LogCheck, is_same_entry
 from otp.copies.store import StoreError
 from otp.replication.messages import START
 

@@ -137,7 +137,7 @@ OTP: Final[Mapping[str, str]] = {
         results of `otp.share` that one message passes without a copy
             | {otp.core.large:SHARED_FILES_MAX}
         numpy arrays in a cast to a key on another node, or that `otp call` prints for a local actor
-            | {otp.core.forms.round_trip:SPARE_ARRAY_BYTES_MAX bytes} per argument or result
+            | {otp.values.round_trip:SPARE_ARRAY_BYTES_MAX bytes} per argument or result
         the headers that hooks add to a call | {otp.worker.hooks.headers:HEADERS_BYTES_MAX bytes}
         the mailbox of a process | {otp.worker.mailbox:MAILBOX_BYTES_MAX bytes}, plus
             {otp.core.large:LARGE_QUEUE_BYTES_MAX bytes} of long messages
@@ -163,36 +163,36 @@ OTP: Final[Mapping[str, str]] = {
             {otp.durable.call_queue:WAITING_BYTES_MAX bytes}
         deferred calls (`later`) made by one method | {otp.durable.runner:LATER_CALLS_MAX}, or
             {otp.durable.rows:VALUE_BYTES_MAX bytes}
-        timers of one key | {otp.durable.commands:TIMERS_MAX}
-        deferred calls in one shard | {otp.durable.commands:LATERS_MAX}
-        failed calls that one shard keeps | {otp.durable.deferred.failed:FAILED_MAX}, or
-            {otp.durable.deferred.failed:FAILED_BYTES_MAX bytes}
+        timers of one key | {otp.durable.state.commands:TIMERS_MAX}
+        deferred calls in one shard | {otp.durable.state.commands:LATERS_MAX}
+        failed calls that one shard keeps | {otp.durable.state.failed_calls:FAILED_MAX}, or
+            {otp.durable.state.failed_calls:FAILED_BYTES_MAX bytes}
         an unpacked backup | {otp.durable.backup.archive:UNPACKED_BYTES_MAX bytes}
     """,
     "otp deploys": """
-        deploys that can be rolled back | {otp.supervisor.releases.table:HISTORY_MAX}
+        deploys that can be rolled back | {otp.releases.table:HISTORY_MAX}
         the state that a worker [hands over](hand-over.md) | {otp.core.frames:STATE_BYTES_MAX bytes}
-        Python files in a release | {otp.core.code.scan:SOURCES_MAX}, with a total of
-            {otp.core.code.scan:SOURCE_BYTES_MAX bytes}
+        Python files in a release | {otp.releases.scan:SOURCES_MAX}, with a total of
+            {otp.releases.scan:SOURCE_BYTES_MAX bytes}
         files of any kind in the [saved folders](how-it-works.md#saved-sources) of a release
-            | {otp.core.code.scan:ENTRIES_MAX}
-        the time to save a release | {otp.supervisor.updates.code_update:LOAD_SECONDS_MAX seconds}
-        attempts to save a release whose files keep changing | {otp.core.code.saving:SCANS_MAX}
+            | {otp.releases.scan:ENTRIES_MAX}
+        the time to save a release | {otp.updates.code_change:LOAD_SECONDS_MAX seconds}
+        attempts to save a release whose files keep changing | {otp.releases.save:SCANS_MAX}
         the time to import a release
-            | {otp.supervisor.releases.fork_servers:IMPORT_SECONDS_MAX seconds}; an import that is
-            killed is retried up to {otp.supervisor.releases.fork_servers:KILLS_MAX} times
+            | {otp.supervisor.fork_servers:IMPORT_SECONDS_MAX seconds}; an import that is
+            killed is retried up to {otp.supervisor.fork_servers:KILLS_MAX} times
         the time for a fork server to supply a process
             | {otp.zygote.adoption:ORDER_SECONDS_MAX seconds}
         how long a deploy waits for a start without `ready`, or for a worker with
             `shutdown: infinity` to finish its messages
-            | {otp.supervisor.updates.swap:WAIT_SECONDS_MAX seconds}
+            | {otp.updates.replace:WAIT_SECONDS_MAX seconds}
         `per_key` processes that a deploy replaces at a time
-            | {otp.supervisor.updates.swap:PARALLEL_MAX}
-        warnings that one deploy reports | {otp.supervisor.updates.code_update:WARNINGS_MAX}
+            | {otp.updates.replace:PARALLEL_MAX}
+        warnings that one deploy reports | {otp.updates.code_change:WARNINGS_MAX}
         the trial period of a program's previous version, after a failed restart or reload
-            | {otp.supervisor.updates.update:ROLLBACK_TRIAL_SECONDS_MAX seconds}
+            | {otp.updates.update:ROLLBACK_TRIAL_SECONDS_MAX seconds}
         paths of one program that are checked for moved links
-            | {otp.supervisor.moved_links:PATHS_MAX}
+            | {otp.releases.moved_links:PATHS_MAX}
         how long `otp status` looks for undeployed changes
             | {otp.client.control.running_code:COMPARE_SECONDS_MAX seconds}; after that, it skips
             this check

@@ -36,10 +36,10 @@ from otp.client.node import Node
 from otp.client.run_dir import socket_in
 from otp.core import codec
 from otp.core.errors import NoProcess, OtpError, Undecodable
-from otp.core.forms.printable import without_marks
 from otp.core.messages import SYSTEM_REQUESTS, Request, Via, parse_via, wire_address
 from otp.core.requests import NodeInfo
 from otp.core.text import shown
+from otp.values.printable import without_marks
 from otp.worker.handles import CALL_SECONDS
 from otp.worker.methods import END, TYPE_ARGUMENT, Stream
 from otp.worker.streams import StreamReader

@@ -9,7 +9,7 @@ from contextlib import suppress
 from otp.cli.command import run_dir
 from otp.cli.run import AnyVariable, enter_project, node_name, tree_of
 from otp.client import project
-from otp.client.control.other_project import check_project
+from otp.client.control.reload import check_project
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import SpecError
 from otp.core.requests import Declared

@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from otp.core import pickled, pickling, raised, values
+from otp.core import msgpack_check, pickled, pickling, raised
 from otp.core.errors import (
     CallTimeout,
     Disconnected,
@@ -63,8 +63,8 @@ from otp.core.messages import (
     Request,
     wire_address,
 )
+from otp.core.msgpack_check import SCALARS
 from otp.core.transport import FRAME_BYTES_MAX
-from otp.core.values import SCALARS
 
 encode = msgspec.msgpack.Encoder().encode
 decode_envelope = msgspec.msgpack.Decoder(Envelope).decode
@@ -128,18 +128,18 @@ def dump_reply(request: type | None, value: Any) -> tuple[int, bytes]:
 
 
 @functools.cache
-def _message_check(cls: type) -> values.Check | None:
-    return values.loss_check(cls, is_exact=True)
+def _message_check(cls: type) -> msgpack_check.Check | None:
+    return msgpack_check.loss_check(cls, is_exact=True)
 
 
 @functools.cache
-def _reply_check(request: type) -> values.Check | None:
-    return values.loss_check(reply_type(request))
+def _reply_check(request: type) -> msgpack_check.Check | None:
+    return msgpack_check.loss_check(reply_type(request))
 
 
 @functools.cache
 def _reply_problem(request: type) -> str:
-    return values.never_arrives(reply_type(request))
+    return msgpack_check.never_arrives(reply_type(request))
 
 
 def _marked(message: type | None, encoded: tuple[int, bytes]) -> tuple[int, bytes]:
@@ -153,13 +153,15 @@ def _dump_undeclared(value: Any) -> tuple[int, bytes]:
     return _dump_declared(value, None) if type(value) in SCALARS else dump_pickled(value)
 
 
-def _dump_declared(value: Any, would_change: values.Check | None) -> tuple[int, bytes]:
+def _dump_declared(value: Any, would_change: msgpack_check.Check | None) -> tuple[int, bytes]:
     try:
         body = encode(value)
     except (TypeError, OverflowError):  # such as an array, or a number that is too large
         fields = msgspec.structs.asdict(value) if isinstance(value, Request) else {}
         names = value.__struct_encode_fields__ if fields else ()
-        keys = values.short_fields(zip(names, fields.values(), strict=True)) if fields else b""
+        keys = (
+            msgpack_check.short_fields(zip(names, fields.values(), strict=True)) if fields else b""
+        )
         return dump_pickled(value, keys)
     if would_change is not None and would_change(value):
         return dump_pickled(value, body, pickled.WHOLE)
@@ -524,7 +526,7 @@ def to_failure(error: Exception, *, pickles: bool = False, objects: bool = True)
     `pickles`: the caller accepts pickles of this process. The frame must then be TRUSTED.
     """
     packed, cls = raised.pack(error, pickles=pickles, objects=objects), type(error)
-    arguments = values.encoded(list(error.args)) or encode([packed.text])
+    arguments = msgpack_check.encoded(list(error.args)) or encode([packed.text])
     earlier = encode((cls.__module__, cls.__qualname__, msgspec.Raw(arguments)))
     text = f"{cls.__name__}: {packed.text}"
     return Failure("refused", text, raised=earlier, error=encode(packed))

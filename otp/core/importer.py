@@ -143,7 +143,7 @@ def import_module(name: str) -> Any:
 
 
 _PACKAGE = os.path.dirname(os.path.dirname(__file__))
-_IMPORTERS = (__file__, f"{_PACKAGE}/core/code/", f"{_PACKAGE}/zygote/")
+_IMPORTERS = (__file__, f"{_PACKAGE}/releases/", f"{_PACKAGE}/zygote/")
 """The code that imports modules for the app, and is never the place of their errors."""
 
 

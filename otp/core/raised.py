@@ -21,7 +21,7 @@ from typing import Any, cast
 
 import msgspec
 
-from otp.core import pickling, values
+from otp.core import msgpack_check, pickling
 from otp.core.errors import OtpError
 from otp.core.pickled import Pickled
 
@@ -86,7 +86,7 @@ def text_of(error: BaseException) -> str:
 def _tagged_forms() -> Any:
     """Imports `forms.tagged`, which few processes need. A failure must not hide the exception."""
     try:
-        from otp.core.forms import tagged
+        from otp.values import tagged
     except (ImportError, OSError):  # such as too many open files
         return None
     return tagged
@@ -214,8 +214,8 @@ def _fields(error: BaseException) -> dict[str, Any]:
 
 def _is_plain(value: Any) -> bool:
     """Whether msgpack has room for a value, and returns it. A tuple may become a list."""
-    data = values.encoded(value)
-    return data is not None and len(data) <= FIELD_BYTES_MAX and values.is_plain(value)
+    data = msgpack_check.encoded(value)
+    return data is not None and len(data) <= FIELD_BYTES_MAX and msgpack_check.is_plain(value)
 
 
 def _pickle(error: BaseException, fields: dict[str, Any]) -> bytes:
@@ -372,7 +372,7 @@ def _plain_fields(raised: Raised) -> dict[str, Any]:
 
 def loaded_class(module: str, name: str) -> type[BaseException] | None:
     """Returns the class of exceptions with this name, if this process has imported it."""
-    found = values.loaded(module, name)
+    found = msgpack_check.loaded(module, name)
     return found if isinstance(found, type) and issubclass(found, BaseException) else None
 
 

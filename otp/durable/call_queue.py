@@ -13,8 +13,8 @@ import msgspec
 
 from otp.core.frames import Failure
 from otp.core.messages import Reason
-from otp.durable.deferred.outbox import pause_after
 from otp.durable.rows import Answer, Call, Calls
+from otp.durable.state.outbox import pause_after
 
 BATCH_CALLS_MAX, BATCH_BYTES = 256, 1 << 20
 """A batch gets no further call at this length, or at this size."""

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from otp.core.forms.flaws import flaw_in
 from otp.core.messages import Address
 from otp.durable.classes.fields import default_of, field_problems, fields_of
+from otp.durable.classes.later import LaterServer, Planned, Shown, later_handle
 from otp.durable.classes.state import read_object
-from otp.durable.deferred.later import LaterServer, Planned, Shown, later_handle
+from otp.values.type_check import flaw_in
 from otp.worker.gen_server import GenServer
 from otp.worker.handles import key_problem
 from otp.worker.methods import HOOKS, Hints, Method, functions_of, methods_of

@@ -18,9 +18,10 @@ from otp.core.frames import CALL, CAST, MSGPACK, REPLY, Envelope, Failure
 from otp.core.messages import NodeLost, NodeUp, Reason
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.call_queue import CallQueue, Waiting
-from otp.durable.care.tracking import report_in_front, report_once
-from otp.durable.commands import not_run
-from otp.durable.health import CopyTrouble, GetNodeFigures
+from otp.durable.cluster.health import CopyTrouble, GetNodeFigures
+from otp.durable.cluster.health_poller import Survey, SurveyDue
+from otp.durable.cluster.writer_search import WriterSearch
+from otp.durable.error_tracking import report_in_front, report_once
 from otp.durable.missing.messages import (
     AcceptData,
     CreateData,
@@ -41,9 +42,8 @@ from otp.durable.rows import (
     encode,
     shard_of,
 )
-from otp.durable.survey import Survey, SurveyDue
-from otp.durable.table import SESSION_SECONDS
-from otp.durable.writer_search import WriterSearch
+from otp.durable.state.commands import not_run
+from otp.durable.state.table import SESSION_SECONDS
 from otp.telemetry.durable_health import GetHealth, PingShard
 from otp.worker.gen_server import Forwarded, From, GenServer, NoReply
 from otp.worker.handles import key_problem

@@ -36,7 +36,7 @@ from otp.core.errors import Overloaded
 from otp.core.messages import NODE, Down, Message, Reason, Request
 from otp.core.requests import RootId
 from otp.core.tree import FRONT, DurableConfig
-from otp.durable import membership
+from otp.durable.cluster import membership
 from otp.durable.folder import (
     FORMAT,
     GROUP_WORDING,

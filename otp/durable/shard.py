@@ -24,7 +24,7 @@ from otp.copies.copy_requests import (
     StartCopy,
 )
 from otp.copies.copy_server import RECORD_SECONDS_MAX, CopyNotice, CopyServer
-from otp.copies.log_check import LogCheck
+from otp.copies.failure_detector import LOOK_SECONDS, LookDue
 from otp.copies.log_copy import (
     CopiesDiffer,
     CopyDismissed,
@@ -35,7 +35,8 @@ from otp.copies.log_copy import (
 from otp.copies.log_user import Addresses, Wording
 from otp.copies.probe import refuse_if_fatal
 from otp.copies.records import CoordinationError
-from otp.copies.silent_writer import LOOK_SECONDS, LookDue
+from otp.copies.repair import FoundEntry, GetEntry, LogCheck, PeerRepair, find_entry
+from otp.copies.scrubber import Scrubber
 from otp.copies.store import (
     Store,
     StoreBusy,
@@ -50,15 +51,14 @@ from otp.core.frames import CALL, ERROR, SAVED, Envelope
 from otp.core.messages import NODE, Reason, Via, parse_via, wire_address
 from otp.core.requests import Whereis
 from otp.core.tree import FRONT, RECORDS, DurableConfig
-from otp.durable.care.repair import FoundEntry, GetEntry, PeerRepair, find_entry
-from otp.durable.care.tracking import report_in_sender, report_once
-from otp.durable.care.writer_watch import WriterWatch
 from otp.durable.checks.watch import FitWatch
 from otp.durable.classes.fields import fields_of
-from otp.durable.deferred.attempt import Attempt
-from otp.durable.deferred.failed import count_discarded
+from otp.durable.cluster.health import CopyFigures, CopyTrouble, GetFigures
+from otp.durable.cluster.receipt_support import ReceiptSupport
+from otp.durable.cluster.version_monitor import ASK_SECONDS, VersionWatch
+from otp.durable.cluster.writer_monitor import WriterWatch
 from otp.durable.durable import FIELDS, Durable
-from otp.durable.erasure.scrubber import Scrubber
+from otp.durable.error_tracking import report_in_sender, report_once
 from otp.durable.folder import (
     GROUP_WORDING,
     LOCK_PAUSE_SECONDS,
@@ -74,14 +74,13 @@ from otp.durable.folder import (
     refuse,
     shard_folder,
 )
-from otp.durable.health import CopyFigures, CopyTrouble, GetFigures
 from otp.durable.missing.messages import no_data
 from otp.durable.requests import GetVersion, ReadsReceipts, ResumeShard
 from otp.durable.rows import LATER_ID, Calls, Later, Retry
 from otp.durable.runner import Runner
 from otp.durable.shard_copy import ShardCopy
-from otp.durable.versions.receipt_support import ReceiptSupport
-from otp.durable.versions.watch import ASK_SECONDS, VersionWatch
+from otp.durable.state.attempt import Attempt
+from otp.durable.state.failed_calls import count_discarded
 from otp.replication import events as r
 from otp.replication.messages import AnyCopyMessage, Record
 from otp.worker.gen_server import From, NoReply

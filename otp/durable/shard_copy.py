@@ -13,11 +13,11 @@ import msgspec
 from otp.copies.log_copy import LogCopy, Outside
 from otp.copies.log_user import Wording
 from otp.copies.store import Store, StoreCorrupt, StoreError
-from otp.durable.commands import Methods, ShardCommands
-from otp.durable.deferred.attempt import Attempt
-from otp.durable.deferred.outbox import Outbox
 from otp.durable.rows import Later
-from otp.durable.table import ENTRY_BYTES, Table
+from otp.durable.state.attempt import Attempt
+from otp.durable.state.commands import Methods, ShardCommands
+from otp.durable.state.outbox import Outbox
+from otp.durable.state.table import ENTRY_BYTES, Table
 from otp.replication.follower import FollowerMachine
 from otp.replication.messages import Batch, Record, events_of
 

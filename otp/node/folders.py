@@ -9,8 +9,8 @@ from functools import cache
 from msgspec.structs import replace
 
 from otp.core.requests import ProcessInfo
+from otp.releases.folders import looks_like_release
 from otp.spec.diff import is_job
-from otp.supervisor.release_folders import looks_like_release
 from otp.supervisor.spawner import ChildProcess
 
 

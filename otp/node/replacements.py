@@ -1,6 +1,6 @@
 """Moves the messages, names and state of a worker to its successor.
 
-An update decides when (`otp.supervisor.updates.swap`), and the mailroom keeps the messages
+An update decides when (`otp.updates.replace`), and the mailroom keeps the messages
 (`otp.mailroom.held_workers`). Everything else is here, so that it survives the mailroom.
 """
 

@@ -17,9 +17,9 @@ from typing import Any, NamedTuple, Self, cast
 import msgspec
 
 from otp.core import codec, importer
-from otp.core.code.release import Code
 from otp.core.hints.reading import signature_of
 from otp.core.messages import Request
+from otp.core.release import Code
 from otp.core.text import did_you_mean, shown
 
 _BY_NAME = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)

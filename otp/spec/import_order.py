@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from otp.core import importer
-from otp.core.code.release import Code
+from otp.core.release import Code
 from otp.spec import check_process
 from otp.spec.facts import Facts, ModuleFacts, Question
 

@@ -11,12 +11,11 @@ import os
 from msgspec.structs import replace
 
 from otp.core.tree import EnvFile, WireChild, WireSupervisor
+from otp.releases.folders import NodeFolder, names_switched_link
+from otp.releases.moved_links import pinned
 from otp.spec import environment
 from otp.spec.diff import is_job
 from otp.spec.replicas import COUNT, expanded, with_number
-from otp.supervisor.moved_links import pinned
-from otp.supervisor.node_folder import NodeFolder
-from otp.supervisor.release_folders import names_switched_link
 from otp.supervisor.spawner import ChildProcess
 
 

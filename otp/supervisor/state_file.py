@@ -18,7 +18,7 @@ from urllib.parse import quote
 import msgspec
 
 from otp.core.frames import NodeConfig
-from otp.supervisor.release_folders import are_releases
+from otp.releases.folders import are_releases
 
 T = TypeVar("T", list[str], dict[str, int])
 UNNAMED = "local"

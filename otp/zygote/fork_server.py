@@ -17,8 +17,6 @@ from typing import NoReturn
 import msgspec
 
 from otp.core import codec, importer
-from otp.core.code import hook
-from otp.core.code.release import CodeError
 from otp.core.frames import (
     Control,
     ImportBegan,
@@ -28,8 +26,10 @@ from otp.core.frames import (
     ZygoteRestarted,
 )
 from otp.core.messages import Reason
+from otp.core.release import CodeError
 from otp.core.system.linux import libc, merge_memory
 from otp.core.transport import receive_fds, with_length
+from otp.releases import import_hook
 from otp.worker import process_end
 from otp.zygote import child, imports
 from otp.zygote.adoption import ORDER_BYTES_MAX, PID_BYTES_MAX, READY
@@ -76,7 +76,7 @@ def _import_release(preload: Preload, control: socket.socket, orders: socket.soc
     if preload.merge_memory:
         merge_memory()
     assert preload.code is not None
-    hook.install(preload.code)
+    import_hook.install(preload.code)
     attempt = imports.Attempt(
         excluded, preload.common, lambda name: _send(control, ImportBegan(name))
     )

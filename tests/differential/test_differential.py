@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from otp.client.run_dir import RUNS_DIR
-from otp.worker.decorators.decorated import Decorated
+from otp.worker.decorators import Decorated
 from tests.differential.allowed import RULES, WITHOUT_RULE
 from tests.differential.cases import Case, random_cases
 from tests.differential.compare import Comparer, start_comparer

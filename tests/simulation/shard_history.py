@@ -18,10 +18,10 @@ from typing import Any, NamedTuple
 
 from msgspec.msgpack import decode
 
-from otp.durable import table as limits
-from otp.durable.receipts import call_of, has_bit, is_receipt
 from otp.durable.rows import Answer, Answered, Later, Mark, Remembered, Session, State, decode_row
-from otp.durable.table import Name, Table
+from otp.durable.state import table as limits
+from otp.durable.state.receipts import call_of, has_bit, is_receipt
+from otp.durable.state.table import Name, Table
 from otp.replication.messages import Entry, events_of
 from tests.simulation.accounts import VAULT, Run
 from tests.simulation.history import LogHistory, Violation

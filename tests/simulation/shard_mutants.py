@@ -6,16 +6,16 @@ from functools import partial
 from typing import Any
 
 from otp.durable import shard_copy
-from otp.durable.call_index import CallIndex
 from otp.durable.call_queue import CallQueue
-from otp.durable.commands import ShardCommands
-from otp.durable.deferred import failed
-from otp.durable.deferred.attempt import Attempt
-from otp.durable.deferred.outbox import Outbox
-from otp.durable.receipts import CallNumbers
 from otp.durable.rows import Answered, Later, Mark, Session
 from otp.durable.shard_copy import ShardCopy
-from otp.durable.table import Table
+from otp.durable.state import failed_calls
+from otp.durable.state.attempt import Attempt
+from otp.durable.state.commands import ShardCommands
+from otp.durable.state.indexes import CallIndex
+from otp.durable.state.outbox import Outbox
+from otp.durable.state.receipts import CallNumbers
+from otp.durable.state.table import Table
 from otp.replication.events import ConfirmRead
 from otp.replication.messages import batch
 from otp.replication.progress import Followers
@@ -54,7 +54,7 @@ def not_repeated(original: Any) -> Any:
         for waiting in self.unsent:
             waiting.call.repeated = False
 
-    return failed
+    return failed_calls
 
 
 @mutant("replies before the commit", ShardCommands, "inputs")
@@ -145,7 +145,7 @@ def no_order(original: Any) -> Any:
     return lambda self, call: False
 
 
-@mutant("a call that raises is thrown away", failed, "keep")
+@mutant("a call that raises is thrown away", failed_calls, "keep")
 def drops_failures(original: Any) -> Any:
     return lambda table, call, error, now: table.write(Answered(call.key, call.id))
 

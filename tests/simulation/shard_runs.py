@@ -6,8 +6,9 @@ from functools import partial
 from types import SimpleNamespace
 
 from otp.core.frames import Failure
-from otp.durable import call_queue, commands, receipts, runner, shard_copy, table
-from otp.durable.deferred import later, outbox
+from otp.durable import call_queue, runner, shard_copy
+from otp.durable.classes import later
+from otp.durable.state import commands, outbox, receipts, table
 from otp.replication.events import HandOverTo
 from tests.simulation import accounts
 from tests.simulation.history import Violation

@@ -16,7 +16,7 @@ from otp.copies.log_copy import OutsideEffect
 from otp.copies.store import StoreError
 from otp.core.messages import Reason
 from otp.durable.call_queue import CallQueue
-from otp.durable.deferred.attempt import Attempt
+from otp.durable.cluster.writer_search import WriterSearch
 from otp.durable.folder import GROUP_WORDING
 from otp.durable.front import PAUSE_SECONDS
 from otp.durable.requests import SettleFailed
@@ -24,7 +24,7 @@ from otp.durable.rows import Answer, Calls, Later, Retry, encode
 from otp.durable.runner import NoLimits, Runner
 from otp.durable.shard import SLEEP_SECONDS_MAX
 from otp.durable.shard_copy import ShardCopy
-from otp.durable.writer_search import WriterSearch
+from otp.durable.state.attempt import Attempt
 from otp.replication.events import ReadJournal, Tick
 from otp.replication.messages import Entry
 from otp.worker.methods import REQUEST_ID

@@ -19,9 +19,9 @@ from otp.cli.durable.child import (
 )
 from otp.client.control import view
 from otp.core.errors import OtpError
-from otp.durable.deferred.failed import FAILED_MAX
 from otp.durable.requests import DropCall, ListFailed, ListOverdue, ListTimers, SettleFailed
 from otp.durable.rows import shard_of
+from otp.durable.state.failed_calls import FAILED_MAX
 from otp.worker.handles import key_problem
 
 if TYPE_CHECKING:

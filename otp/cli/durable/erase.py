@@ -14,7 +14,7 @@ from otp.cli.command import (
 from otp.cli.durable.child import Child, chosen_child, warn
 from otp.core.errors import OtpError, Undecodable
 from otp.core.tree import FRONT
-from otp.durable.health import GetNodeFigures
+from otp.durable.cluster.health import GetNodeFigures
 from otp.durable.requests import EraseKeys
 from otp.durable.rows import shard_of
 from otp.telemetry.durable_health import CANNOT_SCRUB, GetHealth

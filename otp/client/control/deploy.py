@@ -71,7 +71,7 @@ class Deployment:
         if is_rollback:
             self.request = Rollback(new_id(), dry_run, pause, skip_data_check)
             return
-        from otp.client.control.trees.release_tree import read_release_tree
+        from otp.client.control.release_tree import read_release_tree
 
         path = "" if folder is None else os.path.abspath(folder)
         # With a timeout of 0, the caller wants to begin the deploy without waiting for its end.

@@ -17,8 +17,8 @@ from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control_connection import ControlConnection
 from otp.client.origin import PYTHON_VERSION, Origin
 from otp.core import marker
-from otp.core.code.release import CodeError, is_within
 from otp.core.errors import OtpError
+from otp.core.release import CodeError, is_within
 from otp.core.requests import Declared, GetDeclared
 from otp.core.system.typed_paths import absolute
 

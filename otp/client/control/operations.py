@@ -13,8 +13,7 @@ from otp.client.control.diff import DiffLine
 from otp.client.control.lifecycle import Lifecycle
 from otp.client.control.node_code import as_node_names, usable_origin
 from otp.client.control.older_nodes import declared_by
-from otp.client.control.other_project import check_project
-from otp.client.control.reload import code_notes, compare, reload
+from otp.client.control.reload import check_project, code_notes, compare, reload
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import option_notes
 from otp.core import marker

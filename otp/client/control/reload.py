@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
 import msgspec
 import psutil
+from msgspec.structs import replace
 
 from otp.client.control.diff import (
     DiffLine,
@@ -15,35 +16,38 @@ from otp.client.control.diff import (
     joined,
     lines,
 )
-from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control.limits import ANSWER_SECONDS_MAX, NAMES_MAX
 from otp.client.control.node_code import searching, usable_origin
 from otp.client.control.older_nodes import change_tree, declared_by, has_updates, unknown_fields
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import has_workers, notes_for_start
 from otp.client.control.selection import declared_entries
-from otp.client.control.spelling import spelled_like
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
 from otp.core import pickling
 from otp.core.errors import OtpError, Problem, SpecError, Undecodable
 from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reloaded
+from otp.core.system.typed_paths import absolute, rebased
 from otp.core.tree import (
     WireChild,
     WireSupervisor,
+    walk,
 )
+from otp.releases.folders import are_releases
 from otp.spec import encode
 from otp.spec.code_path import worker_folders
 from otp.spec.diff import (
     Replace,
     is_restarted,
+    merged,
     parse_count,
     plan,
     scaled,
     spec_at,
 )
 from otp.spec.paths import SCALE, select_one
-from otp.spec.replicas import expanded
+from otp.spec.replicas import INDEX, expanded
 from otp.spec.tree import NodeOptions, Supervisor
 
 
@@ -224,3 +228,73 @@ def compare(
     notes += finished_jobs(old, changes, restarts)
     shown = lines(old, new, changes, restarts)
     return Diff(sent, new, shown, notes, declared, tree.node)
+
+
+# ---------------------------------------------------------------- spelling
+# A project's folder may be reached with or without a link. That is no change of its tree.
+
+
+def spelled_like(old: WireSupervisor, new: WireSupervisor, folder: str) -> WireSupervisor:
+    """Returns `new` with the paths of `old`, where they differ only in the way to the project.
+
+    `folder` is that of the node's file. This shell may have come there by another link, or by
+    none, and older nodes have resolved the link.
+    """
+    ways = {folder} if folder else set()
+    with suppress(FileNotFoundError):  # the current folder was deleted
+        ways.add(absolute())
+    real = {way: os.path.realpath(way) for way in ways}
+
+    def forms(path: str) -> set[str]:
+        return {path, *(rebased(path, way, target) for way, target in real.items())}
+
+    def is_same(path: str, other: str) -> bool:
+        return bool(forms(path) & forms(other))
+
+    def child(was: WireChild, now: WireChild) -> WireChild:
+        if is_same(was.cwd, now.cwd):
+            now = replace(now, cwd=was.cwd)
+        if was.limits and now.limits and is_same(was.limits.stdin, now.limits.stdin):
+            now = replace(now, limits=replace(now.limits, stdin=was.limits.stdin))
+        if was.env_file and now.env_file and len(was.env_file.files) == len(now.env_file.files):
+            pairs = zip(was.env_file.files, now.env_file.files, strict=True)
+            if all(a.required == b.required and is_same(a.path, b.path) for a, b in pairs):
+                now = replace(now, env_file=replace(was.env_file, values=now.env_file.values))
+        return now
+
+    return merged(old, new, child)
+
+
+# ---------------------------------------------------------------- other project
+# Keeps a reload with the file of another project from removing a node's children.
+
+
+def check_project(
+    file: str, node: str, declared: Declared, new: WireSupervisor, remedy: str
+) -> list[str]:
+    """Returns a note if the file is not in the folder of the node's own file.
+
+    It may be a new release, or another project. With a `remedy`, raises OtpError if the reload
+    would remove a child, unless the names of the folders show that it is a release.
+    """
+    if not declared.folder or not os.path.exists(file):
+        return []
+    folder = os.path.dirname(os.path.abspath(file))
+    if os.path.realpath(folder) == os.path.realpath(declared.folder):
+        return []
+    note = f"node {node} was started from {declared.folder}, but this file is in {folder}"
+    if new.id == declared.tree.id and are_releases(folder, declared.folder):
+        return [note]
+    staying = {*_children(new, new.id)}
+    removed = [path for path in _children(declared.tree, new.id) if path not in staying]
+    if removed and remedy:
+        names = ", ".join(removed[:NAMES_MAX]) + (", .." if removed[NAMES_MAX:] else "")
+        raise OtpError(f"{note} and would remove {names}; if you mean this node, {remedy}")
+    return [note]
+
+
+def _children(tree: WireSupervisor, path: str) -> Iterator[str]:
+    """The paths below a supervisor. The replicas of a child count as one."""
+    for below, child, _ in walk(tree, f"{path}/"):
+        if isinstance(child, WireSupervisor) or INDEX not in child.env:
+            yield below

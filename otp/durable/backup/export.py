@@ -21,7 +21,7 @@ from otp.core.errors import OtpError
 from otp.durable.backup.lines import rows_in
 from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, WORDING, Layout, log_key
 from otp.durable.rows import Remembered, UserRow
-from otp.durable.table import Table
+from otp.durable.state.table import Table
 from otp.replication.messages import EntryId, events_of, majority
 
 _WORDING = msgspec.structs.replace(WORDING, damaged="this copy cannot be exported")

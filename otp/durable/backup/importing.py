@@ -24,7 +24,6 @@ from otp.core.errors import OtpError, Undecodable
 from otp.durable.backup.lines import COPY_AGAIN, LINE_BYTES_MAX, Counts, rows_in
 from otp.durable.fit_record import Baseline
 from otp.durable.missing.messages import AcceptData, CreateData, is_no_data
-from otp.durable.receipts import shards_of_row
 from otp.durable.requests import (
     OLDER_NODE,
     BeginImport,
@@ -35,6 +34,7 @@ from otp.durable.requests import (
     why_refused,
 )
 from otp.durable.rows import UserRow, encode
+from otp.durable.state.receipts import shards_of_row
 
 BATCH_BYTES = 64 << 10
 """The rows for one shard are sent when they have this size."""

@@ -15,7 +15,6 @@ from typing import Annotated, Any
 
 import msgspec
 
-from otp.durable import receipts
 from otp.durable.rows import (
     VALUE_BYTES_MAX,
     Answer,
@@ -28,6 +27,7 @@ from otp.durable.rows import (
     split_map,
     split_state,
 )
+from otp.durable.state import receipts
 from otp.worker.handles import key_problem
 
 FORMAT = 1

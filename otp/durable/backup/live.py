@@ -13,7 +13,7 @@ from otp.core.tree import FRONT
 from otp.durable.missing.messages import is_no_data
 from otp.durable.requests import ListFailed, ReadSnapshot, ResumeShard, TakeSnapshot, why_refused
 from otp.durable.rows import UserRow
-from otp.durable.snapshots import PAUSE_SECONDS_MAX
+from otp.durable.state.snapshots import PAUSE_SECONDS_MAX
 
 T = TypeVar("T")
 

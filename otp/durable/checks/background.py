@@ -25,7 +25,7 @@ from otp.durable.checks.inherited import Inherited
 from otp.durable.fit_record import Baseline, Scan
 from otp.durable.rows import Row, decode_row, encode
 from otp.durable.runner import NoLimits, Runner
-from otp.durable.table import Table
+from otp.durable.state.table import Table
 
 PAGE_ROWS = 16
 PAGE_SECONDS_MIN = 10.0

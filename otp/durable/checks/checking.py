@@ -15,10 +15,10 @@ from otp.core.messages import parse_via
 from otp.durable.checks.fingerprint import field_names_of
 from otp.durable.classes.nested import Differences
 from otp.durable.classes.state import Loaded
-from otp.durable.commands import Invoked
 from otp.durable.fit_record import RENAME_ADVICE, Baseline, Rename, Scan, describe_rename
 from otp.durable.rows import Later, Row, State
 from otp.durable.runner import NoLimits, Runner, differences_in
+from otp.durable.state.commands import Invoked
 from otp.worker.methods import Method, load_call, methods_of
 
 FINDINGS_MAX = 20

@@ -21,11 +21,11 @@ from typing import Any
 
 import msgspec
 
-from otp.core.forms import models
-from otp.core.forms.shapes import Shape, added, shape_of
 from otp.core.hints.reading import without_alias
 from otp.durable.classes.fields import fields_of
 from otp.durable.fit_record import Names
+from otp.values import models
+from otp.values.type_info import Shape, added, shape_of
 from otp.worker.methods import methods_of
 
 PARTS_MAX = 100_000

@@ -16,8 +16,8 @@ import msgspec
 from otp.client.client import Client
 from otp.client.run_dir import socket_in
 from otp.core import importer, pickling
-from otp.core.code.data_check import CallsCheck, DataCheck, Verdict
 from otp.core.errors import OtpError
+from otp.core.release import CallsCheck, DataCheck, Verdict
 from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
 from otp.durable.checks.checking import ReceiverCheck

@@ -10,8 +10,8 @@ from otp.core.errors import OtpError, Undecodable
 from otp.core.tree import FRONT
 from otp.durable.backup import live
 from otp.durable.checks.checking import ClassCheck, Finding, ReceiverCheck, receiver_of
+from otp.durable.cluster.health import GetFigures
 from otp.durable.fit_record import FitFigures
-from otp.durable.health import GetFigures
 from otp.durable.requests import CompareFields
 from otp.durable.rows import Later
 

@@ -20,12 +20,12 @@ from otp.copies.copy_server import CopyServer
 from otp.core.tree import DurableConfig
 from otp.durable.checks.background import BackgroundCheck
 from otp.durable.checks.fingerprint import fingerprint_of
+from otp.durable.cluster.health import CopyFigures, GetFigures
+from otp.durable.cluster.health_poller import SHARD_SECONDS, ask_all
 from otp.durable.fit_record import CHECKING, REFUSING, FitFigures, FitRecord, Scan
 from otp.durable.folder import known_nodes
-from otp.durable.health import CopyFigures, GetFigures
 from otp.durable.rows import ShardNotes
 from otp.durable.shard_copy import ShardCopy
-from otp.durable.survey import SHARD_SECONDS, ask_all
 from otp.replication.events import HandOverTo
 from otp.telemetry.durable_health import MISFIT_ADVICE
 

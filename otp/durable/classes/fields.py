@@ -12,9 +12,9 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from otp.core.forms.refusal import Refusal
-from otp.core.forms.round_trip import dump
 from otp.core.text import shown
+from otp.values.errors import Refusal
+from otp.values.round_trip import dump
 from otp.worker.methods import Hints
 
 NOT_FIELDS = frozenset({"otp", "call_timeout"})

@@ -16,12 +16,12 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from otp.core.forms import models
-from otp.core.forms.flatten import ITEMS
-from otp.core.forms.revive import converted
-from otp.core.forms.sameness import same
-from otp.core.forms.shapes import SHAPES_MAX, Shape, field_names, kind_of, shape_of
 from otp.core.hints import older_structs
+from otp.values import models
+from otp.values.compare import same
+from otp.values.decode import converted
+from otp.values.encode import ITEMS
+from otp.values.type_info import SHAPES_MAX, Shape, field_names, kind_of, shape_of
 
 _ANY = shape_of(Any)
 _CONSTANT = (None, dataclasses.MISSING, msgspec.NODEFAULT, list, dict, set, tuple, frozenset)

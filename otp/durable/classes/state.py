@@ -11,13 +11,13 @@ from typing import Any
 
 import msgspec
 
-from otp.core.forms.flatten import Flattener
-from otp.core.forms.refusal import Refusal
-from otp.core.forms.revive import converted
-from otp.core.forms.round_trip import dump, snapshot
 from otp.durable.classes.fields import fields_of
 from otp.durable.classes.nested import Differences
 from otp.durable.rows import VALUE_BYTES_MAX, Fields, encode, join_state, split_state
+from otp.values.decode import converted
+from otp.values.encode import Flattener
+from otp.values.errors import Refusal
+from otp.values.round_trip import dump, snapshot
 
 _decode = msgspec.msgpack.Decoder().decode
 _SIMPLE = frozenset({int, float, str, bool, type(None)})

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from otp.core.errors import Undecodable
+from otp.durable.cluster.health_poller import ask_all
 from otp.durable.missing.guard import DataGuard
 from otp.durable.missing.messages import DataStatus, GetDataStatus
-from otp.durable.survey import ask_all
 from otp.worker.gen_server import GenServer
 
 ASK_SECONDS = 2.0

@@ -7,7 +7,7 @@ from typing import Generic, TypeVar
 import pytest
 
 import otp
-from otp.worker.decorators.decorated import WrittenArguments
+from otp.worker.decorators import WrittenArguments
 from otp.worker.methods import methods_of
 
 T = TypeVar("T")

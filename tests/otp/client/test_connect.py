@@ -12,8 +12,8 @@ from unittest import mock
 import pytest
 
 import otp
-from otp.supervisor.updates.queue import UPDATES_MAX
 from otp.testing import eventually
+from otp.updates.queue import UPDATES_MAX
 from tests.otp.programs import Fragile, Idle, run_otp
 
 

@@ -11,10 +11,10 @@ import pytest
 
 import otp
 from otp.cli.main import main
-from otp.durable.care.tracking import report_in_front
-from otp.durable.commands import not_run
+from otp.durable.error_tracking import report_in_front
 from otp.durable.fit_record import CHECKING, REFUSING
 from otp.durable.missing.messages import no_data
+from otp.durable.state.commands import not_run
 from otp.testing import DurableKit, eventually
 
 pytestmark = pytest.mark.long

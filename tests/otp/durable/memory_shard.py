@@ -5,11 +5,11 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from otp.core import codec
-from otp.durable.commands import ShardCommands
-from otp.durable.deferred.outbox import Outbox
 from otp.durable.rows import Call, Calls, encode
 from otp.durable.runner import Runner
-from otp.durable.table import ENTRY_BYTES, Table
+from otp.durable.state.commands import ShardCommands
+from otp.durable.state.outbox import Outbox
+from otp.durable.state.table import ENTRY_BYTES, Table
 from otp.replication import events as r
 from otp.replication.messages import events_of
 from otp.worker.handles import SavedInvocation

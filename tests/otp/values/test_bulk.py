@@ -11,9 +11,9 @@ from uuid import UUID
 import msgspec
 import pytest
 
-from otp.core.forms import sameness
-from otp.core.forms.sameness import BULK_MIN, same
 from otp.durable.classes.state import Loaded
+from otp.values import compare
+from otp.values.compare import BULK_MIN, same
 from tests.otp.values.samples import BONN, SAMPLES, TWICE, Money, Size, saved, with_field
 
 
@@ -83,6 +83,6 @@ def test_a_change_does_not_compare_each_record_in_python(monkeypatch):
     assert loaded._nested is None
     loaded.object.value[0].price += 1
     calls = []
-    monkeypatch.setattr(sameness, "same", lambda *values: calls.append(1) or same(*values))
+    monkeypatch.setattr(compare, "same", lambda *values: calls.append(1) or same(*values))
     assert loaded.changed_state()
     assert len(calls) < 5

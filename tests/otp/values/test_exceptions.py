@@ -15,8 +15,8 @@ import pytest
 
 import otp
 from otp.core import codec
-from otp.core.forms.sameness import same
 from otp.testing import DurableKit
+from otp.values.compare import same
 from tests.otp.values.samples import SAMPLES
 
 BUILT = []

@@ -14,8 +14,8 @@ import pydantic
 import pytest
 
 import otp
-from otp.core.forms.refusal import Refusal
-from otp.core.forms.round_trip import dump
+from otp.values.errors import Refusal
+from otp.values.round_trip import dump
 from tests.otp.values.samples import (
     BERLIN,
     BONN,

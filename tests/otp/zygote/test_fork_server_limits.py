@@ -9,14 +9,14 @@ from typing import Any, cast
 
 import pytest
 
-from otp.core.code.release import Code, Project
 from otp.core.codec import encode
 from otp.core.frames import ImportBegan, Preload
 from otp.core.messages import Reason
 from otp.core.reactor import Reactor
+from otp.core.release import Code, Project
 from otp.core.tree import WireChild
-from otp.supervisor.known_release import Release
-from otp.supervisor.releases import fork_servers
+from otp.releases.table import Release
+from otp.supervisor import fork_servers
 from otp.supervisor.spawner import ChildProcess, Spawner, exit_reason
 
 

@@ -10,12 +10,12 @@ from etcd3gw.exceptions import Etcd3Exception
 from ballot.cli.status import etcd_warnings
 from otp.copies.etcd import connect
 from otp.core.requests import CancelUpdate, ListUpdates
-from otp.durable.health import GetFigures
+from otp.durable.cluster.health import GetFigures
 from otp.spec.etcd import EtcdOptions
 from otp.telemetry.durable_health import GetHealth
 from otp.testing import eventually
 from tests import etcd
-from tests.otp.durable.years.commands import on
+from tests.otp.durable.commands import on
 from tests.system.help import PATIENCE_SECONDS
 from tests.system.releases.test_changed_shapes import calls_to
 from tests.system.releases.test_connected_nodes import await_health, connected

@@ -7,7 +7,7 @@ import os
 import pytest
 
 import otp
-from otp.client.control.trees.release_tree import read_release_tree
+from otp.client.control.release_tree import read_release_tree
 from otp.core.requests import CancelUpdate, GetDeclared, GetReleases, ListUpdates
 from otp.spec.replicas import expanded
 from otp.testing import eventually

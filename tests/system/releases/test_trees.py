@@ -11,7 +11,7 @@ import sys
 import pytest
 
 import otp
-from otp.client.control.trees.release_tree import read_release_tree
+from otp.client.control.release_tree import read_release_tree
 from otp.core import pickling
 from otp.core.requests import GetDeclared
 from otp.spec import facts

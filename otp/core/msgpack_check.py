@@ -1,0 +1,199 @@
+"""Finds out whether msgpack would change a value.
+
+msgpack has few types, so the receiver decodes a value by its annotation. An object of a subclass
+then becomes one of the declared class, and a `datetime` loses its time zone. This module judges
+requests by their types; `otp.values` handles the values of actors.
+"""
+
+from __future__ import annotations
+
+import datetime
+import numbers
+import sys
+import typing
+from collections.abc import Callable, Iterable, Iterator, Sized
+from typing import Any
+
+import msgspec
+from msgspec import inspect as types
+
+SCALARS = frozenset({int, float, str, bytes, bool, type(None)})
+KEY_BYTES_MAX = 4096
+"""The longest field by which a pool can choose a worker, if the request is pickled."""
+
+Check = Callable[[Any], bool]
+_encode = msgspec.msgpack.Encoder().encode
+_SEQUENCES = (list, tuple, set, frozenset)
+_TIMES = (types.DateTimeType, types.TimeType)
+_RECORDS = (types.DataclassType, types.NamedTupleType, types.StructType)
+
+
+def encoded(value: Any) -> bytes | None:
+    """Returns a value as msgpack, or None if it has no such form."""
+    try:
+        return _encode(value)
+    except (TypeError, ValueError, OverflowError, RecursionError):
+        return None
+
+
+def is_plain(value: Any) -> bool:
+    """Whether a value consists of scalars, lists, tuples and dictionaries with scalar keys."""
+    if type(value) in (list, tuple):
+        return all(map(is_plain, value))
+    if type(value) is dict:
+        return SCALARS.issuperset(map(type, value)) and all(map(is_plain, value.values()))
+    return type(value) in SCALARS
+
+
+def loaded(module: str, name: str) -> Any:
+    """Returns the object with this name if this process has imported it, and otherwise None."""
+    found: Any = sys.modules.get(module)
+    for part in name.split("."):  # `getattr` could import a module
+        found = getattr(found, "__dict__", {}).get(part)
+    return found
+
+
+def short_fields(fields: Iterable[tuple[str, Any]]) -> bytes:
+    """Returns fields as msgpack, for `hash_by`. Those that cannot be a key are None."""
+    return _encode({name: _as_key(value) for name, value in fields})
+
+
+def _as_key(value: Any) -> msgspec.Raw | None:
+    if type(value).__module__ == "builtins" and _length(value) > KEY_BYTES_MAX:
+        return None
+    data = encoded(value)
+    if data is None and isinstance(value, numbers.Integral | str):  # such as those of numpy
+        data = encoded(str.__str__(value) if isinstance(value, str) else int(value))
+    return None if data is None or len(data) > KEY_BYTES_MAX else msgspec.Raw(data)
+
+
+def _length(value: Any) -> int:
+    return len(value) if isinstance(value, Sized) else 0
+
+
+# ---------------------------------------------------------------- checks of requests and replies
+
+
+def loss_check(annotation: Any, *, is_exact: bool = False) -> Check | None:
+    """Returns a function that says whether a value would lose its subclass or its time zone.
+
+    Returns None if no value of this type can, so that most messages cost nothing. `is_exact`: the
+    values are of this very class.
+    """
+    try:
+        info = types.type_info(annotation)
+    except (TypeError, NameError):  # its values are pickled, or cannot be decoded at all
+        return None
+    check = _fields_check(info, {}) if is_exact else _check(info, {})
+    parts = list(_all_in(info))
+    if check is None or any(isinstance(part, _TIMES) for part in parts):
+        return check
+    # Few classes have any subclass. Asking them is faster than looking at each part of a value.
+    classes = [_class_of(part) for part in parts if isinstance(part, _RECORDS)]
+    return lambda value: any(map(type.__subclasses__, classes)) and check(value)
+
+
+def _all_in(info: types.Type) -> Iterator[types.Type]:
+    """Yields a type, and once each type that it contains."""
+    todo: list[Any] = [info]
+    seen: set[int] = set()
+    while todo:
+        if isinstance(one := todo.pop(), tuple):
+            todo += one
+        elif isinstance(one, types.Type | types.Field) and id(one) not in seen:
+            seen.add(id(one))
+            todo += msgspec.structs.astuple(one)
+            if isinstance(one, types.Type):
+                yield one
+
+
+def _class_of(record: Any) -> type:
+    cls: type = typing.get_origin(record.cls) or record.cls
+    return cls
+
+
+def _check(info: types.Type, outer: dict[int, list[Check | None]]) -> Check | None:
+    """`outer` has a place for the check of each record that contains this type."""
+    match info:
+        case types.DateTimeType() | types.TimeType():
+            return lambda value: getattr(value, "tzinfo", None) not in (None, datetime.UTC)
+        case types.Metadata():
+            return _check(info.type, outer)
+        case types.UnionType():
+            return _any_of([_check(member, outer) for member in info.types])
+        case types.CollectionType():
+            return _each(_check(info.item_type, outer), _SEQUENCES, iter)
+        case types.TupleType():
+            items = enumerate(_check(item, outer) for item in info.item_types)
+            return _any_of([_each(check, (tuple, list), _item(at)) for at, check in items])
+        case types.DictType():
+            keys = _each(_check(info.key_type, outer), dict, iter)
+            return _any_of([keys, _each(_check(info.value_type, outer), dict, dict.values)])
+    if (known := outer.get(id(info))) is not None:
+        return lambda value: known[0] is not None and known[0](value)
+    place: list[Check | None] = [None]
+    checks = [_fields_check(info, {**outer, id(info): place})]
+    # A subclass of a struct with a tag has another tag, which the receiver refuses.
+    if isinstance(info, _RECORDS) and getattr(info, "tag", None) is None:
+        cls = _class_of(info)
+        checks.append(lambda value: type(value) is not cls and isinstance(value, cls))
+    place[0] = _any_of(checks)
+    return place[0]
+
+
+def _fields_check(info: types.Type, outer: dict[int, list[Check | None]]) -> Check | None:
+    cls: Any
+    if isinstance(info, types.TypedDictType):
+        cls, read = dict, _entry
+    elif isinstance(info, _RECORDS):
+        cls, read = _class_of(info), _attribute
+    else:
+        return None
+    return _any_of([_each(_check(one.type, outer), cls, read(one.name)) for one in info.fields])
+
+
+def _item(index: int) -> Callable[[Any], Iterable[Any]]:
+    return lambda value: value[index : index + 1]
+
+
+def _entry(name: str) -> Callable[[Any], Iterable[Any]]:
+    return lambda value: (value.get(name),)
+
+
+def _attribute(name: str) -> Callable[[Any], Iterable[Any]]:
+    return lambda value: (getattr(value, name, None),)
+
+
+def _each(check: Check | None, cls: Any, parts: Callable[[Any], Iterable[Any]]) -> Check | None:
+    """Returns a check of the parts of a value, if it has this class."""
+    if check is None:
+        return None
+    return lambda value: isinstance(value, cls) and any(map(check, parts(value)))
+
+
+def _any_of(checks: list[Check | None]) -> Check | None:
+    found = [check for check in checks if check is not None]
+    if len(found) > 1:
+        return lambda value: any(check(value) for check in found)
+    return found[0] if found else None
+
+
+def never_arrives(annotation: Any) -> str:
+    """Returns why no value of this type can be decoded, such as a union of two dataclasses.
+
+    Returns "" also if its values may be pickled, since these need no decoding.
+    """
+    try:
+        msgspec.msgpack.Decoder(annotation)
+    except (TypeError, NameError) as error:
+        return "" if _may_be_pickled(annotation) else str(error)
+    return ""
+
+
+def _may_be_pickled(annotation: Any) -> bool:
+    try:
+        info = types.type_info(annotation)
+    except (TypeError, NameError):
+        parts = typing.get_args(annotation)
+        return not parts or any(map(_may_be_pickled, parts))
+    return any(isinstance(part, types.AnyType | types.CustomType) for part in _all_in(info))

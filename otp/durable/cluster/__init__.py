@@ -1,0 +1,1 @@
+"""Membership, health and failover of a durable child with several copies."""

@@ -1,0 +1,152 @@
+"""The part of a front that asks all copies for their figures, and sets the metrics.
+
+It asks the front of each node, which asks the shards there. A front runs no methods, so its silence
+means that its node is away or frozen, while a silent shard may only be busy.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from otp.core.errors import CallTimeout, Overloaded
+from otp.core.messages import Message
+from otp.core.tree import FRONT, DurableConfig
+from otp.durable.cluster.health import (
+    CopyFigures,
+    CopyTrouble,
+    GetFigures,
+    GetNodeFigures,
+    shard_health,
+)
+from otp.durable.rows import KnownRecords
+from otp.telemetry.durable_health import CATCHING_UP, DataState, Health
+from otp.worker.gen_server import GenServer
+
+SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
+"""The time for the reply of a shard to its own front, and for that of a front."""
+TROUBLE_SECONDS = 15.0
+"""How long the last words of a copy count. A lasting cause repeats them at each restart."""
+METRICS_SECONDS, UNWELL_METRICS_SECONDS = 10.0, 2.0
+"""The time between two surveys for the metrics: if all is well, and otherwise."""
+
+
+class SurveyDue(Message, frozen=True):
+    """The timer for the metrics."""
+
+
+class Survey:
+    """Sends its requests as `server`, which sets `known`, and calls `refresh` at `SurveyDue`."""
+
+    def __init__(self, server: GenServer, config: DurableConfig) -> None:
+        self._server, self._config = server, config
+        own = (server.node,)
+        self.known = KnownRecords(own, [own] * config.shards if config.copies == 1 else [], "")
+        self.data: DataState = "present"
+        self._group = server.path.rpartition("/")[0]
+        self._last = [CopyFigures()] * config.shards
+        self.away: set[str] = set()
+        self._troubles: dict[int, tuple[str, float]] = {}
+        self._health = Health(config.copies, [], "")
+        server.send_after(UNWELL_METRICS_SECONDS, SurveyDue())
+
+    def note_trouble(self, trouble: CopyTrouble) -> None:
+        self._troubles[trouble.shard] = (trouble.problem, time.monotonic() + TROUBLE_SECONDS)
+
+    def refresh(self) -> None:
+        """Sets the metrics, and then the timer."""
+
+        def again(health: Health) -> None:
+            is_unwell = health.problems() or health.note or health.overdue_since
+            seconds = UNWELL_METRICS_SECONDS if is_unwell else METRICS_SECONDS
+            self._server.send_after(seconds, SurveyDue())
+
+        self.ask_group(again)
+
+    def ask_node(self, then: Callable[[list[CopyFigures | None]], None]) -> None:
+        """Passes the figures of this node's copies to `then`."""
+        shards = {n: f"{self._group}/{n}" for n in range(self._config.shards)}
+
+        def ended(replies: dict[int, Any]) -> None:
+            then([self._figures(number, replies[number]) for number in shards])
+
+        ask_all(self._server, shards, GetFigures(), SHARD_SECONDS, ended)
+
+    def _figures(self, number: int, reply: Any) -> CopyFigures | None:
+        if isinstance(reply, CallTimeout | Overloaded):
+            return replace(self._last[number], is_silent=True)
+        figures = reply if isinstance(reply, CopyFigures) else None
+        self._last[number] = figures or CopyFigures()
+        if figures is not None:
+            return replace(figures, away=sorted(self.away))
+        problem, until = self._troubles.get(number, ("", 0.0))
+        return CopyFigures(problem=problem) if time.monotonic() < until else None
+
+    def ask_group(self, then: Callable[[Health], None]) -> None:
+        """Passes the health of the child to `then`."""
+        nodes = {node for number in range(self._config.shards) for node in self._members(number)}
+        fronts = {node: f"{self._group}/{FRONT}@{node}" for node in nodes}
+        ask_all(self._server, fronts, GetNodeFigures(), NODE_SECONDS, partial(self._judge, then))
+
+    def _members(self, number: int) -> tuple[str, ...]:
+        return self.known.members[number] if self.known.members else self.known.nodes
+
+    def _judge(self, then: Callable[[Health], None], replies: dict[str, Any]) -> None:
+        def copy_on(node: str, number: int) -> CopyFigures | str:
+            if node not in replies:
+                return CATCHING_UP  # it has just become a member
+            if not isinstance(reply := replies[node], list):
+                return "is not responding"
+            return (reply[number] if number < len(reply) else None) or "is not running a copy"
+
+        shards, needed = [], self._config.copies
+        note = self.known.problem
+        for number in range(self._config.shards):
+            members = {node: copy_on(node, number) for node in self._members(number)}
+            copies = [one for one in members.values() if isinstance(one, CopyFigures)]
+            note = note or max((one.records_problem for one in copies), default="")
+            writer = self.known.members[number][0] if self.known.members else ""
+            shards.append(shard_health(number, needed, writer, members))
+        now = time.time()
+        is_overdue = any(shard.overdue for shard in shards)
+        health = Health(
+            needed,
+            shards,
+            note,
+            data=self.data,
+            note_since=(self._health.note_since or now) if note else 0.0,
+            away_members=self.known.away_members,
+            overdue_since=(self._health.overdue_since or now) if is_overdue else 0.0,
+            node=self._server.node,
+        )
+        self._health = health
+        self._server.set_metrics(health.metrics(self._group))
+        then(health)
+
+
+def ask_all(
+    server: GenServer,
+    addresses: Mapping[Any, str],
+    request: Any,
+    seconds: float,
+    then: Callable[[dict[Any, Any]], None],
+) -> None:
+    """Passes the reply or the error of each address to `then`, when all have ended."""
+    replies: dict[Any, Any] = {}
+
+    def ended(name: Any, reply: Any, error: Exception | None) -> None:
+        replies[name] = reply if error is None else error
+        if len(replies) == len(addresses):
+            then(replies)
+
+    if not addresses:
+        then(replies)
+    for name, address in addresses.items():
+        try:
+            server.send_request(address, request, partial(ended, name), timeout=seconds)
+        except Overloaded as error:
+            ended(name, None, error)

@@ -1,0 +1,55 @@
+"""Ties this process to a release. A node without releases imports no more than this module."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+from otp.core.release import Code, CodeError, moved
+
+if TYPE_CHECKING:
+    from otp.releases.import_finders import SavedSources
+
+installed: Code | None = None
+"""The release that this process runs."""
+_sources: SavedSources | None = None
+
+
+def install(code: Code) -> None:
+    """Sets the path of a release, and serves its sources to all later imports. Raises CodeError."""
+    global installed, _sources  # noqa: PLW0603 - like its imports, they belong to the process
+    if code.file:
+        from otp.releases.import_finders import SavedSources
+
+        try:
+            _sources = SavedSources(code)
+        except OSError as error:
+            raise CodeError(
+                f"cannot read the sources of release {code.name} from {code.file}: "
+                f"{error.strerror}; restart the node"
+            ) from None
+        _sources.serve()
+    own = map(code.placed, sys.path) if code.python else ()
+    sys.path[:] = dict.fromkeys((*code.path, *own))
+    installed = code
+
+
+def for_new_interpreter() -> tuple[Code | None, list[str]]:
+    """Returns the release and the path for an interpreter that replaces this process."""
+    if installed is None or not installed.file:
+        return None, sys.path
+    from otp.releases.store import is_pinned
+
+    if is_pinned(installed):
+        return installed, sys.path
+    path = sys.path
+    for link, folder in installed.links.items():
+        path = [moved(entry, folder, link) for entry in path]
+    return None, path
+
+
+def restrict(uid: int, groups: Collection[int]) -> None:
+    """Keeps only the sources that this user may read. Call it before changing to that user."""
+    if _sources is not None and uid != 0:
+        _sources.restrict(uid, groups)

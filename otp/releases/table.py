@@ -1,0 +1,117 @@
+"""Records which release each child runs, and which releases a rollback can reach."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from otp.core.release import Code
+from otp.core.tree import WireChild
+
+HISTORY_MAX = 5
+"""How many deploys a node can roll back."""
+
+
+def is_task(spec: WireChild) -> bool:
+    """Whether this is the process of one `start_task`, which finds its function by name."""
+    return spec.modules[:1] == ("otp.tasks.runner",) and spec.restart == "temporary"
+
+
+class ReleaseTable:
+    """A child runs `current`, unless it or a supervisor above it has one of the `pins`."""
+
+    def __init__(self, first: Release) -> None:
+        self.first = first
+        self.current = first
+        self.history: list[Release] = []  # oldest first
+        self.pins: dict[str, Release] = {}  # by address; that of the root is empty
+        self.known = {first.name: first}
+
+    def add(
+        self, code: Code, modules: tuple[str, ...], preload: tuple[str, ...], setup: str
+    ) -> Release:
+        """Returns the release with this code and these options, which may be a known one."""
+        for release in self.known.values():
+            if (release.code.hash, release.preload, release.setup) == (code.hash, preload, setup):
+                release.modules = modules
+                return release
+        names = (code.name, *(f"{code.name}.{n + 2}" for n in range(len(self.known))))
+        name = next(name for name in names if name not in self.known)
+        self.known[name] = Release(name, code, modules, preload, setup)
+        return self.known[name]
+
+    def at(self, address: str) -> Release:
+        """Returns the release for the next start of the child at this address."""
+        while address and address not in self.pins:
+            address = address.rpartition("/")[0]
+        return self.pins.get(address, self.current)
+
+    def pin(self, address: str, release: Release) -> None:
+        """Gives a release to a child and to everything below it, from their next start."""
+        below = f"{address}/" if address else ""
+        self.pins = {one: to for one, to in self.pins.items() if not one.startswith(below)}
+        self.pins[address] = release
+
+    @property
+    def is_mixed(self) -> bool:
+        """Whether some child has another release than the current one."""
+        return any(release is not self.current for release in self.pins.values())
+
+    def commit(self, release: Release, *, back: bool = False) -> None:
+        """Makes a release that of all children. With `back`, it is the last one in the history."""
+        if not back:  # even for the same release, since a deploy may change only specs
+            self.history = [*self.history, self.current][-HISTORY_MAX:]
+        elif self.history[-1:] == [release]:
+            self.history.pop()
+        self.current = release
+        self.pins = {}
+
+    def unpin_removed(self, exists: Callable[[str], bool]) -> None:
+        """Drops the pins of children that are gone, since a new child may get their address."""
+        self.pins = {one: to for one, to in self.pins.items() if not one or exists(one)}
+
+    def in_use(self, running: Iterable[Release]) -> set[Release]:
+        """Returns the releases that a start may need. A running worker can start a task."""
+        return {self.current, *self.pins.values(), *running}
+
+    def forget_others(self, used: set[Release]) -> list[Code]:
+        """Forgets the releases that no rollback can reach. Returns the code to delete.
+
+        The first release stays, since a new zygote imports it.
+        """
+        kept = {self.first, *self.history, *used}
+        unused = {release.code.hash: release.code for release in self.known.values()}
+        for release in kept:
+            unused.pop(release.code.hash, None)
+        self.known = {name: release for name, release in self.known.items() if release in kept}
+        return list(unused.values())
+
+
+# ---------------------------------------------------------------- known release
+# A release as its node knows it. Processes refer to one, and `releases/` manages them.
+
+
+class Release(msgspec.Struct, eq=False):
+    """Saved code, with the options that import it. A node has one object for each name."""
+
+    name: str
+    code: Code
+    modules: tuple[str, ...] = ()
+    """The modules of its workers."""
+    preload: tuple[str, ...] = ()
+    setup: str = ""
+    specs: dict[str, WireChild] = {}
+    """Specs that a deploy has not declared yet, by address. Each start with this release uses them,
+    so that new arguments only meet the new class. A template has the address of its supervisor."""
+
+    @property
+    def links(self) -> dict[str, str]:
+        """The folder that each link stands for in this release."""
+        return self.code.links
+
+    @property
+    def imports(self) -> tuple[str, ...]:
+        """All modules that are imported before the first fork, in their order."""
+        names = (*self.preload, self.setup.partition(":")[0], *self.modules)
+        return tuple(name for name in dict.fromkeys(names) if name)

@@ -1,0 +1,320 @@
+"""Saves releases, chooses one for each start, and removes those that nobody needs."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from otp.core import importer, pickling
+from otp.core.frames import ImportFailed, NodeConfig
+from otp.core.reactor import Descriptor, Reactor
+from otp.core.release import Code, CodeError, moved
+from otp.core.system import forked_programs
+from otp.core.tree import WireChild, WireSupervisor, walk
+from otp.releases import save as saving
+from otp.releases import store
+from otp.releases.current_link import ReleaseLink
+from otp.releases.folders import NodeFolder
+from otp.releases.moved_links import forget_paths
+from otp.releases.table import Release, ReleaseTable, is_task
+from otp.spec.replicas import COUNT, INDEX
+from otp.supervisor.fork_servers import ForkServer
+from otp.supervisor.spawner import Spawner
+
+T = TypeVar("T")
+
+_OUTSIDE = (pickling.CLOUD, "otp.tasks.", "otp.durable.")
+"""The first module of a class from a script, of an executor, and of a front or its records."""
+
+
+def _leaves(tree: WireSupervisor) -> Iterator[WireChild]:
+    return (spec for _, spec, _ in walk(tree) if isinstance(spec, WireChild))
+
+
+class Releases:
+    """The releases of one node. `is_declared` says whether a child with this address exists."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        code: Code,
+        reactor: Reactor,
+        spawner: Spawner,
+        is_declared: Callable[[str], bool],
+    ) -> None:
+        self._config = config
+        self._reactor = reactor
+        self._spawner = spawner
+        self._is_declared = is_declared
+        self._cwd = ""
+        with contextlib.suppress(FileNotFoundError):  # the folder was deleted
+            self._cwd = NodeFolder.of(config).typed or os.getcwd()
+        self.link = config.release if os.path.islink(config.release) else ""
+        """Empty if `release` is a plain folder, in which programs cannot be rolled back."""
+        self._link = None
+        if self.link:
+            self._link = ReleaseLink(self.link, self._cwd, os.environ.get("PATH", ""))
+        modules = self.modules_of(_leaves(config.root))
+        self.table = ReleaseTable(Release(code.name, code, modules, config.preload, config.setup))
+        self._in_zygote = None if code.python else self.table.first
+        self._servers: dict[Release, ForkServer] = {}
+        self._once: dict[int, Release] = {}  # by the identity of a spec
+        self._holds = 0
+        self._rereads = code.rereads
+        spawner.waits_again = lambda one: self._server(self.table.known[one.fork_server]).start()
+
+    # ------------------------------------------------------------ which child has which release
+
+    def includes(self, spec: WireChild) -> bool:
+        """Whether a child with this declared spec gets its code from a release."""
+        if spec.kind == "program":
+            return self._link is not None and self._link.is_used_by(spec)
+        return is_task(spec) or (bool(spec.modules) and not spec.modules[0].startswith(_OUTSIDE))
+
+    def modules_of(self, specs: Iterable[WireChild]) -> tuple[str, ...]:
+        """Returns the modules that a release imports for these children."""
+        own = (spec for spec in specs if spec.modules and self.includes(spec))
+        return tuple(dict.fromkeys(name for spec in own for name in spec.modules))
+
+    def of(self, spec: WireChild, address: str) -> Release | None:
+        """Returns the release for the next start of a child."""
+        if not self.includes(spec):
+            return None
+        return self._once.get(id(spec)) or self.table.at(address)
+
+    def is_placed(self, spec: WireChild, address: str) -> bool:
+        """Whether a program names the release's real folder, as after a failed restart."""
+        if not self.link or spec.kind != "program":
+            return False
+        folder = self.table.at(address).code.folder
+        return any(folder in text for text in (spec.cwd, *spec.command, *spec.env.values()))
+
+    @contextlib.contextmanager
+    def once(self, spec: WireChild, release: Release) -> Iterator[None]:
+        """Starts of this very object get the release, whatever the pins say."""
+        self._once[id(spec)] = release
+        try:
+            yield
+        finally:
+            del self._once[id(spec)]
+
+    def zygote_modules(self, tree: WireSupervisor) -> tuple[str, ...]:
+        """Returns the app's modules for a new zygote. Those of later releases are left out."""
+        first = self._in_zygote
+        names = [] if first is None else [*first.preload, first.setup.partition(":")[0]]
+        for address, spec, _ in walk(tree):
+            if isinstance(spec, WireChild) and self.of(spec, address) in (None, first):
+                names += spec.modules
+        return tuple(names)
+
+    # ------------------------------------------------------------ starts
+
+    def with_env_files(self, spec: WireChild, release: Release) -> WireChild:
+        """Returns a spec that reads the env files of this release."""
+        return self._link.with_env_files(spec, release.code.folder) if self._link else spec
+
+    def placed(self, spec: WireChild, release: Release) -> WireChild:
+        """Returns the spec with the folder of this release in place of the link."""
+        if self._link is not None:
+            return self._link.placed(spec, release.code.folder)
+        # Here a script moves the links, and may delete old folders while their code still runs.
+        cwd = release.code.placed(spec.cwd)
+        return replace(spec, cwd=cwd) if cwd != spec.cwd and os.path.isdir(cwd) else spec
+
+    def fork_server(self, spec: WireChild, release: Release) -> str:
+        """Returns the name of the fork server for a start, or nothing for the zygote."""
+        if spec.kind == "program" or release is self._in_zygote:
+            return ""
+        if self._rereads and release is not self.table.first:
+            store.pin(self._config.run_dir)
+            self._rereads = False
+        self._server(release).start()
+        return release.name
+
+    def inherited(self, spec: WireChild, release: Release) -> dict[bytes, bytes] | None:
+        """Returns the variables that a program inherits, unless they are those of the zygote."""
+        if spec.kind != "program" or release is self._in_zygote:
+            return None
+        return self._environ(release, finds_otp=False)
+
+    def _environ(self, release: Release, *, finds_otp: bool) -> dict[bytes, bytes]:
+        """The node's variables, without those that the first release has set at its import."""
+        environ: dict[str, str | None] = {**os.environ, forked_programs.VARIABLE: None}
+        if importer.USER_PYTHONPATH in environ:
+            environ["PYTHONPATH"] = environ.pop(importer.USER_PYTHONPATH) or None
+        environ |= self._config.set_by_imports
+        clean = {name: value for name, value in environ.items() if value is not None}
+        if self._link is not None:
+            clean = self._link.in_environ(clean, release.code.folder)
+        if finds_otp:
+            clean = importer.with_python_path(clean)
+        return {os.fsencode(name): os.fsencode(value) for name, value in clean.items()}
+
+    def _server(self, release: Release) -> ForkServer:
+        if release not in self._servers:
+            code = release.code
+            self._servers[release] = ForkServer(
+                release,
+                self._reactor,
+                self._spawner,
+                cwd=code.placed(moved(self._cwd, self.table.first.code.folder, code.folder)),
+                environ=self._environ(release, finds_otp=not code.python),
+            )
+        return self._servers[release]
+
+    def zygote_exited(self) -> None:
+        """The fork servers were killed with the zygote. The next starts bring them back."""
+        for server in list(self._servers.values()):
+            server.abandon("the zygote exited")
+
+    # ------------------------------------------------------------ new releases
+
+    def save(
+        self,
+        folder: str,
+        modules: Iterable[str],
+        then: Callable[[Release | str], None],
+        *,
+        preload: tuple[str, ...] | None = None,
+        setup: str | None = None,
+    ) -> None:
+        """Saves the code in a release folder, or without one the files that a reboot would start.
+
+        `then` gets the release, or the problem. The options default to the current ones.
+        """
+        current = self.table.current
+        new = replace(
+            current,
+            modules=tuple(dict.fromkeys(modules)),
+            preload=current.preload if preload is None else preload,
+            setup=current.setup if setup is None else setup,
+        )
+        project = replace(current.code.project, modules=new.imports)
+
+        def saved(code: Code | str) -> None:
+            if isinstance(code, str):
+                then(code)
+            else:
+                then(self.table.add(code, new.modules, new.preload, new.setup))
+
+        forget_paths()
+        self.in_thread(lambda: saving.save(project, self._config.run_dir, folder), saved)
+
+    def name_on_disk(self, then: Callable[[str], None]) -> None:
+        """Finds the name of the release that a reboot would start. It is empty after an error."""
+        current = self.table.current
+
+        def found(names: list[str] | str) -> None:
+            name = "" if isinstance(names, str) else names[0]
+            then(current.name if name == current.code.name else name)
+
+        self.in_thread(lambda: [saving.name_on_disk(current.code)], found)
+
+    def in_thread(self, work: Callable[[], T], then: Callable[[T | str], None]) -> None:
+        """Works on files outside the event loop. Meanwhile, no saved sources are deleted."""
+        result: T | str = "the node could not read the sources; see its output"
+
+        def run() -> None:
+            nonlocal result
+            try:
+                result = work()
+            except CodeError as error:
+                result = str(error)
+            finally:
+                os.write(signal_fd, b".")
+
+        def finish() -> None:
+            self._reactor.forget(Descriptor(done))
+            with cleanup:
+                then(result)
+
+        cleanup = contextlib.ExitStack()
+        cleanup.enter_context(self.holding())
+        try:
+            done, signal_fd = os.pipe()
+            cleanup.callback(os.close, done)
+            cleanup.callback(os.close, signal_fd)
+            threading.Thread(target=run, daemon=True).start()
+        except (OSError, RuntimeError) as error:
+            with cleanup:
+                then(f"the node cannot read the sources: {error}; check its limits")
+        else:
+            self._reactor.read(Descriptor(done), finish)
+
+    def prepare(self, release: Release, then: Callable[[str], None], tree: WireSupervisor) -> None:
+        """Imports a release for this tree. `then` gets the problem, or an empty text."""
+        folder = release.code.folder
+        if folder and not os.path.isdir(folder):
+            then(f"its folder {folder} no longer exists; restore it, or deploy another release")
+            return
+        if release is self._in_zygote or not release.modules:
+            then("")
+            return
+        if not self._spawner.is_ready:
+            then("the zygote is restarting; try again")
+            return
+        server = self._server(release)
+        specs = list(_leaves(tree))
+
+        def imported(problem: str) -> None:
+            if not problem and release is not self.table.current:
+                fatal = (one for one in server.failed_imports if _is_fatal(one, release, specs))
+                problem = next((one.text for one in fatal), "")
+            then(problem)
+
+        server.when_ready(imported)
+
+    # ------------------------------------------------------------ cleanup
+
+    @contextlib.contextmanager
+    def holding(self) -> Iterator[None]:
+        """Keeps all releases and their fork servers, since an update may still go back to them."""
+        self._holds += 1
+        try:
+            yield
+        finally:
+            self._holds -= 1
+            self.collect_soon()
+
+    def collect_soon(self) -> None:
+        """Ends unused fork servers, and deletes the sources that no rollback can reach."""
+        self._reactor.at_end_of_round(self._collect)
+
+    def _collect(self) -> None:
+        if self._holds or len(self.table.known) == 1:
+            return
+        processes = self._spawner.processes.values()
+        addresses = {process.address for process in processes}
+        self.table.unpin_removed(lambda address: address in addresses or self._is_declared(address))
+        used = self.table.in_use(one.release for one in processes if one.release is not None)
+        for release in self._servers.keys() - used:
+            self._servers.pop(release).stop()
+        unused = self.table.forget_others(used)
+        for code in unused:
+            store.discard(code)
+        if unused:
+            # Replaced processes are old objects in reference cycles. A node allocates so little
+            # that Python would leave them for a hundred deploys or more.
+            gc.collect()
+
+
+def _is_fatal(failed: ImportFailed, release: Release, specs: Iterable[WireChild]) -> bool:
+    """Whether an import would also fail in a worker, which has its `setup`, variables and folder.
+
+    If that is not certain, the start of the worker decides.
+    """
+    if failed.is_syntax_error or failed.module == release.setup.partition(":")[0]:
+        return True
+    if release.setup and failed.module not in release.preload:
+        return False
+    return not any(
+        spec.env.keys() - {INDEX, COUNT} or spec.env_file or spec.cwd
+        for spec in specs
+        if failed.module in spec.modules
+    )

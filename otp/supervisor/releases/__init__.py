@@ -1,1 +1,0 @@
-"""The releases of a running node: which code each child gets, and where it is imported."""

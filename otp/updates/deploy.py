@@ -1,0 +1,400 @@
+"""`otp deploy` and `otp rollback`: all children of a release get its code and specs, or none does.
+
+1. Save and import the code, check it against durable data, and check that shards can fail over.
+2. Run the release's migrations (`ready: exit`).
+3. Start added children.
+4. Replace the release's processes.
+5. Watch them all for the longest `stable_for`.
+6. Move the link. This is the commit: an earlier failure undoes steps 4 and 3.
+7. Replace the durable children whose version rises.
+8. Apply the rest of the tree, as an ordinary reload.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Sequence
+from functools import reduce
+
+from msgspec.structs import replace
+
+from otp.core.frames import Failure
+from otp.core.release import NO_LINK
+from otp.core.requests import Deploy, DeployAction, RestartChild, WhyLeft
+from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor
+from otp.releases.current_link import link_problem, move_link
+from otp.releases.table import Release, is_task
+from otp.spec.diff import (
+    Add,
+    AnyChange,
+    Path,
+    Remove,
+    Replace,
+    Template,
+    apply,
+    is_awaited,
+    plan,
+    spec_at,
+)
+from otp.spec.replicas import expanded
+from otp.supervisor import events as e
+from otp.updates.code_change import UNCHANGED, Member, members
+from otp.updates.deploy_plan import (
+    DeployPlan,
+    TreeHistory,
+    address_of,
+    is_migration,
+    is_one_child,
+    is_within,
+    path_of,
+    plan_deploy,
+)
+from otp.updates.durable import DurableUpdate
+from otp.updates.reload import ReloadUpdate
+from otp.updates.replace import start_problem
+from otp.updates.rollout import Rollout
+from otp.updates.shard_guard import replaced_by
+from otp.updates.update import TURN_SECONDS_MAX, Ended, Steps, error_word
+
+NO_HISTORY = (
+    "there is no earlier release to go back to: a node only remembers its last deploys since it "
+    "started; deploy the old code instead"
+)
+_ACTIONS: dict[type, DeployAction] = {Add: "add", Replace: "reload", Remove: "remove"}
+
+
+class DeployUpdate(DurableUpdate, ReloadUpdate):
+    """No other update runs at the same time, so only this one changes the declared tree."""
+
+    def deploy(self, request: Deploy, history: TreeHistory) -> Steps[None]:
+        """The steps of a deploy."""
+        table = self._releases.table
+        is_elsewhere = (
+            request.folder and os.path.realpath(request.folder) != table.current.code.folder
+        )
+        if is_elsewhere and not self._releases.link:
+            raise Ended(f"{NO_LINK}; {UNCHANGED}")
+        before = expanded(self._supervisors.tree)
+        tree = expanded(request.tree or before)
+        changes = self._plan(before, tree)
+        new = yield from self._save(tree, request.folder, request.preload, request.setup)
+        if new is table.current:  # only migrations that have changed still need to run
+            changed = {address for address, one in changes.specs.items() if one.needs_restart}
+            migrations = {at: spec for at, spec in changes.migrations.items() if at in changed}
+            changes = replace(changes, migrations=migrations)
+
+        def record() -> None:
+            if new is table.current and not plan(before, tree):
+                table.pins = {}
+            else:
+                table.commit(new)
+                history.deployed(before, tree, len(table.history))
+
+        yield from self._switch(new, tree, changes, record)
+
+    def rollback(self, history: TreeHistory) -> Steps[None]:
+        """The steps of a rollback. After a partial restart, it returns to the last deploy."""
+        table = self._releases.table
+        now = expanded(self._supervisors.tree)
+        is_partial = table.is_mixed
+        if not (is_partial or table.history):
+            raise Ended(NO_HISTORY)
+        new = table.current if is_partial else table.history[-1]
+        tree = history.of_current(now) if is_partial else history.previous(now)
+
+        def record() -> None:
+            if is_partial:
+                table.pins = {}
+            else:
+                table.commit(new, back=True)
+            history.rolled_back(len(table.history))
+
+        yield from self._switch(new, tree, replace(self._plan(now, tree), migrations={}), record)
+
+    def _switch(
+        self, new: Release, tree: WireSupervisor, changes: DeployPlan, record: Callable[[], None]
+    ) -> Steps[None]:
+        """`record` makes the release the current one."""
+        releases = self._releases
+        rising = yield from self._prepare(new, tree)
+        changes = changes.postponing(rising)
+        if releases.link and (problem := link_problem(releases.link, new.code.folder)):
+            raise Ended(f"{problem}; {UNCHANGED}")
+        before = expanded(self._supervisors.tree)
+        rollout = Rollout(releases.table, new, ("",), changes.specs, changes.leaving)
+        self._list_all(rollout, changes)
+        self._announce_upgrades(rising)
+        is_same = new is releases.table.current and not releases.table.is_mixed
+        self._report(is_unchanged=is_same and not (plan(before, tree) or self._stale(rollout)))
+        yield from self._check_shards(rollout, changes, rising)
+        if self._deploy.dry_run:
+            return
+        self._supervisors.tree = before
+        with self._watching(rollout):
+            try:
+                yield from self._try_out(rollout, changes, tree)
+                yield from self._move_link(new)
+            except Ended as ended:
+                outcome = yield from self._undo(rollout, before)
+                raise Ended(f"{ended}; {outcome}", ended.state) from None
+            record()
+            rollout.hold_back()
+            self._commit_upgrades(rising, new)
+            self._report(committed=True, step="reloading")
+            switched = [one.change for one in changes.specs.values()]
+            yield from self._adopt(reduce(apply, switched, self._supervisors.tree), switched)
+        try:
+            yield from self._upgrade(rising)
+            self._report(step="reloading")
+            yield from self._reload_rest(tree, new)
+        except Ended as ended:
+            rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
+            raise Ended(f"{ended}; {rest}", ended.state) from None
+
+    def _plan(self, before: WireSupervisor, tree: WireSupervisor) -> DeployPlan:
+        try:
+            changes = plan_deploy(before, tree, self._releases.includes)
+        except ValueError as error:
+            raise Ended(f"{error}; {UNCHANGED}") from None
+        for change in changes.later:
+            if isinstance(change, Template) and address_of(change) in changes.leaving:
+                above = self._find(change.supervisor)
+                if above is not None and above.machine.entries():
+                    problem = f"the children of {above.path} cannot switch to their new template"
+                    raise Ended(f"{problem} while they run; stop them first; {UNCHANGED}")
+        return changes
+
+    # ------------------------------------------------------------ before the commit
+
+    def _check_shards(
+        self, rollout: Rollout, changes: DeployPlan, rising: Sequence[str]
+    ) -> Steps[None]:
+        swapped = [*self._stale(rollout), *self._shards_in(rising)]
+        paths = dict.fromkeys(path_of(one.address) for one in swapped)
+        rebuilt = replaced_by([*changes.rebuilt, *changes.later])
+        self._guard.expect_upgrades(rising)
+        return self._guard.check({**paths, **rebuilt}, self._interrupt)
+
+    def _try_out(self, rollout: Rollout, changes: DeployPlan, tree: WireSupervisor) -> Steps[None]:
+        for address, spec in changes.migrations.items():
+            self._check_trial()
+            if self._may_start(address):
+                self._report(step="migrating")
+                yield from self._migrate(path_of(address), spec, rollout.new)
+        for added in changes.added:
+            self._report(step="adding")
+            yield from self._start_new(rollout, added)
+        yield from self._replace_all(rollout)
+        for rebuilt in changes.rebuilt:
+            yield from self._start_new(rollout, rebuilt)
+        yield from self._shared_trial(rollout, tree)
+
+    def _may_start(self, address: str) -> bool:
+        path = path_of(address)
+        supervisor = self._find(path[:-1])
+        return supervisor is not None and path[-1] not in supervisor.paused
+
+    def _migrate(self, path: Path, spec: WireChild, new: Release) -> Steps[None]:
+        """Runs a migration once. Nothing repeats it, and a cancellation waits for its end."""
+        id = path[-1]
+        shown = self._shown(path)
+        self._enter(path, "waiting")
+        yield from self._until(
+            lambda: self._process(path) is None or bool(self._cancelled), TURN_SECONDS_MAX
+        )
+        self._check_trial()
+        supervisor = self._find(path[:-1])
+        if supervisor is None or self._process(path) or supervisor.machine.must_wait(id):
+            raise Ended(f"{shown} has not finished its previous run; see `otp status`")
+        if supervisor.machine.entry(id) is None:  # it is temporary, and so was forgotten
+            yield from self._ask(path, e.Amend(supervisor.spec, (id,)))
+        had_finished = supervisor.has_finished(id)
+        run = replace(spec)
+        self._enter(path, "starting")
+        with self._releases.once(run, new):
+            request = e.ReplaceChild(id, run=run, if_failed="stay", may_finish=True)
+            answer = yield from self._ask(path, request)
+        if not isinstance(answer, Failure):
+            self._tell(path, "finished")
+            self._count(self._row(path), "migrate")
+            return
+        self._check_wanted(path)
+        if error_word(answer) != "start_failed":
+            yield from self._ask(path, e.StartAfter("", (id,)))  # its siblings must not wait for us
+            raise Ended(f"{shown} was interrupted; see `otp events`")
+        if had_finished:  # which is still true of the release that stays
+            supervisor.forget(id)
+            supervisor.last_exit[id] = "normal"
+        raise Ended(f"{shown} failed: {start_problem(answer)}; see `otp logs {shown}`")
+
+    def _start_new(self, rollout: Rollout, change: Add | Replace) -> Steps[None]:
+        self._check_trial()
+        is_back = self._deploy.kind == "rollback"
+        steps = self._apply_without_migration(change) if is_back else self._apply(change)
+        yield from self._introduce(rollout, change, steps)
+        self._count_change(change)
+
+    def _holding(self, path: Path, steps: Steps[None]) -> Steps[None]:
+        """Unlike a reload, a deploy must not fail the calls to a child that it rebuilds."""
+        group = self._find(path)
+        if group is not None and is_one_child(group.spec):
+            return self._holding_group(group, steps)
+        return self._holding_worker(path, steps, is_patient=True)
+
+    def _apply_without_migration(self, change: AnyChange) -> Steps[None]:
+        """Going back restores code, not data."""
+        if not (isinstance(change, Add | Replace) and is_awaited(change.spec)):
+            return (yield from self._apply(change))
+        if self._process(path := path_of(address_of(change))) is not None:
+            yield from self._stop(path)
+        yield from self._declare(change, fresh=change.spec.id)
+        if (supervisor := self._find(change.supervisor)) is not None:
+            supervisor.last_exit[change.spec.id] = "normal"
+
+    def _move_link(self, new: Release) -> Steps[None]:
+        link = self._releases.link
+        warnings: list[str] = []
+
+        def move() -> str:
+            try:
+                warnings.append(move_link(link, new.code.folder))
+            except OSError as error:
+                return f"cannot move the link {link} to {new.code.folder}: {error.strerror}"
+            return ""
+
+        # Only the disk decides from here on: a crash or a cancellation is too late.
+        self._has_passed = True
+        if link and (problem := (yield lambda resume: self._releases.in_thread(move, resume))):
+            self._has_passed = False
+            raise Ended(problem)
+        self._warn("".join(warnings))
+
+    def _undo(self, rollout: Rollout, before: WireSupervisor) -> Steps[str]:
+        """Returns the state of the node afterwards, in words."""
+        failed = self.info.child
+        rollout.revert()
+        self._report(step="undoing")
+        changes = plan(self._supervisors.tree, before)
+        # New workers may need an added child, so it normally goes last. In a group restart,
+        # however, one that fails to start would keep all later siblings waiting.
+        first = [one for one in changes if self._restarts_in_group(one.supervisor)]
+        problems = yield from self._take_back(rollout, first)
+        problems += yield from self._swap_back(rollout)
+        problems += yield from self._take_back(rollout, plan(self._supervisors.tree, before))
+        rollout.withdraw_all()
+        yield from self._adopt(before, changes)
+        for row in self._deploy.children:
+            if row.action == "migrate" and row.done:
+                self._warn(f"{row.path} has run for {rollout.new.name}, and its changes remain")
+        self._set(child=failed)  # the command shows its output
+        return self._outcome(problems)
+
+    def _restarts_in_group(self, path: Path) -> bool:
+        above = (spec_at(self._supervisors.tree, path[:n]) for n in range(len(path) + 1))
+        return any(spec.strategy in ("one_for_all", "rest_for_one") for spec in above)
+
+    def _take_back(self, rollout: Rollout, changes: Sequence[AnyChange]) -> Steps[list[str]]:
+        """Removes added children, and restores rebuilt ones. Returns the problems."""
+        problems: list[str] = []
+        for change in changes:
+            if not isinstance(change, Remove):  # a removed child may restart until it is stopped
+                rollout.withdraw(address_of(change))
+            try:
+                yield from self._apply_without_migration(change)
+            except Ended as ended:
+                problems.append(str(ended))
+        for above in filter(None, map(self._find, {one.supervisor for one in changes})):
+            # The next attempt of a removed child would have started its siblings too.
+            for spec in above.machine.specs:
+                entry = above.machine.entry(spec.id)
+                if entry is None or entry.waits or not above.machine.must_wait(spec.id):
+                    continue
+                shown, address = above.child(spec.id)
+                answer = yield from self._ask(path_of(address), RestartChild(spec.id))
+                if isinstance(answer, Failure) and error_word(answer) == "start_failed":
+                    problems.append(f"{shown} did not start: {start_problem(answer)}")
+        return problems
+
+    # ------------------------------------------------------------ after the commit
+
+    def _adopt(self, tree: WireSupervisor, changes: Iterable[AnyChange]) -> Steps[None]:
+        """Declares a tree in one step. Unlike `_declare`, this holds even if supervisors restart.
+
+        Parents come first, so a supervisor that misses its new spec gets it at its next start.
+        """
+        self._supervisors.tree = tree
+        paths = {one.supervisor[:n] for one in changes for n in range(len(one.supervisor) + 1)}
+        for path in sorted(paths, key=len):
+            spec = spec_at(tree, path)
+            answer = yield from self._ask((*path, ""), e.Amend(spec))
+            if not isinstance(answer, Failure) and (supervisor := self._find(path)) is not None:
+                supervisor.spec = spec
+
+    def _reload_rest(self, tree: WireSupervisor, new: Release) -> Steps[None]:
+        for change in plan(self._supervisors.tree, tree):
+            yield from self._apply(change)
+            if isinstance(change, Remove | Replace | Template):
+                self._releases.table.pin(address_of(change), new)  # its old code is gone
+            self._count_change(change)
+
+    @property
+    def _can_cancel(self) -> bool:
+        return self._deploy.step not in ("undoing", "reloading")
+
+    def _between_children(self) -> Steps[None]:
+        if self._can_cancel:
+            yield from super()._between_children()
+
+    def _interrupt(self) -> None:
+        self._check_wanted(())
+        if self._can_cancel:
+            self._check_cancelled()
+
+    # ------------------------------------------------------------ the plan, as it is shown
+
+    def _list_all(self, rollout: Rollout, changes: DeployPlan) -> None:
+        for address in filter(self._may_start, changes.migrations):
+            self._list(self._row(path_of(address)), "migrate")
+        self._list_changes(changes.added)
+        stale = self._stale(rollout)
+        self._expect(stale)
+        rest = [*changes.rebuilt, *changes.later]
+        self._list_changes(rest)
+        for path in (path_of(address_of(one)) for one in changes.rebuilt):
+            if self._find(path) or self._process(path):
+                shown = self._shown(path)
+                self._warn(f"{shown} changes too much for a hand-over: it restarts as a whole")
+        changed = [address_of(one) for one in rest if type(one) in _ACTIONS]
+        replaced = {one.address for one in stale} | changes.migrations.keys()
+        for one in members(self._find(())):
+            is_left = one.address not in replaced and not is_within(one.address, changed)
+            if is_left and (why := self._why_left(rollout, one)):
+                self._list(one.shown, "leave", why)
+
+    def _why_left(self, rollout: Rollout, member: Member) -> WhyLeft:
+        """Empty if the child is not worth a mention, like a database beside release folders."""
+        spec = member.spec
+        above = member.supervisor.spec
+        if self._releases.includes(spec):
+            if not rollout.changes(member.address) or is_task(spec):
+                return ""
+            if member.runs_once:
+                return "job" if member.process else ""
+            return "" if member.process else "down"
+        if spec.kind == "program":
+            is_in_use = is_migration(spec, above) or (member.process and not spec.schedule)
+            return "program" if is_in_use and not self._releases.link else ""
+        return "" if above.durable and spec.id in (FRONT, RECORDS) else "script"
+
+    def _list_changes(self, changes: Sequence[AnyChange]) -> None:
+        for change in changes:
+            if action := _ACTIONS.get(type(change)):
+                self._list(self._row(path_of(address_of(change))), action)
+
+    def _count_change(self, change: AnyChange) -> None:
+        if action := _ACTIONS.get(type(change)):
+            self._count(self._row(path_of(address_of(change))), action)
+
+    def _row(self, path: Path) -> str:
+        above = self._find(path[:-1])
+        return above.path if above and is_one_child(above.spec) else self._shown(path)

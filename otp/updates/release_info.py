@@ -1,0 +1,70 @@
+"""The facts about releases from which commands make their warnings."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from otp.core.requests import ReleaseInfo
+from otp.releases.table import Release
+from otp.supervisor.release_manager import Releases
+from otp.supervisor.supervisor import Respond, RunningSupervisor
+from otp.updates.code_change import members
+from otp.updates.deploy_plan import is_dynamic, leaves, runs_once
+
+
+def describe_releases(
+    releases: Releases,
+    root: RunningSupervisor | None,
+    respond: Respond,
+    *,
+    compare: bool,
+    is_deploying: bool,
+) -> None:
+    """Answers `GetReleases`."""
+    table = releases.table
+    current = table.current
+    folder = current.code.folder if releases.link else ""
+    used = [*_used(releases, root)] if root else []
+    names = {release.name for _, release in used}
+    has_code = bool(used or (root and any(map(releases.includes, leaves(root.spec)))))
+    info = ReleaseInfo(
+        current=current.name,
+        running=min(names) if len(names) == 1 else current.name if has_code else "",
+        history=tuple(release.name for release in table.history),
+        link=releases.link,
+        folder=folder,
+        link_target=folder,
+        is_deploying=is_deploying,
+    )
+    if is_deploying:  # differences are expected until it ends
+        respond(info)
+        return
+    target = os.path.realpath(releases.link) if os.path.isdir(releases.link) else ""
+    others = {path: release.name for path, release in used if release.name != info.running}
+    info = replace(info, mixed=others, link_target=target)
+    if compare and has_code:
+        releases.name_on_disk(lambda name: respond(replace(info, on_disk=name)))
+    else:
+        respond(info)
+
+
+def _used(releases: Releases, root: RunningSupervisor) -> Iterator[tuple[str, Release]]:
+    """The path and release of each child, also if it has no process now. Jobs end anyway."""
+    table = releases.table
+    for one in members(root):
+        if not one.runs_once and releases.includes(one.spec):
+            yield one.shown, (one.process and one.process.release) or table.at(one.address)
+    for supervisor in _below(root):
+        spec = supervisor.machine.spec
+        templates = leaves(spec) if is_dynamic(spec) else []
+        if any(releases.includes(one) and not runs_once(one, spec) for one in templates):
+            yield supervisor.path, table.at(supervisor.address)
+
+
+def _below(supervisor: RunningSupervisor) -> Iterator[RunningSupervisor]:
+    yield supervisor
+    for inner in supervisor.supervisors.values():
+        yield from _below(inner)

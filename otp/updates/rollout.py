@@ -1,0 +1,147 @@
+"""Decides which release and spec each start gets while new code is on trial.
+
+Supervisors keep restarting children during a deploy. So the choice is made in the release table,
+which every start consults, and not in the steps that replace processes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from otp.core.tree import WireChild
+from otp.releases.table import Release, ReleaseTable
+from otp.updates.deploy_plan import SpecSwitch, is_within, nearest
+
+
+class Rollout:
+    """The way of the children in `scope` to the release `new`, and back. It does no I/O.
+
+    Children in `leaving` keep their code, unless `introduce` gives their address to a new child.
+    """
+
+    def __init__(
+        self,
+        table: ReleaseTable,
+        new: Release,
+        scope: Iterable[str],
+        specs: Mapping[str, SpecSwitch],
+        leaving: Iterable[str],
+    ) -> None:
+        self.new = new
+        self.scope = tuple(scope)
+        self.is_reverted = False
+        self._table = table
+        self._specs = specs
+        self._leaving = {*leaving}
+        self._introduced: set[str] = set()
+        self._advanced: set[str] = set()
+        self._pins_before = dict(table.pins)
+        self._current_before = table.current
+        self._old_releases = {table.current, *table.pins.values()}
+
+    # ------------------------------------------------------------ questions
+
+    def covers(self, address: str) -> bool:
+        """Whether the processes at this address are to be swapped for new ones."""
+        others = self._leaving | self._introduced
+        return is_within(address, self.scope) and not is_within(address, others)
+
+    def is_introduced(self, address: str) -> bool:
+        return is_within(address, self._introduced)
+
+    def switch_at(self, address: str) -> SpecSwitch | None:
+        """The two specs of the child, or those of its template."""
+        return self._specs.get(address) or self._specs.get(address.rpartition("/")[0])
+
+    def is_new(self, address: str, release: Release | None, spec: WireChild) -> bool:
+        """Whether a process with this release and spec needs no replacement."""
+        switch = self.switch_at(address)
+        has_spec = switch is None or not switch.needs_restart or spec == switch.new
+        return release is self.new and has_spec
+
+    def changes(self, address: str) -> bool:
+        """Whether a start at this address differs from one before the rollout."""
+        switch = self.switch_at(address)
+        return self._before(address) is not self.new or bool(switch and switch.needs_restart)
+
+    def is_pending(self, address: str) -> bool:
+        """Whether the child changes, and its turn has not come yet."""
+        return self.changes(address) and address not in self._advanced
+
+    def _before(self, address: str) -> Release:
+        return nearest(self._pins_before, address, self._current_before)
+
+    # ------------------------------------------------------------ forwards
+
+    def begin(self) -> None:
+        """From now on, the release of a start decides its spec."""
+        self._use_old_specs()
+        self.new.specs = {address: switch.new for address, switch in self._specs.items()}
+
+    def advance(self, address: str) -> None:
+        """The next process at this address gets the new code."""
+        if not self.is_reverted:
+            self.begin()  # `retreat` may have changed the specs
+            self._advanced.add(address)
+            self._table.pins[address] = self.new
+
+    def advance_all(self, but: Iterable[str] = ()) -> None:
+        """So do all other children, including those that are down or do not exist yet."""
+        if self.is_reverted:
+            return
+        self.begin()
+        for address in self.scope:
+            self._table.pin(address, self.new)
+        self.hold_back(but)
+
+    def hold_back(self, more: Iterable[str] = ()) -> None:
+        """Pins the leaving children, and these, to the code that they had."""
+        for address in (*self._leaving, *more):
+            if not self.is_introduced(address):
+                self._restore(address)
+
+    def introduce(self, address: str) -> None:
+        """Only the new code knows the child at this address, so `revert` must skip it."""
+        self._introduced.add(address)
+        self._table.pin(address, self.new)
+
+    # ------------------------------------------------------------ backwards
+
+    def retreat(self, address: str) -> None:
+        """Undoes `advance`."""
+        self._table.pins[address] = self._before(address)
+        self._use_old_specs()
+
+    def withdraw_all(self) -> None:
+        """Leaves the table as it was found."""
+        self._introduced.clear()
+        self.revert()
+
+    def withdraw(self, address: str) -> None:
+        """Undoes `introduce`."""
+        self._introduced.discard(address)
+        self._restore(address)
+
+    def revert(self) -> None:
+        """From now on, each start has the old code and the old spec."""
+        self.is_reverted = True
+        self._table.pins = dict(self._pins_before)
+        self._use_old_specs()
+        for address in self._introduced:
+            self._table.pin(address, self.new)
+
+    def end(self) -> None:
+        """The supervisors have the right specs again."""
+        for release in (self.new, *self._old_releases):
+            release.specs = {}
+
+    def _restore(self, address: str) -> None:
+        self._table.pin(address, self._before(address))
+        for below, release in self._pins_before.items():
+            if is_within(below, (address,)):
+                self._table.pins[below] = release
+
+    def _use_old_specs(self) -> None:
+        # A start that was requested with the new spec may only happen after `revert`.
+        for release in self._old_releases:
+            release.specs = {address: switch.old for address, switch in self._specs.items()}

@@ -1,0 +1,218 @@
+"""Keeps an update from taking a durable shard down, and from reporting success if it has.
+
+Only working copies are protected, so an update can always replace those of a broken shard.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from otp.core.tree import FRONT, RECORDS, DurableConfig, WireSupervisor
+from otp.spec.diff import AnyChange, Path, Replace
+from otp.supervisor.events import ChildTree
+from otp.supervisor.supervisor import SupervisorRunner
+from otp.telemetry.durable_health import CATCHING_UP, CheckStore, GetHealth, Health, PingShard
+from otp.updates import failover
+from otp.updates.update import Ended, Steps, T, serves
+from otp.updates.worker_call import call_worker
+
+ANSWER_SECONDS_MAX = 10.0
+"""The timeout of one question. A front needs 3 s if another node is frozen."""
+REFUSE_AFTER_SECONDS = 6.0
+"""How long an update waits until a copy may stop: the previous node may still be catching up."""
+NEW_WRITER_SECONDS_MAX = 2.0
+"""A shard that is without a writer for longer counts as broken."""
+RETURN_SECONDS_MAX = 60.0
+"""How long an update waits until a replaced shard serves."""
+CATCH_UP_SECONDS_MAX = 600.0
+"""The same while another copy serves, and the new process is still reading its log."""
+FIRST_PAUSE_SECONDS = 0.01
+PAUSE_SECONDS_MAX = 0.25
+"""The pause between two surveys doubles up to this."""
+
+Replaced = Mapping[Path, ChildTree | None]
+"""The children that an update replaces, each with its new spec if it gets one."""
+Interrupt = Callable[[], None]
+"""Raises `Ended` if the update should no longer wait."""
+
+
+def replaced_by(changes: Sequence[AnyChange]) -> Replaced:
+    return {(*one.supervisor, one.spec.id): one.spec for one in changes if isinstance(one, Replace)}
+
+
+class _Affected(msgspec.Struct, frozen=True):
+    """A durable child, and the numbers of its running shards that are to be replaced."""
+
+    address: str
+    shown: str
+    copies: int
+    shards: list[int]
+    restarts_records: bool
+    changes_store: bool
+
+
+class ShardGuard:
+    """The guard of one update. `waiting` is told the path of each child that delays it."""
+
+    def __init__(
+        self, supervisors: SupervisorRunner, run_dir: str, waiting: Callable[[Path], None]
+    ) -> None:
+        self._supervisors = supervisors
+        self._reactor = supervisors.reactor
+        self._run_dir = run_dir
+        self._waiting = waiting
+        self._patience = REFUSE_AFTER_SECONDS
+        self._rising: Sequence[str] = ()
+
+    def expect_upgrades(self, addresses: Sequence[str]) -> None:
+        """Notes the children or shards whose class gets a new version."""
+        self._rising = addresses
+
+    def check(self, replaced: Replaced, interrupt: Interrupt) -> Steps[None]:
+        """Refuses an update before its first change, if `replacing` would refuse a part of it."""
+        try:
+            for child in list(self._affected(replaced)):
+                if child.copies > 1:
+                    yield from self._await_safe_stop(child, interrupt)
+        except Ended as ended:
+            raise Ended(f"{ended}; nothing was changed", ended.state) from None
+
+    def replacing(self, replaced: Replaced, steps: Steps[T], interrupt: Interrupt) -> Steps[T]:
+        """Takes the steps once that is safe, then waits for the shards that served before."""
+        working = []
+        for child in list(self._affected(replaced)):
+            numbers = yield from self._await_safe_stop(child, interrupt)
+            working += [(child, number) for number in numbers]
+        result = yield from steps
+        for child, number in working:
+            yield from self._await_return(child, number, interrupt)
+        return result
+
+    def _affected(self, replaced: Replaced) -> Iterator[_Affected]:
+        found: dict[str, tuple[DurableConfig | None, set[str]]] = {}
+        for path, spec in replaced.items():
+            above = self._supervisors.at("/".join(path[:-1]))
+            if above is not None and above.spec.durable:
+                found.setdefault(above.address, (above.spec.durable, set()))[1].add(path[-1])
+            elif (top := self._supervisors.at("/".join(path))) is not None:
+                for one in self._supervisors.all([top]):
+                    below = one.address.split("/")[len(path) :]
+                    new = one.spec.durable if spec is None else _config_at(spec, below)
+                    found[one.address] = (new, {child.id for child in one.spec.children})
+        for address, (new, ids) in found.items():
+            group = self._supervisors.at(address)
+            old = group.spec.durable if group else None
+            if not (group and old and new and new.dir == old.dir):
+                continue  # not durable, or the new tree gives up these copies on purpose
+            running = ids & {one.spec.id for one in group.processes.values() if serves(one)}
+            if shards := [number for number in range(old.shards) if str(number) in running]:
+                changes_store = _store_of(new) != _store_of(old)
+                yield _Affected(
+                    address, group.path, old.copies, shards, RECORDS in running, changes_store
+                )
+
+    # ------------------------------------------------------------ before
+
+    def _await_safe_stop(self, child: _Affected, interrupt: Interrupt) -> Steps[list[int]]:
+        """Returns the numbers of the shards whose copies work."""
+        begun = self._reactor.now()
+        while True:
+            health = yield from self._ask(child, FRONT, GetHealth())
+            if isinstance(health, Health):
+                shards = [health.shards[number] for number in child.shards]
+                problem = yield from self._stop_problem(child, health)
+                is_early = self._reactor.now() - begun < NEW_WRITER_SECONDS_MAX
+                is_changing = any(failover.is_changing_writer(health, one) for one in shards)
+                if not (problem or (is_early and is_changing)):
+                    return [one.shard for one in shards if failover.is_working(health, one)]
+            elif child.copies == 1:
+                return []  # without its front, it serves nobody
+            else:
+                problem = f"its front cannot say whether other copies can take over ({health})"
+            if problem and self._reactor.now() - begun >= self._patience:
+                self._patience = 0.0  # an undo need not wait for each shard again
+                raise Ended(
+                    f"{child.shown} cannot be replaced without an outage: {problem}; "
+                    "try again when `otp status` no longer reports that"
+                )
+            yield from self._pause(child, begun, interrupt)
+
+    def _stop_problem(self, child: _Affected, health: Health) -> Steps[str]:
+        shards = [health.shards[number] for number in child.shards]
+        writers = {one.writer for one in shards if failover.is_working(health, one)}
+        needs_store = health.node in writers or (writers and child.restarts_records)
+        store_problem = ""
+        # A new address or certificate for the store may be the very repair.
+        if needs_store and child.copies > 1 and not child.changes_store:
+            store = yield from self._ask(child, RECORDS, CheckStore())
+            if isinstance(store, Exception):
+                store_problem = health.note or f"the record store cannot be checked: {store}"
+            elif store.is_lost:  # the process `records` would refuse to start, even on a follower
+                return str(store.problem)
+            else:
+                store_problem = store.problem or health.note
+        for shard in shards:
+            rises = any(f"{child.address}/{shard.shard}/".startswith(f"{a}/") for a in self._rising)
+            if problem := failover.stop_problem(health, shard, store_problem, rises=rises):
+                return problem
+        return ""
+
+    # ------------------------------------------------------------ afterwards
+
+    def _await_return(self, child: _Affected, number: int, interrupt: Interrupt) -> Steps[None]:
+        begun = self._reactor.now()
+        # A child that was added or started by request does not return with its supervisor.
+        while self._supervisors.at(child.address) is not None:
+            limit = RETURN_SECONDS_MAX
+            health = yield from self._ask(child, FRONT, GetHealth())
+            if isinstance(health, Health) and number < len(health.shards):
+                shard = health.shards[number]
+                problem = failover.return_problem(health, shard)
+                if health.serves(shard) and shard.missing.get(health.node) == CATCHING_UP:
+                    limit = CATCH_UP_SECONDS_MAX
+                if shard.busy and not problem:  # a survey cannot tell slow methods from a hang
+                    answer = yield from self._ask(child, FRONT, PingShard(number), limit)
+                    problem = "it does not answer" if isinstance(answer, Exception) else ""
+            else:
+                problem = "its front does not answer for it"
+            if not problem:
+                return
+            if self._reactor.now() - begun >= limit:
+                raise Ended(
+                    f"{child.shown}/{number} does not serve {limit:g} s after its replacement: "
+                    f"{problem}; see `otp logs {child.shown}`"
+                )
+            yield from self._pause(child, begun, interrupt)
+
+    # ------------------------------------------------------------ waiting
+
+    def _ask(
+        self, child: _Affected, id: str, request: Any, seconds: float = ANSWER_SECONDS_MAX
+    ) -> Steps[Any]:
+        """Returns the reply of one of the child's processes, or an exception."""
+        to = f"{child.address}/{id}"
+        return (yield partial(call_worker, self._reactor, self._run_dir, to, request, seconds))
+
+    def _pause(self, child: _Affected, begun: float, interrupt: Interrupt) -> Steps[None]:
+        interrupt()
+        seconds = min(max(self._reactor.now() - begun, FIRST_PAUSE_SECONDS), PAUSE_SECONDS_MAX)
+        if seconds == PAUSE_SECONDS_MAX:
+            self._waiting(tuple(child.address.split("/")))
+        yield lambda resume: self._reactor.after(seconds, lambda: resume(None))
+
+
+def _config_at(spec: ChildTree | None, path: Sequence[str]) -> DurableConfig | None:
+    if not isinstance(spec, WireSupervisor):
+        return None
+    if not path:
+        return spec.durable
+    return _config_at(next((one for one in spec.children if one.id == path[0]), None), path[1:])
+
+
+def _store_of(config: DurableConfig) -> list[object]:
+    etcd = config.etcd or {}
+    return [config.records_file, *map(etcd.get, ("endpoints", "ca", "cert", "key"))]

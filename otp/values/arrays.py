@@ -1,0 +1,121 @@
+"""The arrays and scalars of numpy. A program that has one has imported numpy itself."""
+
+from __future__ import annotations
+
+import math
+import re
+import struct
+import sys
+import typing
+from typing import Any, Literal
+
+import msgspec
+
+from otp.core.hints.reading import without_alias
+from otp.values.errors import Refusal
+
+DTYPE = "otp.dtype"
+_PORTABLE = r"[<>|]([biuf][1248]|c8|c16|[SU]\d+|[mM]8(\[\w+\])?)"
+"""The dtypes whose bytes are their whole value, and mean the same on every machine."""
+_STRUCT_CODES = {
+    "b1": "?", "i1": "b", "i2": "h", "i4": "i", "i8": "q", "u1": "B", "u2": "H", "u4": "I",
+    "u8": "Q", "f2": "e", "f4": "f", "f8": "d",
+}  # fmt: skip
+_SOURCES = {"b": "b", "i": "iuf", "u": "iuf", "f": "iuf", "c": "iuf", "U": "U"}
+"""For a kind of dtype, the kinds of plain items that may be converted to it."""
+
+
+class _Array(msgspec.Struct, rename={"dtype": DTYPE}):
+    dtype: str
+    shape: list[int]
+    order: Literal["C", "F"]
+    data: bytes
+
+
+def is_array(cls: type) -> bool:
+    """Whether this is `ndarray` itself. A subclass may have more, such as a mask."""
+    return cls is getattr(sys.modules.get("numpy"), "ndarray", None)
+
+
+def is_scalar(cls: type) -> bool:
+    """Whether this is a class such as `numpy.float32`."""
+    return issubclass(cls, getattr(sys.modules.get("numpy"), "generic", ()))
+
+
+def to_plain(value: Any) -> Any:
+    """Returns the form of an array or a scalar. Raises Refusal."""
+    if not re.fullmatch(_PORTABLE, value.dtype.str):
+        raise Refusal(
+            f"its dtype {value.dtype} is not supported",
+            "use one array per field" if value.dtype.names else "convert it with `.astype(...)`",
+        )
+    if is_scalar(type(value)) and value.dtype.kind in "biufSU":
+        return value.item()
+    order: Literal["C", "F"] = "F" if value.flags.fnc else "C"
+    return _Array(value.dtype.str, list(value.shape), order, value.tobytes(order))
+
+
+def read_array(plain: Any, annotation: Any) -> Any:
+    """Reads an array from its form, or from the nested lists of `otp call`."""
+    dtypes = map(without_alias, typing.get_args(annotation)[1:])
+    return _read(plain, next((item for one in dtypes for item in typing.get_args(one)), None))
+
+
+def read_scalar(plain: Any, cls: type) -> Any:
+    """Reads a scalar. The caller checks its class."""
+    return _read(plain, cls)[()]
+
+
+def _read(plain: Any, item: Any) -> Any:
+    numpy = sys.modules["numpy"]
+    if type(plain) is dict:
+        form = msgspec.convert(plain, _Array)
+        if not re.fullmatch(_PORTABLE, form.dtype):
+            raise ValueError(f"the dtype {form.dtype!r} is not supported")
+        flat = numpy.frombuffer(form.data, form.dtype)
+        return flat.reshape(form.shape, order=form.order).copy(form.order)  # a copy is writable
+    found = numpy.array(plain)
+    if found.dtype.hasobject:
+        raise ValueError("expected numbers or strings")
+    if item not in numpy.sctypeDict.values() or item is numpy.object_:
+        return found
+    kind = numpy.dtype(item).kind
+    if not found.size or found.dtype.kind in _SOURCES.get(kind, "iSU"):
+        array = numpy.array(plain, item)
+        if kind not in "iu" or array.tolist() == plain:  # numpy truncates 1.5 silently
+            return array
+    raise ValueError(f"expected values of the dtype {numpy.dtype(item)}")
+
+
+def as_lists(plain: dict[Any, Any]) -> Any:
+    """Returns the form of an array as nested lists, if JSON has its items. Needs no numpy."""
+    try:
+        form = msgspec.convert(plain, _Array)
+        items = _items(form)
+    except (msgspec.ValidationError, KeyError, ValueError, struct.error):
+        return plain
+    if len(items) != math.prod(form.shape) or min(form.shape, default=0) < 0:
+        return plain
+    return _nested(items, form.shape, form.order) if items else []
+
+
+def _items(form: _Array) -> list[Any]:
+    is_big = form.dtype.startswith(">")
+    if form.dtype[1:2] == "U":
+        text = form.data.decode("utf-32-be" if is_big else "utf-32-le")
+        width = int(form.dtype[2:])
+        return [text[at : at + width].rstrip("\0") for at in range(0, len(text), width)]
+    code = (">" if is_big else "<") + _STRUCT_CODES[form.dtype[1:]]
+    return [item for (item,) in struct.iter_unpack(code, form.data)]
+
+
+def _nested(items: list[Any], shape: list[int], order: str) -> Any:
+    if len(shape) <= 1:
+        return items if shape else items[0]
+    count = shape[0]
+    size = len(items) // count
+    rows = (
+        items[at::count] if order == "F" else items[at * size : (at + 1) * size]
+        for at in range(count)
+    )
+    return [_nested(row, shape[1:], order) for row in rows]

@@ -1,0 +1,89 @@
+"""Finds the parts of an annotation whose values can never be saved."""
+
+from __future__ import annotations
+
+import datetime
+import typing
+from typing import Any
+
+import msgspec
+
+from otp.values import models
+from otp.values.errors import Refusal, name_of, record_as_key, unsupported
+from otp.values.type_info import Shape, is_unknown, shape_of
+
+_PLAIN: tuple[Any, ...] = (0, 0.0, "", b"", [], {}, datetime.datetime.min)
+"""msgspec accepts decoded data for any class that it is an instance of, such as `Iterable`."""
+
+
+def flaw_in(annotation: Any) -> Refusal | None:
+    """Returns the first flaw of an annotation. Subclasses and validators show only in values."""
+    try:
+        return None if annotation in (typing.NoReturn, typing.Never) else _first_flaw(annotation)
+    except Exception as error:  # annotations are code, and a warning must not prevent a start
+        return Refusal(f"its annotation raises {type(error).__name__}: {error}", "correct it")
+
+
+def _first_flaw(annotation: Any) -> Refusal | None:
+    if flaw := _undecodable_part(annotation):
+        return flaw
+    shape = shape_of(annotation)
+    for path, part in shape.walk(into_models=False):
+        if part.kind == "other" and _has_no_values(part.cls):
+            return unsupported(part.cls).inside(path)
+        if part.kind in ("map", "special map") and _is_map(part.arguments[0]):
+            return record_as_key().inside(path)
+    for path, part in shape.walk():
+        if part.kind == "model" and (flaw := _secret_in(part)):
+            return flaw.inside(path)
+    return None
+
+
+def _undecodable_part(annotation: Any) -> Refusal | None:
+    """Returns why msgspec refuses an annotation, whatever the value."""
+    # A flaw spoils all the types around it, so the innermost one is to blame.
+    parts = list(shape_of(annotation).walk(into_models=False))
+    for path, part in reversed(parts):
+        try:
+            msgspec.msgpack.Decoder(part.hint)
+        except NameError as error:
+            return Refusal(str(error), "define or import it at the top level of its module", path)
+        except TypeError as error:
+            if part.kind != "union":
+                return Refusal(str(error), "use a supported type", path)
+            members = " | ".join(name_of(one.cls) for one in part.arguments)
+            return Refusal(
+                f"the members of {members.replace('NoneType', 'None')} cannot be told apart",
+                "use only one of them, or a msgspec.Struct with `tag=True` for each",
+                path,
+            )
+    return None
+
+
+def _has_no_values(cls: Any) -> bool:
+    if not isinstance(cls, type) or not is_unknown(cls):
+        return cls is typing.Self
+    try:
+        return not any(isinstance(value, cls) for value in _PLAIN)
+    except TypeError:  # a protocol that cannot be checked
+        return True
+
+
+def _is_map(shape: Shape) -> bool:
+    if shape.kind != "record":
+        return shape.kind == "model" and not models.is_root(shape.cls)
+    config = getattr(shape.cls, "__struct_config__", None)
+    return not (config.array_like if config else issubclass(shape.cls, tuple))
+
+
+def _secret_in(model: Shape) -> Refusal | None:
+    """A serialiser may reveal a secret, so only fields without one are certain to fail."""
+    decorators = model.cls.__pydantic_decorators__
+    if decorators.field_serializers or decorators.model_serializers:
+        return None
+    for name, field in model.fields.items():
+        for path, part in field.walk(into_models=False):
+            is_hidden = part.kind == "other" and models.is_secret(part.cls)
+            if is_hidden and not model.cls.model_fields[name].metadata:
+                return unsupported(part.cls).inside(f".{name}{path}")
+    return None

@@ -1,0 +1,205 @@
+"""A class meets data without a deploy: at a start, after a restore, or in a failover."""
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+import otp
+from otp.telemetry.durable_health import GetHealth
+from otp.testing import eventually
+from tests.otp.durable.accounts import bank
+from tests.otp.durable.commands import durable, files_with, on
+from tests.otp.durable.nodes import PRELOAD, WAIT_SECONDS, Nodes
+
+KEYS = "abcdef"
+"""Some are in each of two shards."""
+
+
+class Bell(otp.Actor):
+    rings = 0
+
+    def ring(self, times: int) -> int:
+        self.rings += times
+        return self.rings
+
+
+class Wallet(otp.Durable):
+    cents: int = 0
+
+    def add(self, cents: int) -> int:
+        self.cents += cents
+        return self.cents
+
+    def ring(self) -> None:
+        self.otp.later(Bell, "bell").ring(1)
+
+
+class Renamed(otp.Durable):
+    balance: int = 0
+
+    def add(self, cents: int) -> int:
+        self.balance += cents
+        return self.balance
+
+
+def note(saved, version):
+    with open(os.environ["UPGRADES"], "a") as file:
+        file.write("x")
+    return saved
+
+
+class Newer(Wallet, version=2, upgrade=note): ...
+
+
+class Crashing(Wallet, version=2, upgrade=lambda *_: os._exit(1)): ...
+
+
+class Machine:
+    def __init__(self, otp_start, folder: Path):
+        self._start = otp_start
+        self.folder = folder
+        self.upgrades = folder.with_name("upgrades")
+        self.node = None
+
+    def start(self, cls, *others, protect=False):
+        if self.node:
+            self.node.stop()
+        child = {"env": {"UPGRADES": str(self.upgrades)}}
+        tree = bank(self.folder, cls, *others, child=child, shards=2, protect=protect)
+        self.node = self._start(tree, preload=(*PRELOAD, __name__))
+
+    def wallet(self, key="ann-in-debt"):
+        return self.node.ref(Wallet, "accounts", key=key, timeout=WAIT_SECONDS)
+
+    def warns(self):
+        def is_checked():
+            shards = self.node.call("accounts/front", GetHealth()).shards
+            return all(one.writer and not (one.checking or one.busy) for one in shards)
+
+        eventually(is_checked, within=WAIT_SECONDS)
+        return warns(self.node)
+
+
+def warns(node):
+    return "class_misfit" in [one.kind for one in node.status().warnings]
+
+
+@pytest.fixture
+def machine(otp_start, folder):
+    machine = Machine(otp_start, folder)
+    machine.start(Wallet)
+    machine.wallet().add(500)
+    return machine
+
+
+def test_a_protected_child_runs_nothing_until_its_class_fits(machine):
+    machine.wallet().ring()
+    bell = otp.ChildSpec("bell", Bell)
+    machine.start(Renamed, bell, protect=True)
+    for key in KEYS:
+        with pytest.raises(otp.Undecodable, match="--accept-class"):
+            machine.wallet(key).add(1)
+    assert not machine.node.status().ok
+    assert machine.node.ref(Bell, "bell").ring(0) == 0
+    machine.start(Wallet, bell, protect=True)
+    assert machine.wallet().add(1) == 501
+    eventually(lambda: machine.node.ref(Bell, "bell").ring(0), within=WAIT_SECONDS)
+    assert not machine.warns()
+
+
+@pytest.mark.long
+def test_a_warning_outlasts_calls_and_restarts_and_so_does_its_override(machine):
+    machine.start(Renamed)
+    assert machine.wallet().add(1) == 1
+    assert machine.warns()
+    check = on(machine.node, "durable", "accounts", "--check", f"{__name__}:Renamed")
+    assert "still stands" in check.stderr
+    machine.start(Renamed, protect=True)
+    for key in KEYS:
+        with pytest.raises(otp.Undecodable):
+            machine.wallet(key).add(1)
+    durable(machine.node, "accounts", "--accept-class")
+    for shard in "01":
+        assert [machine.wallet(key).add(0) for key in KEYS] == [0] * len(KEYS)
+        machine.node.kill(f"accounts/{shard}")
+    assert machine.wallet().add(1) == 2
+    assert not machine.warns()
+
+
+@pytest.mark.long
+def test_an_unchanged_class_is_not_checked_again(machine):
+    for _ in range(2):
+        machine.start(Newer)
+        assert not machine.warns()
+        assert machine.upgrades.read_text() == "x"
+
+
+@pytest.mark.long
+def test_an_upgrade_that_crashes_the_check_leaves_the_other_keys_alone(machine):
+    machine.start(Crashing)
+    assert machine.warns()
+    assert [machine.wallet(key).add(1) for key in KEYS] == [1] * len(KEYS)
+    assert not any(row.crashes for row in machine.node.processes())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("saved_by", "has_record"), [(Newer, False), (Renamed, False), (Renamed, True)]
+)
+def test_a_restore_is_checked_but_a_suspicion_only_warns(otp_start, tmp_path, saved_by, has_record):
+    machine = Machine(otp_start, tmp_path / "old")
+    machine.start(saved_by)
+    machine.wallet().add(500)
+    assert not machine.warns()
+    durable(machine.node, "--backup", tmp_path / "all.zip")
+    shutil.unpack_archive(tmp_path / "all.zip", tmp_path)
+    machine.folder = tmp_path / "new"
+    machine.start(Wallet, protect=True)
+    if has_record:
+        done = on(machine.node, "durable", "--restore", tmp_path / "all.zip")
+    else:
+        done = on(machine.node, "durable", "accounts", "--import", tmp_path / "accounts.jsonl")
+    assert (done.returncode, "not fit" in done.stderr) == (0, True)
+    if saved_by is Renamed and not has_record:
+        assert machine.wallet("bob").add(0) == 0
+    else:
+        with pytest.raises(otp.Undecodable):
+            machine.wallet("bob").add(0)
+    assert machine.warns()
+    durable(machine.node, "accounts", "--erase", "ann-in-debt")
+    assert not machine.warns()
+    eventually(lambda: machine.node.status().ok, within=WAIT_SECONDS)
+    assert machine.wallet("bob").add(1) == 1
+    assert not files_with(machine.folder, "ann-in-debt")
+
+
+@pytest.mark.long
+def test_only_nodes_whose_class_fits_run_a_protected_child(otp_start, folder):
+    nodes = Nodes(otp_start, folder, cls=Wallet, shards=2).start("abc")
+    nodes.ref("a").add(500)
+
+    def restart(name, cls):
+        nodes.complete()
+        nodes.kill(name)
+        nodes.cls = cls
+        nodes.start(name, protect=True)
+
+    for cents, name in enumerate("ab", 501):
+        restart(name, Renamed)
+        eventually(lambda: warns(nodes.running["c"]), within=WAIT_SECONDS)
+        assert nodes.ref(name).add(1) == cents
+    nodes.complete()
+    nodes.kill("c")
+    for key in KEYS:
+        with pytest.raises(otp.Undecodable):
+            nodes.ref("a", key).add(1)
+    nodes.cls = Wallet
+    nodes.start("c", protect=True)
+    eventually(lambda: nodes.ref("a").add(0), within=WAIT_SECONDS, ignoring=(otp.Undecodable,))
+    restart("c", Renamed)
+    nodes.complete()
+    durable(nodes.running["a"], "accounts", "--accept-class")
+    nodes.kill(nodes.writer())
+    assert nodes.ref(min(nodes.running)).add(1) == 1
