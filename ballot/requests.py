@@ -13,7 +13,7 @@ from ballot.election.counting.result import Result
 from ballot.election.projections import Figures
 from ballot.election.state import Slips, Status
 from otp.copies.copy_requests import Changes
-from otp.copies.log_user import Addresses, Wording
+from otp.copies.log_user import Addresses, ErrorMessages
 from otp.replication.messages import Entry, EntryId
 
 GROUP = "elections"
@@ -61,7 +61,7 @@ def copy_address(key: str, node: str) -> str:
 
 
 ADDRESSES = Addresses(copy=copy_address, manager=MANAGER, coordination=COORDINATION)
-WORDING = Wording(
+WORDING = ErrorMessages(
     one="election",
     many="elections",
     without_space=(

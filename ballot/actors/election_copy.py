@@ -35,8 +35,8 @@ from ballot.requests import (
     JournalPart,
     reply_to_all,
 )
-from otp.copies.log_copy import CopyStopped, LogCopy, Outside
-from otp.copies.log_user import Wording
+from otp.copies.log_copy import CopyHost, CopyStopped, LogCopy
+from otp.copies.log_user import ErrorMessages
 from otp.replication import events as r
 from otp.replication.follower import FollowerMachine
 from otp.replication.messages import Adopt, Batch, EntryId, Join, Record, majority
@@ -63,7 +63,7 @@ SCHEDULE_SECONDS_MIN, SCHEDULE_SECONDS_MAX = 0.01, 30.0
 """Limits of a wait for the schedule. The clock may have been set meanwhile."""
 
 
-class ElectionOutside(Outside, Protocol):
+class ElectionOutside(CopyHost, Protocol):
     """Everything around the copy of an election."""
 
     def count(self, sender: Any, node: str) -> None:
@@ -112,7 +112,7 @@ class ElectionCopy(LogCopy):
         outside: ElectionOutside,
         owner: str,
         officers: Officers,
-        wording: Wording = WORDING,
+        wording: ErrorMessages = WORDING,
     ) -> None:
         self.ledger = Ledger()
         super().__init__(

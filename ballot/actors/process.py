@@ -40,8 +40,8 @@ from ballot.requests import (
 from ballot.waking import may_wake
 from otp.copies.copy_requests import EndReader, GetCopy, ReadRecord, Sleeps
 from otp.copies.copy_server import CopyNotice, CopyServer, open_store
-from otp.copies.failure_detector import LOOK_SECONDS, LookDue, SilenceWatch
-from otp.copies.log_user import Wording
+from otp.copies.failure_detector import LOOK_SECONDS, FailureDetector, PollDue
+from otp.copies.log_user import ErrorMessages
 from otp.copies.sleeping_files import remove_mark, write_mark
 from otp.copies.store import StoreFull
 from otp.replication.events import GetRecord, RecordRead
@@ -106,7 +106,7 @@ CONFIRM_SECONDS_MAX, CONFIRM_AGAIN_SECONDS_MAX = 5.0, 1.0
 client's attempt."""
 
 
-def _wording(*, on_disk: bool, alone: bool) -> Wording:
+def _wording(*, on_disk: bool, alone: bool) -> ErrorMessages:
     wording = replace(WORDING, without_space="free some space on the disk") if on_disk else WORDING
     if not alone:
         return wording
@@ -174,9 +174,9 @@ class Copy(CopyServer):
         self.register(COPIES, key)
         super().__init__(copy, ADDRESSES)
         self._repair = JournalRepair(self)
-        self._silence = SilenceWatch(self, SILENT_SECONDS_MAX)
+        self._silence = FailureDetector(self, SILENT_SECONDS_MAX)
         if on_disk and not alone:  # copies in RAM cannot hang, and are spared the timer
-            self.send_after(LOOK_SECONDS, LookDue())
+            self.send_after(LOOK_SECONDS, PollDue())
 
     # ------------------------------------------------------------ messages
 
@@ -202,13 +202,13 @@ class Copy(CopyServer):
         return otp.NoReply
 
     def handle_info(
-        self, message: CopyNotice | _ShowMetrics | TryToSleep | Sleeps | EndReader | LookDue
+        self, message: CopyNotice | _ShowMetrics | TryToSleep | Sleeps | EndReader | PollDue
     ) -> None:
         if isinstance(message, _ShowMetrics):
             self._show_metrics()
         elif isinstance(message, TryToSleep):
             self._bedtime.attempt()
-        elif isinstance(message, LookDue):
+        elif isinstance(message, PollDue):
             self._guard(self._silence.look)
             self.send_after(LOOK_SECONDS, message)
         elif isinstance(message, Sleeps):

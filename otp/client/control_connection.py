@@ -22,7 +22,7 @@ from otp.core.requests import (
     KillProcess,
     StopChild,
     StopNode,
-    SupervisorQuestion,
+    SupervisorQuery,
     SupervisorRequest,
 )
 from otp.core.transport import peer_pid
@@ -91,7 +91,7 @@ class ControlConnection:
         what = type(request).__name__
         is_patient = not timeout and isinstance(request, _WAITS_FOR_CHILD)
         seconds = TURN_SECONDS if is_patient else timeout or CONTROL_SECONDS_MAX
-        is_question = is_patient and isinstance(request, SupervisorQuestion)
+        is_question = is_patient and isinstance(request, SupervisorQuery)
         if is_question:
             seconds = PING_SECONDS  # or the turns of several threads would add up beyond the limit
         ref = next(self._channel.refs)

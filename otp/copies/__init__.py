@@ -6,7 +6,7 @@ only bytes. The user of a log adds what the entries mean:
 - a `LogCopy` with a `CommandQueue`, which decide batches, fold entries and reply to callers
 - a `CopyServer`, which opens the store and takes the calls
 - a manager on each node, which creates records, starts copies, and asks the `Directory` for moves
-- its `Wording`, its `Addresses` and its `Placement`
+- its `ErrorMessages`, its `Addresses` and its `Placement`
 
 MODULES.
 log_user       the words and addresses of the user of a log

@@ -23,7 +23,7 @@ from otp.copies.copy_requests import (
     RegisterCopy,
     Wake,
 )
-from otp.copies.log_user import PLAIN, Wording
+from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.copies.records import BadRecord, CoordinationError, Records, SqliteRecords
 from otp.copies.store_watch import StoreWatch
 from otp.core.messages import Reason
@@ -37,7 +37,7 @@ RecordRequest = ReadRecord | CasRecord | RegisterCopy | GetChanges | ChangeNodes
 
 
 def open_records(
-    store: str | EtcdOptions, *, wording: Wording = PLAIN, allow_tmpfs: bool = False
+    store: str | EtcdOptions, *, wording: ErrorMessages = PLAIN, allow_tmpfs: bool = False
 ) -> Records:
     """Opens the record store: the path of an SQLite file for one machine, or etcd for several.
 
@@ -69,7 +69,7 @@ class Coordinator(GenServer):
         store: str | EtcdOptions,
         *,
         manager: str,
-        wording: Wording = PLAIN,
+        wording: ErrorMessages = PLAIN,
         allow_tmpfs: bool = False,
         watches: bool = False,
     ) -> None:

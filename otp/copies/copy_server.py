@@ -25,8 +25,8 @@ from otp.copies.copy_requests import (
     StartCopy,
     Wake,
 )
-from otp.copies.log_copy import CopyDismissed, CopyReplaced, CopyStopped, LogCopy, OutsideEffect
-from otp.copies.log_user import Addresses, Wording
+from otp.copies.log_copy import CopyDismissed, CopyReplaced, CopyStopped, HostEffect, LogCopy
+from otp.copies.log_user import Addresses, ErrorMessages
 from otp.copies.probe import is_opened_again_soon, refuse_if_fatal
 from otp.copies.store import (
     DAMAGED_SUFFIX,
@@ -55,7 +55,7 @@ RECORD_SECONDS_MAX = 60.0
 """Timeout of a request to the record store. After a failure, many copies wait for their turn."""
 
 
-def open_store(path: str, key: str, wording: Wording, *, sync: bool = False) -> Store:
+def open_store(path: str, key: str, wording: ErrorMessages, *, sync: bool = False) -> Store:
     """Opens the copy of `key` in a folder. A damaged copy is replaced by an empty one (R8)."""
     try:
         if is_opened_again_soon(Path(path)):
@@ -68,7 +68,7 @@ def open_store(path: str, key: str, wording: Wording, *, sync: bool = False) -> 
 
 
 class CopyServer(GenServer):
-    """The process of a copy, and its `Outside`. Any copy may become the writer.
+    """The process of a copy, and its `CopyHost`. Any copy may become the writer.
 
     A subclass creates the copy, and handles the calls. An idle copy has no timer, since a node may
     have hundreds. A subclass may run without a copy at first, and call `__init__` when it gets one;
@@ -218,9 +218,9 @@ class CopyServer(GenServer):
             last.hash.hex(),
         )
 
-    # ------------------------------------------------------------ for LogCopy: see `Outside`
+    # ------------------------------------------------------------ for LogCopy: see `CopyHost`
 
-    def perform(self, effect: OutsideEffect) -> None:
+    def perform(self, effect: HostEffect) -> None:
         match effect:
             case r.Send(to, message):
                 self._connections.send(to, message)

@@ -30,7 +30,7 @@ from requests import Response
 from urllib3.exceptions import HTTPError
 
 from otp.copies.copy_requests import Changes, ClusterNodes
-from otp.copies.log_user import PLAIN, Wording
+from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.copies.records import CoordinationError, Records
 from otp.replication.messages import Record
 from otp.spec.etcd import EtcdOptions, split_endpoint
@@ -87,7 +87,7 @@ class _Found(NamedTuple, Generic[T]):
 class EtcdRecords(Records):
     """The record store in etcd. It connects at the first request, and again after a failure."""
 
-    def __init__(self, options: EtcdOptions, wording: Wording = PLAIN) -> None:
+    def __init__(self, options: EtcdOptions, wording: ErrorMessages = PLAIN) -> None:
         self._wording = wording
         self._members = deque((url, connect(options, url)) for url in options.endpoints)
         """The first one gets all requests until it fails."""

@@ -12,7 +12,7 @@ from etcd3gw.client import Etcd3Client
 from etcd3gw.exceptions import Etcd3Exception
 
 from otp.copies.etcd import IS_FULL, connect
-from otp.copies.log_user import Wording
+from otp.copies.log_user import ErrorMessages
 from otp.copies.records import CoordinationError
 from otp.spec.etcd import EtcdOptions
 
@@ -24,7 +24,7 @@ FAILURES_MAX = 2
 class MemberWatch:
     """Asks in a thread of its own, since a failover must not wait for a dead member's timeout."""
 
-    def __init__(self, options: EtcdOptions, wording: Wording) -> None:
+    def __init__(self, options: EtcdOptions, wording: ErrorMessages) -> None:
         self.problem = ""
         """Why etcd refuses changes although it answers."""
         self._wording = wording
@@ -47,7 +47,7 @@ class MemberWatch:
             self.problem = _alarm(answering, self._wording)
 
 
-def ask_members(options: EtcdOptions, wording: Wording) -> tuple[list[str], str]:
+def ask_members(options: EtcdOptions, wording: ErrorMessages) -> tuple[list[str], str]:
     """Asks all members once. Returns the silent ones, and why etcd refuses changes, if it does."""
     clients = {url: connect(options, url) for url in options.endpoints}
     with ThreadPoolExecutor(len(clients)) as threads:
@@ -58,7 +58,7 @@ def ask_members(options: EtcdOptions, wording: Wording) -> tuple[list[str], str]
     return [url for url in clients if not answers[url]], problem
 
 
-def _alarm(clients: list[Etcd3Client], wording: Wording) -> str:
+def _alarm(clients: list[Etcd3Client], wording: ErrorMessages) -> str:
     """An alarm holds for the whole cluster, so one healthy member rules it out.
 
     `/health` names no cause in etcd 3.4. It comes first because etcd logs a warning for each

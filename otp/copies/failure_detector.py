@@ -20,11 +20,11 @@ SAVES_MAX = 6
 """The writer also gets the time that so many saves take on the follower's own disk."""
 
 
-class LookDue(Message, frozen=True):
-    """The timer of `SilenceWatch.look`."""
+class PollDue(Message, frozen=True, tag="LookDue"):
+    """The timer of `FailureDetector.look`."""
 
 
-class SilenceWatch:
+class FailureDetector:
     """Gives up a writer that has been silent for `patience` seconds, unless all disks are slow."""
 
     def __init__(self, server: CopyServer, patience: float) -> None:

@@ -1,7 +1,7 @@
 """One copy of a log, without its process: it follows, takes over, and serves as the writer.
 
 The state machines of `otp.replication` decide what happens. This class performs their effects in
-order. It changes the store itself; for all else it uses `Outside`: in production the process, in
+order. It changes the store itself; for all else it uses `CopyHost`: in production the process, in
 tests the simulator. A subclass and its `CommandQueue` say what the entries mean.
 
 A copy starts as a follower. When the writer is lost, a follower becomes the writer in place. A
@@ -18,7 +18,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from otp.copies.copy_requests import Role
-from otp.copies.log_user import Wording
+from otp.copies.log_user import ErrorMessages
 from otp.replication import events as r
 from otp.replication.follower import FollowerMachine
 from otp.replication.messages import Ack, AnyCopyMessage, Batch, Record
@@ -33,13 +33,13 @@ attempt, which would only see that there is no reply."""
 
 
 _RecordEffect = r.GetRecord | r.RegisterIncarnation | r.SwapRecord
-OutsideEffect = r.Send | _RecordEffect | r.ReadJournal | r.Watch | r.WatchNode | r.StartCopies
+HostEffect = r.Send | _RecordEffect | r.ReadJournal | r.Watch | r.WatchNode | r.StartCopies
 
 
-class Outside(Protocol):
+class CopyHost(Protocol):
     """Everything around a copy that is not its own state."""
 
-    def perform(self, effect: OutsideEffect) -> None:
+    def perform(self, effect: HostEffect) -> None:
         """Starts what an effect asks for. Its answer, if it has one, is a later input."""
 
     def pass_on(self, sender: Any, node: str) -> None:
@@ -137,10 +137,10 @@ class LogCopy(ABC):
         key: str,
         node: str,
         store: Store,
-        outside: Outside,
+        outside: CopyHost,
         owner: str,
         commands: CommandQueue,
-        wording: Wording,
+        wording: ErrorMessages,
     ) -> None:
         self.key, self.node, self.store = key, node, store
         self.commands, self.wording = commands, wording

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import msgspec
 
 
-class Wording(msgspec.Struct, frozen=True, kw_only=True):
+class ErrorMessages(msgspec.Struct, frozen=True, kw_only=True):
     """The parts of errors and log lines that depend on what a log is for.
 
     - one, many: what people call one log, and several
@@ -34,7 +34,7 @@ class Wording(msgspec.Struct, frozen=True, kw_only=True):
         return f"Until then, {self.many} continue, but takeovers, moves and new {self.many} wait"
 
 
-PLAIN = Wording()
+PLAIN = ErrorMessages()
 """The words for a log whose user has none of its own."""
 
 

@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from otp.copies.copy_requests import COPY_FILE
-from otp.copies.log_user import Wording
+from otp.copies.log_user import ErrorMessages
 from otp.copies.store import LOCK_NAME, Store, StoreCorrupt, StoreError, has_damaged_pages
 
 PROBE_CPU_SECONDS_MIN = 3.0
@@ -42,7 +42,7 @@ Pause = Callable[[float], object]
 """Waits, and answers heartbeats meanwhile."""
 
 
-def refuse_if_fatal(folder: Path, key: str, wording: Wording, pause: Pause) -> None:
+def refuse_if_fatal(folder: Path, key: str, wording: ErrorMessages, pause: Pause) -> None:
     """Raises `StoreCorrupt` if the log has damaged pages, unless rewriting it repairs them."""
     if not (folder / COPY_FILE).exists():
         return

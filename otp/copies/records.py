@@ -30,7 +30,7 @@ import msgspec
 
 from otp.copies.copy_requests import Changes, ClusterNodes
 from otp.copies.disks import refused_file_system, sync
-from otp.copies.log_user import PLAIN, Wording
+from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.replication.messages import COPY_COUNTS, RECOVERY_EPOCHS, Record
 
 KEY_BYTES_MAX: Final = 512  # each index contains the key
@@ -48,7 +48,7 @@ PRAGMA user_version = {SCHEMA};
 COMMIT;
 """
 
-# Primary result code of SQLite -> problem, remedy. `{many}` is that of `Wording`.
+# Primary result code of SQLite -> problem, remedy. `{many}` is that of `ErrorMessages`.
 _FAULTS: Final[dict[int, tuple[str, str]]] = {
     sqlite3.SQLITE_BUSY: (
         f"another process has locked the file for {LOCK_WAIT_S:g} s",
@@ -247,7 +247,11 @@ class SqliteRecords(Records):
     poll_seconds = 0.1
 
     def __init__(
-        self, path: str | os.PathLike[str], *, wording: Wording = PLAIN, allow_tmpfs: bool = False
+        self,
+        path: str | os.PathLike[str],
+        *,
+        wording: ErrorMessages = PLAIN,
+        allow_tmpfs: bool = False,
     ) -> None:
         self.path, self._wording = os.path.abspath(path), wording
         if not allow_tmpfs and (kind := refused_file_system(self.path)):

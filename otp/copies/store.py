@@ -27,7 +27,7 @@ import msgspec
 
 from otp.copies import disks
 from otp.copies.copy_requests import COPY_FILE
-from otp.copies.log_user import PLAIN, Wording
+from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.replication.events import Save
 from otp.replication.local_copy import CopyState
 from otp.replication.messages import START, Entry, EntryId, follows, intact
@@ -170,7 +170,7 @@ class Store:
         key: str,
         free_bytes_min: int = FREE_BYTES_MIN,
         map_bytes: int = MAP_BYTES,
-        wording: Wording = PLAIN,
+        wording: ErrorMessages = PLAIN,
         sync: bool = False,
     ) -> None:
         self.path, self._wording, self._sync = os.path.abspath(directory), wording, sync
@@ -624,7 +624,9 @@ class StoppedStore(Store):
     No process can open the copy until `close`. Raises `StoreError` and OSError.
     """
 
-    def __init__(self, directory: str | os.PathLike[str], *, key: str, wording: Wording) -> None:
+    def __init__(
+        self, directory: str | os.PathLike[str], *, key: str, wording: ErrorMessages
+    ) -> None:
         super().__init__(directory, key=key, free_bytes_min=0, wording=wording)
 
     def _acquire_lock(self) -> int:

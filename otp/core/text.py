@@ -11,7 +11,7 @@ import msgspec
 
 ID_CHARS_MAX = 200
 """The limit for ids and names, since paths of nested children contain them."""
-KEY_CHARS_SHOWN = 200
+KEY_DISPLAY_CHARS = 200
 """Longer keys are shortened in logs and in the list of processes."""
 SHOWN_CHARS_MAX = 60
 GUESS_CHARS_MAX = 60  # to compare longer words takes too long

@@ -12,7 +12,7 @@ from otp.core.messages import Address
 from otp.durable.classes.fields import default_of, field_problems, fields_of
 from otp.durable.classes.later import LaterServer, Planned, Shown, later_handle
 from otp.durable.classes.state import read_object
-from otp.values.type_check import flaw_in
+from otp.values.type_check import type_problem
 from otp.worker.gen_server import GenServer
 from otp.worker.handles import key_problem
 from otp.worker.methods import HOOKS, Hints, Method, functions_of, methods_of
@@ -242,7 +242,7 @@ class Durable:
                 hints[f"{method.title}: the argument {name}"] = hint
             hints[f"{method.title}: the result"] = method.result_type
         for subject, hint in hints.items():
-            if flaw := flaw_in(hint):
+            if flaw := type_problem(hint):
                 yield f"{subject}{flaw.path} cannot be saved: {flaw.problem}; {flaw.remedy}"
 
     @classmethod

@@ -159,7 +159,7 @@ class FitRecord(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.rename if self.rename.stands(scan.found) else None
 
 
-class FitFigures(msgspec.Struct, frozen=True):
+class FitStats(msgspec.Struct, frozen=True):
     """What a copy says about its own class, `cls`."""
 
     cls: str = ""

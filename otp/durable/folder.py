@@ -23,7 +23,7 @@ from typing import NoReturn
 import msgspec
 
 from otp.copies.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system, sync
-from otp.copies.log_user import Wording
+from otp.copies.log_user import ErrorMessages
 from otp.core.errors import Stop
 from otp.core.tree import DurableConfig
 
@@ -39,7 +39,7 @@ RESTORE = (
     "and then run `otp durable --restore`"
 )
 REFILL = "delete the folder, and the other nodes will rebuild it"
-WORDING = Wording(
+WORDING = ErrorMessages(
     one="shard",
     many="shards",
     without_space="free some space on the disk of `dir`",
@@ -47,7 +47,7 @@ WORDING = Wording(
     lost_quorum=RESTORE,
     damaged=RESTORE,
 )
-GROUP_WORDING = msgspec.structs.replace(
+GROUP_MESSAGES = msgspec.structs.replace(
     WORDING,
     no_quorum=(
         "the shard has no writer: a majority of its copies, or the record store, cannot be reached"

@@ -18,7 +18,7 @@ from otp.core.frames import CALL, CAST, MSGPACK, REPLY, Envelope, Failure
 from otp.core.messages import NodeLost, NodeUp, Reason
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.call_queue import CallQueue, Waiting
-from otp.durable.cluster.health import CopyTrouble, GetNodeFigures
+from otp.durable.cluster.health import CopyProblem, GetNodeStats
 from otp.durable.cluster.health_poller import Survey, SurveyDue
 from otp.durable.cluster.writer_search import WriterSearch
 from otp.durable.error_tracking import report_in_front, report_once
@@ -107,7 +107,7 @@ class Front(GenServer):
         **grant(Senders.NOBODY_ELSE, Operation),
         **grant(Senders.NOBODY_ELSE, DataRequest),
         **grant(Senders.FRONTS, Relay),
-        **grant(Senders.ANYONE, ListKeys | CountShards | GetHealth | GetNodeFigures),
+        **grant(Senders.ANYONE, ListKeys | CountShards | GetHealth | GetNodeStats),
     }
 
     def __init__(self, config: DurableConfig) -> None:
@@ -160,7 +160,7 @@ class Front(GenServer):
         | Relay
         | CountShards
         | GetHealth
-        | GetNodeFigures
+        | GetNodeStats
         | PingShard
         | DataRequest,
         sender: From[Any],
@@ -171,7 +171,7 @@ class Front(GenServer):
                 return len(self._shards)
             case GetHealth():
                 self._survey.ask_group(sender.reply)
-            case GetNodeFigures():
+            case GetNodeStats():
                 self._survey.ask_node(sender.reply)
             case CreateData() | AcceptData() | GetDataStatus():
                 self._ask_keeper(request, sender)
@@ -228,10 +228,10 @@ class Front(GenServer):
             ended(None, error)
 
     def handle_cast(
-        self, message: CopyReady | RecordsChanged | KnownRecords | CopyTrouble | DataStatus
+        self, message: CopyReady | RecordsChanged | KnownRecords | CopyProblem | DataStatus
     ) -> None:
         """A shard has started, or is about to write: the next attempt need not wait."""
-        if isinstance(message, CopyTrouble):
+        if isinstance(message, CopyProblem):
             self._survey.note_trouble(message)
             return
         if isinstance(message, DataStatus):

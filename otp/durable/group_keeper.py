@@ -39,7 +39,7 @@ from otp.core.tree import FRONT, DurableConfig
 from otp.durable.cluster import membership
 from otp.durable.folder import (
     FORMAT,
-    GROUP_WORDING,
+    GROUP_MESSAGES,
     LAYOUT_FILE,
     Layout,
     has_logs,
@@ -132,14 +132,14 @@ class GroupKeeper(Coordinator):
 
     def _open_store(self) -> None:
         try:
-            super().__init__(store := self._store(), manager=self.path, wording=GROUP_WORDING)
+            super().__init__(store := self._store(), manager=self.path, wording=GROUP_MESSAGES)
         except CoordinationError as error:
             refuse(self._config, f"record store {error.path}: {error.problem}", error.remedy)
         self._has_store = True
         if isinstance(store, EtcdOptions):
             from otp.copies import etcd_members
 
-            self._etcd = etcd_members.MemberWatch(store, GROUP_WORDING)
+            self._etcd = etcd_members.MemberWatch(store, GROUP_MESSAGES)
 
     def _open_what_is_allowed(self) -> None:
         """Under `protect`, neither the folder nor a `records_file` is created unasked."""

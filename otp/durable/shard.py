@@ -24,15 +24,15 @@ from otp.copies.copy_requests import (
     StartCopy,
 )
 from otp.copies.copy_server import RECORD_SECONDS_MAX, CopyNotice, CopyServer
-from otp.copies.failure_detector import LOOK_SECONDS, LookDue
+from otp.copies.failure_detector import LOOK_SECONDS, PollDue
 from otp.copies.log_copy import (
     CopiesDiffer,
     CopyDismissed,
     CopyReplaced,
     CopyStopped,
-    OutsideEffect,
+    HostEffect,
 )
-from otp.copies.log_user import Addresses, Wording
+from otp.copies.log_user import Addresses, ErrorMessages
 from otp.copies.probe import refuse_if_fatal
 from otp.copies.records import CoordinationError
 from otp.copies.repair import FoundEntry, GetEntry, LogCheck, PeerRepair, find_entry
@@ -53,14 +53,14 @@ from otp.core.requests import Whereis
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.checks.watch import FitWatch
 from otp.durable.classes.fields import fields_of
-from otp.durable.cluster.health import CopyFigures, CopyTrouble, GetFigures
+from otp.durable.cluster.health import CopyProblem, CopyStats, GetStats
 from otp.durable.cluster.receipt_support import ReceiptSupport
 from otp.durable.cluster.version_monitor import ASK_SECONDS, VersionWatch
 from otp.durable.cluster.writer_monitor import WriterWatch
 from otp.durable.durable import FIELDS, Durable
 from otp.durable.error_tracking import report_in_sender, report_once
 from otp.durable.folder import (
-    GROUP_WORDING,
+    GROUP_MESSAGES,
     LOCK_PAUSE_SECONDS,
     LOCK_SECONDS,
     RECORDS_FILE,
@@ -93,7 +93,7 @@ T = TypeVar("T")
 SLEEP_SECONDS_MAX = 10.0
 """A shard with timers reads the clock so often, since the clock may be set."""
 OLDER_RECORDS = msgspec.structs.replace(
-    GROUP_WORDING,
+    GROUP_MESSAGES,
     no_quorum="the record store is older than the logs, so no copy may take over; export the "
     "folders of all nodes with `otp durable --export`, and import them with a new record store",
 )
@@ -140,7 +140,7 @@ class Shard(CopyServer):
     """Why the copy cannot start, or which damage it has yet to repair."""
     _otp_class: ClassVar[type[Durable]]
     _otp_rights: ClassVar[Rights] = {
-        **grant(Senders.ANYONE, GetCopy | GetFigures | GetVersion),
+        **grant(Senders.ANYONE, GetCopy | GetStats | GetVersion),
         **grant(Senders.FRONTS, Calls),  # a batch can contain the steps of an import
         **grant(Senders.NODES, AnyCopyMessage | ResumeShard | GetEntry | ReadsReceipts),
     }
@@ -183,7 +183,7 @@ class Shard(CopyServer):
                 store=self._open_only_log() if is_single else self._open_replaceable_log(),
                 outside=self,
                 owner=self.new_owner(),
-                wording=WORDING if is_single else GROUP_WORDING,
+                wording=WORDING if is_single else GROUP_MESSAGES,
                 methods=runner,
                 remember=config.remember,
                 clock=time.monotonic,
@@ -204,7 +204,7 @@ class Shard(CopyServer):
             self._versions = VersionWatch(self, copy, self._otp_class._otp_version)
             self._writer_watch = WriterWatch(self, copy, self._otp_class)
             copy.commands.may_merge_early = ReceiptSupport(self, copy).is_everywhere
-            self.send_after(LOOK_SECONDS, LookDue())
+            self.send_after(LOOK_SECONDS, PollDue())
         self._fit = FitWatch(self, copy, self._otp_class, config)
         copy.commands.guard = self._fit
         self._log_check = LogCheck(copy.store, CHECK_SHARE / config.shards)
@@ -231,9 +231,9 @@ class Shard(CopyServer):
 
     def _report(self, problem: str) -> None:
         """Leaves the reason for a missing copy with the front, which outlives this process."""
-        self.cast(f"{self._group}/{FRONT}", CopyTrouble(self._number, problem))
+        self.cast(f"{self._group}/{FRONT}", CopyProblem(self._number, problem))
 
-    def _open_log(self, wording: Wording) -> Store:
+    def _open_log(self, wording: ErrorMessages) -> Store:
         folder = shard_folder(self._config, self._number)
         deadline = time.monotonic() + LOCK_SECONDS
         while True:
@@ -256,11 +256,11 @@ class Shard(CopyServer):
         if file.exists() and not file.stat().st_size:  # LMDB takes that for a new log
             self.log(f"{file} is empty, so it is refilled; check the disk")
         try:
-            store = self._open_log(GROUP_WORDING)
+            store = self._open_log(GROUP_MESSAGES)
         except (StoreCorrupt, WrongCopy) as error:
             self.log(str(error))
             set_aside(str(file.parent))
-            store = self._open_log(GROUP_WORDING)
+            store = self._open_log(GROUP_MESSAGES)
         nodes = partial(known_nodes, self._config)
         store.repair = PeerRepair(self, store, self._config.copies, nodes, self.log)
         return store
@@ -302,7 +302,7 @@ class Shard(CopyServer):
 
     def handle_call(
         self,
-        request: Calls | GetCopy | GetFigures | GetVersion | GetEntry | ResumeShard | ReadsReceipts,
+        request: Calls | GetCopy | GetStats | GetVersion | GetEntry | ResumeShard | ReadsReceipts,
         sender: From[Any],
     ) -> Any:
         if isinstance(request, GetVersion):
@@ -313,7 +313,7 @@ class Shard(CopyServer):
             return self.copy.commands.snapshots.resume(request.id) if self._has_copy else None
         if isinstance(request, GetEntry):
             return find_entry(self.store, request.position) if self._has_copy else FoundEntry()
-        if isinstance(request, GetFigures):
+        if isinstance(request, GetStats):
             if self._has_copy:  # the front asks regularly, which saves a timer
                 self._guard(self._check_log)
             return self._figures() if self._has_copy else None
@@ -330,8 +330,8 @@ class Shard(CopyServer):
         if self._has_copy:
             self.copy.take(message)
 
-    def handle_info(self, message: CopyNotice | StartCopy | LookDue) -> None:
-        if isinstance(message, LookDue):
+    def handle_info(self, message: CopyNotice | StartCopy | PollDue) -> None:
+        if isinstance(message, PollDue):
             self._guard(self._writer_watch.look)
             self.send_after(LOOK_SECONDS, message)
         elif isinstance(message, MoveWriter) and self._has_copy and not self._is_single:
@@ -441,7 +441,7 @@ class Shard(CopyServer):
         elif error is not None and failures % FAILURES_BETWEEN_LOGS == FAILURES_LOGGED:
             self.log(f"{what} will be retried until it is answered: {error}")
 
-    def perform(self, effect: OutsideEffect) -> None:
+    def perform(self, effect: HostEffect) -> None:
         if isinstance(effect, r.GetRecord) and not self._is_single:
             then = partial(self._record_read, self.store.state().promised)
             self._ask_records(ReadRecord(self.key), then)
@@ -451,9 +451,9 @@ class Shard(CopyServer):
     def _record_read(self, promised: int, record: Record | None) -> r.RecordRead:
         """An epoch is in the record before any copy promises it, unless the store has lost it."""
         is_older = record is not None and record.epoch < promised
-        if is_older and self.copy.wording is GROUP_WORDING:
+        if is_older and self.copy.wording is GROUP_MESSAGES:
             self.log(OLDER_RECORDS.no_quorum)
-        self.copy.wording = OLDER_RECORDS if is_older else GROUP_WORDING
+        self.copy.wording = OLDER_RECORDS if is_older else GROUP_MESSAGES
         return r.RecordRead(record)
 
     def pass_on(self, sender: From[Any], node: str) -> None:
@@ -462,9 +462,9 @@ class Shard(CopyServer):
     def log(self, text: str) -> None:
         print(f"{self.path}: {text}", file=sys.stderr)
 
-    def _figures(self) -> CopyFigures:
+    def _figures(self) -> CopyStats:
         table, state, writes = self.copy.table, self.store.state(), self.copy.commands.writes
-        return CopyFigures(
+        return CopyStats(
             writes=writes,
             epoch=state.promised,
             has_log=state.voter and table.is_complete_after(state.first.position),

@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from otp.copies.log_copy import LogCopy, Outside
-from otp.copies.log_user import Wording
+from otp.copies.log_copy import CopyHost, LogCopy
+from otp.copies.log_user import ErrorMessages
 from otp.copies.store import Store, StoreCorrupt, StoreError
 from otp.durable.rows import Later
 from otp.durable.state.attempt import Attempt
@@ -46,9 +46,9 @@ class ShardCopy(LogCopy):
         key: str,
         node: str,
         store: Store,
-        outside: Outside,
+        outside: CopyHost,
         owner: str,
-        wording: Wording,
+        wording: ErrorMessages,
         methods: Methods,
         remember: float,
         clock: Callable[[], float],

@@ -23,7 +23,7 @@ ASK_AGAIN_SECONDS = 30.0
 _MICROSECONDS = 1e6
 
 
-class StallWatch:
+class StallDetector:
     """Watches one worker. A call's place in its queue is the time when the call was delivered."""
 
     def __init__(self, endpoint: Endpoint) -> None:

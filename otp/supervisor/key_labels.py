@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 
-from otp.core.text import KEY_CHARS_SHOWN
+from otp.core.text import KEY_DISPLAY_CHARS
 
 
 class KeyLabels:
@@ -41,4 +41,4 @@ class KeyLabels:
     def shown(self, label: str) -> str | None:
         """Returns that key, shortened if necessary."""
         key = self.key_of(label)
-        return f"{key[:KEY_CHARS_SHOWN]}..." if key and len(key) > KEY_CHARS_SHOWN else key
+        return f"{key[:KEY_DISPLAY_CHARS]}..." if key and len(key) > KEY_DISPLAY_CHARS else key

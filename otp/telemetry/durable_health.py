@@ -15,7 +15,7 @@ UNFINISHED_IMPORT = (
     "an import is not finished: wait for `otp durable --import` or `--restore`, or repeat it"
 )
 CANNOT_SCRUB = "cannot rewrite its file"
-MISFIT_ADVICE = "Fix the class, or override the check with `otp durable {} --accept-class`"
+MISMATCH_ADVICE = "Fix the class, or override the check with `otp durable {} --accept-class`"
 OTHER_DATA = "its data is missing: this node has seen other data than its folder has now"
 DATA_REMEDY = (
     "mount its volume, restore a backup, or accept the folder as it is with `otp durable {} --init`"

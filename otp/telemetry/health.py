@@ -12,7 +12,7 @@ from posixpath import commonpath
 import msgspec
 
 from otp.core.requests import (
-    CallFigures,
+    CallStats,
     Certificates,
     Metric,
     ProcessInfo,
@@ -22,7 +22,7 @@ from otp.core.requests import (
 from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop
 from otp.core.text import one_line
 from otp.telemetry.certificates import certificate_problems
-from otp.telemetry.durable_health import DATA_REMEDY, MISFIT_ADVICE
+from otp.telemetry.durable_health import DATA_REMEDY, MISMATCH_ADVICE
 
 STUCK_SECONDS = 10.0
 """A stalled worker becomes a warning when it has not finished a call for this long."""
@@ -58,7 +58,7 @@ class Facts(msgspec.Struct, frozen=True):
     updates: Sequence[UpdateInfo] = ()
     metrics: Sequence[Metric] = ()
     store_errors: Mapping[str, str] = {}
-    calls: Sequence[CallFigures] = ()
+    calls: Sequence[CallStats] = ()
     releases: ReleaseInfo = ReleaseInfo()
     certificates: Certificates = Certificates()
     misfits: Mapping[str, str] = {}
@@ -265,7 +265,7 @@ def _members(facts: Facts, name: str) -> Iterator[tuple[str, str, float]]:
 def _class_misfits(facts: Facts) -> Findings:
     for path in _sums(facts, "durable_shard_class_misfit"):
         text = facts.misfits.get(path) or f"its class may not fit its data; see `otp logs {path}`"
-        yield path, 0.0, f"{text}. {MISFIT_ADVICE.format(path)}"
+        yield path, 0.0, f"{text}. {MISMATCH_ADVICE.format(path)}"
 
 
 def _mixed_versions(facts: Facts) -> Findings:

@@ -131,7 +131,7 @@ class DataChecker:
             cwd=like.cwd,
         )
         self._then = then
-        self._process, self._mailbox = self._supervisors.spawn_aside(
+        self._process, self._mailbox = self._supervisors.spawn_unsupervised(
             spec, f"{address}/{spec.id}", release, self
         )
 

@@ -12,7 +12,7 @@ from typing import Any, Literal
 import msgspec
 
 from otp.core.hints.reading import without_alias
-from otp.values.errors import Refusal
+from otp.values.errors import SerializationError
 
 DTYPE = "otp.dtype"
 _PORTABLE = r"[<>|]([biuf][1248]|c8|c16|[SU]\d+|[mM]8(\[\w+\])?)"
@@ -43,9 +43,9 @@ def is_scalar(cls: type) -> bool:
 
 
 def to_plain(value: Any) -> Any:
-    """Returns the form of an array or a scalar. Raises Refusal."""
+    """Returns the form of an array or a scalar. Raises SerializationError."""
     if not re.fullmatch(_PORTABLE, value.dtype.str):
-        raise Refusal(
+        raise SerializationError(
             f"its dtype {value.dtype} is not supported",
             "use one array per field" if value.dtype.names else "convert it with `.astype(...)`",
         )

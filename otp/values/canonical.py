@@ -13,7 +13,7 @@ from otp.core import msgpack_check
 from otp.values import models
 from otp.values.compare import equal
 from otp.values.encode import Flattener
-from otp.values.errors import Refusal
+from otp.values.errors import SerializationError
 from otp.values.type_info import added, kind_of
 
 
@@ -70,7 +70,7 @@ def _given_fields(model: Any) -> dict[str, Any]:
 def _model_field(model: Any, name: str, value: Any) -> bytes:
     try:
         return in_order(value)
-    except Refusal:  # only pydantic can write it, such as a URL
+    except SerializationError:  # only pydantic can write it, such as a URL
         plain = models.serialized(model, name, "json")
         is_set = isinstance(value, set | frozenset) and isinstance(plain, list)
         return in_order(sorted(plain, key=in_order) if is_set else plain)

@@ -14,7 +14,7 @@ import msgspec
 
 from otp.core.msgpack_check import SCALARS
 from otp.values import models, times
-from otp.values.errors import Refusal, field_step, item_step, name_of, unsupported
+from otp.values.errors import SerializationError, field_step, item_step, name_of, unsupported
 from otp.values.type_info import added, field_names, is_unknown, kind_of
 
 BULK_MIN = 16
@@ -167,33 +167,37 @@ def _fields(value: Any) -> dict[str, Any]:
     return {name: getattr(value, name, None) for name in names}
 
 
-def difference(sent: Any, got: Any) -> Refusal:
+def difference(sent: Any, got: Any) -> SerializationError:
     """Explains why two values are not the same. It shows no values, which may be secret."""
     cls = sent.__class__
     if type(sent) is not type(got):
         return _other_class(cls, type(got))
     if cls in added:
-        return Refusal("`load` does not reverse `dump`", "correct the functions of otp.add_type")
+        return SerializationError(
+            "`load` does not reverse `dump`", "correct the functions of otp.add_type"
+        )
     if models.is_secret(cls):
         return unsupported(cls)
     if cls is defaultdict and sent.default_factory is not got.default_factory:
-        return Refusal(
+        return SerializationError(
             "its factory is not the annotated class of its values",
             "match them, as in `defaultdict[str, int] = defaultdict(int)`, or use a dict",
         )
     if kind_of(cls) == "time" and sent.tzinfo != got.tzinfo:
-        return Refusal("it would lose its time zone", f"annotate it as {cls.__name__}")
+        return SerializationError("it would lose its time zone", f"annotate it as {cls.__name__}")
     others = _fields(got)
     for name, part in _fields(sent).items():
         if not same(part, other := others.get(name, _MISSING)):
             is_model = kind_of(cls) == "model"
             if name in (models.field_values(sent) if is_model else field_names(cls) or ()):
                 return difference(part, other).inside(field_step(name))
-            return Refusal("it is not a field", "declare it as a public field", field_step(name))
+            return SerializationError(
+                "it is not a field", "declare it as a public field", field_step(name)
+            )
     for step, part, other in _items(sent, got):
         if not same(part, other):
             return difference(part, other).inside(step)
-    return Refusal(
+    return SerializationError(
         "it has another value after decoding",
         "make validators and `__post_init__` leave a valid value as it is",
     )
@@ -212,11 +216,13 @@ def _items(sent: Any, got: Any) -> list[tuple[str, Any, Any]]:
     return []
 
 
-def _other_class(sent: type, got: type) -> Refusal:
+def _other_class(sent: type, got: type) -> SerializationError:
     problem = f"its type would change from {name_of(sent)} to {name_of(got)}"
     name = name_of(sent).replace("PosixPath", "Path")
     if kind_of(sent) == "scalar" and got in SCALARS:
-        return Refusal(problem, f"convert it with `.item()`, or annotate it as {name}")
+        return SerializationError(problem, f"convert it with `.item()`, or annotate it as {name}")
     if is_unknown(sent):
-        return Refusal(problem, f"convert it to {name_of(got)}")
-    return Refusal(problem, f"annotate it as exactly {name}, or convert it to {name_of(got)}")
+        return SerializationError(problem, f"convert it to {name_of(got)}")
+    return SerializationError(
+        problem, f"annotate it as exactly {name}, or convert it to {name_of(got)}"
+    )

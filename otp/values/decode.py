@@ -18,7 +18,7 @@ import msgspec
 from otp.core.hints import older_structs
 from otp.values import arrays, models, times
 from otp.values.encode import ITEMS, MAXLEN
-from otp.values.errors import Refusal, field_step, item_step, mismatch
+from otp.values.errors import SerializationError, field_step, item_step, mismatch
 from otp.values.type_info import Shape, added, shape_of
 
 _ANY = shape_of(Any)
@@ -38,12 +38,12 @@ def converted(plain: Any, annotation: Any) -> Any:
         return msgspec.convert(_revived(plain, shape, False), annotation)
     except (TypeError, NameError) as error:  # msgspec does not support the annotation
         raise msgspec.ValidationError(str(error)) from None
-    except Refusal as refusal:
+    except SerializationError as refusal:
         place = f" - at `${refusal.path}`" if refusal.path else ""
         raise msgspec.ValidationError(refusal.problem + place) from None
 
 
-def as_refusal(error: Exception) -> Refusal:
+def as_refusal(error: Exception) -> SerializationError:
     """Turns an error of `converted` into a refusal with the same path."""
     if not isinstance(error, msgspec.ValidationError | ValueError):
         return mismatch(f"{type(error).__name__}: {error}")
@@ -57,7 +57,7 @@ def _revived(plain: Any, shape: Shape, in_model: bool) -> Any:
         return plain
     try:
         return _built(plain, shape, in_model)
-    except Refusal:
+    except SerializationError:
         raise
     except Exception as error:  # validators and `load` can raise anything
         raise as_refusal(error) from error
@@ -127,7 +127,7 @@ def _built(plain: Any, shape: Shape, in_model: bool) -> Any:
 def _part(plain: Any, shape: Shape, in_model: bool, step: Callable[[Any], str], at: Any) -> Any:
     try:
         return _revived(plain, shape, in_model)
-    except Refusal as refusal:
+    except SerializationError as refusal:
         raise refusal.inside(step(at)) from None
 
 
@@ -204,7 +204,7 @@ def _member(plain: Any, union: Shape, in_model: bool) -> Any:
     for member in fitting:
         try:
             return _revived(plain, member, in_model)
-        except Refusal as refusal:
+        except SerializationError as refusal:
             refusals.append(refusal)
             if _tags(plain, member) == {True}:  # trying the others could take exponential time
                 raise

@@ -11,7 +11,7 @@ import msgspec
 from otp.core.msgpack_check import SCALARS, encoded
 from otp.core.transport import FRAME_BYTES_MAX
 from otp.values import arrays, models, times
-from otp.values.errors import Refusal, field_step, item_step, record_as_key, unsupported
+from otp.values.errors import SerializationError, field_step, item_step, record_as_key, unsupported
 from otp.values.type_info import NATIVE, added, field_names, kind_of
 
 MAXLEN, ITEMS = "otp.maxlen", "items"
@@ -57,7 +57,7 @@ class Flattener:
         self.unsaved: list[Any] = []
 
     def flatten(self, value: Any) -> Any:
-        """Returns what msgspec can encode. Raises Refusal, RecursionError and the user's errors."""
+        """Returns what msgspec can encode. Raises SerializationError, RecursionError and the user's errors."""
         cls: type = type(value)
         if cls in SCALARS:
             return self._leaf(value)
@@ -91,9 +91,9 @@ class Flattener:
         if encoded(value) is not None:
             return value
         if type(value) is int:
-            raise Refusal("it has more than 64 bits", "use a Decimal")
+            raise SerializationError("it has more than 64 bits", "use a Decimal")
         if type(value) is str:
-            raise Refusal("it is not valid Unicode", "use bytes")
+            raise SerializationError("it is not valid Unicode", "use bytes")
         raise unsupported(type(value))
 
     def _time(self, value: Any) -> Any:
@@ -103,7 +103,7 @@ class Flattener:
         self._array_bytes += value.nbytes
         if self._array_bytes > self._room:
             problem = f"arrays are limited to {self._room} bytes in total"
-            raise Refusal(problem, "split the data across several calls")
+            raise SerializationError(problem, "split the data across several calls")
         return arrays.to_plain(value)
 
     def _each(self, parts: Iterable[tuple[Any, Any]], step: Callable[[Any], str]) -> list[Any]:
@@ -111,7 +111,7 @@ class Flattener:
         for place, part in parts:
             try:
                 flat.append(self.flatten(part))
-            except Refusal as refusal:
+            except SerializationError as refusal:
                 raise refusal.inside(step(place)) from None
         return flat
 
@@ -145,7 +145,7 @@ class Flattener:
         for name, part in models.field_values(model).items():
             try:
                 plain[name] = self._model_field(model, name, part)
-            except Refusal as refusal:
+            except SerializationError as refusal:
                 raise refusal.inside(field_step(name)) from None
         if unset := models.unset_fields(model):
             plain[models.UNSET] = unset
@@ -155,7 +155,7 @@ class Flattener:
         """Serialisers come second, since many are meant for display, and round or omit data."""
         try:
             return self.flatten(value)
-        except Refusal as refusal:
+        except SerializationError as refusal:
             # pydantic knows more types, such as URLs. It would use up an iterator, though.
             may_help = refusal.unknown is not None and not issubclass(refusal.unknown, Iterator)
             written = models.serialized(model, name, "json") if may_help else msgspec.UNSET

@@ -8,7 +8,7 @@ from otp.core.shared import Shared
 from otp.core.text import shown
 
 
-class Refusal(Exception):
+class SerializationError(Exception):
     """Says what is wrong with the part of a value at `path`, such as `[2].due`, and what to do."""
 
     unknown: type | None = None
@@ -20,7 +20,7 @@ class Refusal(Exception):
         self.remedy = remedy
         self.path = path
 
-    def inside(self, step: str) -> Refusal:
+    def inside(self, step: str) -> SerializationError:
         """Adds the step from the enclosing value to the path."""
         self.path = step + self.path
         return self
@@ -37,19 +37,19 @@ class Refusal(Exception):
         return f"{subject}{self.path} would not {verb} unchanged: {self.problem}; {self.remedy}"
 
 
-def mismatch(problem: str, path: str = "") -> Refusal:
+def mismatch(problem: str, path: str = "") -> SerializationError:
     """Returns the error for a value that its annotation does not accept."""
-    return Refusal(problem, "correct the value or its annotation", path)
+    return SerializationError(problem, "correct the value or its annotation", path)
 
 
-def unsupported(cls: Any) -> Refusal:
+def unsupported(cls: Any) -> SerializationError:
     """Returns the error for a class that has no form."""
     if cls is Shared:
-        return Refusal(
+        return SerializationError(
             "a result of otp.share cannot be saved, or leave its node and user",
             "pass the value itself",
         )
-    refusal = Refusal(
+    refusal = SerializationError(
         f"the type {name_of(cls)} is not supported",
         "use a dataclass or another supported type, or register it with otp.add_type",
     )
@@ -57,9 +57,9 @@ def unsupported(cls: Any) -> Refusal:
     return refusal
 
 
-def record_as_key() -> Refusal:
+def record_as_key() -> SerializationError:
     """Returns the error for a dictionary that msgpack could not decode."""
-    return Refusal("its keys are records", "use strings or a NamedTuple as keys")
+    return SerializationError("its keys are records", "use strings or a NamedTuple as keys")
 
 
 def name_of(cls: Any) -> str:

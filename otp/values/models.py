@@ -77,7 +77,7 @@ def input_paths(cls: Any) -> dict[str, list[Any]]:
 
 
 def from_fields(cls: Any, fields: dict[Any, Any], paths: dict[str, list[Any]]) -> Any:
-    """Builds a model from its map, whose parts have been revived. Raises Refusal."""
+    """Builds a model from its map, whose parts have been revived. Raises SerializationError."""
     unset = msgspec.convert(fields.pop(UNSET, []), list[str])
     declared = cls.model_fields
     for name in declared.keys() & fields.keys() & set(unset):
@@ -97,7 +97,7 @@ def from_fields(cls: Any, fields: dict[Any, Any], paths: dict[str, list[Any]]) -
 
 
 def validated(cls: Any, given: Any) -> Any:
-    """Runs a model's validation. Raises Refusal, whose text leaves out the input."""
+    """Runs a model's validation. Raises SerializationError, whose text leaves out the input."""
     try:
         return cls.model_validate(given, strict=False)  # a tuple arrives as a list, for example
     except sys.modules["pydantic_core"].ValidationError as error:

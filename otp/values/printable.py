@@ -8,7 +8,7 @@ import msgspec
 
 from otp.values import arrays, models
 from otp.values.encode import ITEMS, MAXLEN, Flattener, needs_forms
-from otp.values.errors import Refusal
+from otp.values.errors import SerializationError
 from otp.values.round_trip import SPARE_ARRAY_BYTES_MAX
 from otp.values.type_info import kind_of
 
@@ -19,7 +19,7 @@ class _Describer(Flattener):
     def flatten(self, value: Any) -> Any:
         try:
             return super().flatten(value)
-        except Refusal:
+        except SerializationError:
             return repr(value)
 
     def _leaf(self, value: Any) -> Any:

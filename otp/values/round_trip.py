@@ -13,8 +13,8 @@ from otp.values import models
 from otp.values.compare import difference, same
 from otp.values.decode import as_refusal, converted
 from otp.values.encode import Flattener, needs_forms
-from otp.values.errors import Refusal
-from otp.values.type_check import flaw_in
+from otp.values.errors import SerializationError
+from otp.values.type_check import type_problem
 from otp.values.type_info import shape_of
 
 SPARE_ARRAY_BYTES_MAX = 1024 * 1024
@@ -38,7 +38,7 @@ def dump_native(value: Any, annotation: Any, *, exactly: bool = False) -> bytes 
 
 
 def dump(value: Any, annotation: Any, room: int = FRAME_BYTES_MAX) -> bytes:
-    """Returns a value as msgpack, with at most `room` bytes of arrays. Raises Refusal."""
+    """Returns a value as msgpack, with at most `room` bytes of arrays. Raises SerializationError."""
     native = dump_native(value, annotation)
     # The comparison tolerates two losses that a form avoids: `fold` in UTC, and zones in attrs.
     if native is not None and _is_complete(value, annotation):
@@ -46,11 +46,11 @@ def dump(value: Any, annotation: Any, room: int = FRAME_BYTES_MAX) -> bytes:
     flattener = Flattener(room)
     try:
         return _checked(value, annotation, flattener)
-    except Refusal:
+    except SerializationError:
         if native is not None:
             return native
         if flattener.has_models:
-            with suppress(Refusal):
+            with suppress(SerializationError):
                 return _checked(value, annotation, _Serializing(room))
         raise
 
@@ -66,13 +66,13 @@ def _checked(value: Any, annotation: Any, flattener: Flattener) -> bytes:
         got = converted(_decode(data), annotation)
         if not same(value, got):
             raise difference(value, got)
-    except Refusal:
+    except SerializationError:
         raise
     except RecursionError:
         problem = "it is nested too deeply, or contains itself"
-        raise Refusal(problem, "keep its parts in a flat list or dict") from None
+        raise SerializationError(problem, "keep its parts in a flat list or dict") from None
     except Exception as error:  # the user's classes can raise anything
-        flaw = flaw_in(annotation)
+        flaw = type_problem(annotation)
         # An unsupported class may belong to a part that this value leaves empty.
         if flaw and (flaw.unknown is None or f"{flaw.unknown.__name__}`" in str(error)):
             raise flaw from None
@@ -98,7 +98,7 @@ class _Serializing(Flattener):
         written = {}
         for name in fields:
             if (part := models.serialized(model, name, "python")) is not msgspec.UNSET:
-                with suppress(Refusal):
+                with suppress(SerializationError):
                     written[name] = Flattener(self._room).flatten(part)
         if models.is_root(type(model)):
             return written.get("root", plain)

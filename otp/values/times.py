@@ -9,7 +9,7 @@ import re
 import sys
 from datetime import UTC, datetime, time, timezone
 
-from otp.values.errors import Refusal, name_of
+from otp.values.errors import SerializationError, name_of
 
 _TEXT = (
     r"(?a)(?P<iso>(\d{4}-\d\d-\d\d[T ])?\d\d:\d\d[\d:.]*(Z|[+-][\d:.]+)?)"
@@ -37,7 +37,7 @@ def _key_of(value: datetime | time) -> str | None:
 
 
 def to_text(value: datetime | time) -> str:
-    """Returns the form of a time. Raises Refusal."""
+    """Returns the form of a time. Raises SerializationError."""
     text = value.isoformat()
     zone = value.tzinfo
     if key := _key_of(value):
@@ -46,7 +46,7 @@ def to_text(value: datetime | time) -> str:
         if value.tzname() != timezone(zone.utcoffset(None)).tzname(None):
             text += f"[name={value.tzname()}]"
     elif zone is not None and not _is_fixed(value):
-        raise Refusal(
+        raise SerializationError(
             f"its time zone ({name_of(type(zone))}) is neither a named ZoneInfo nor a `timezone`",
             'use one of these, as in `.astimezone(ZoneInfo("Europe/Berlin"))`',
         )

@@ -9,22 +9,24 @@ from typing import Any
 import msgspec
 
 from otp.values import models
-from otp.values.errors import Refusal, name_of, record_as_key, unsupported
+from otp.values.errors import SerializationError, name_of, record_as_key, unsupported
 from otp.values.type_info import Shape, is_unknown, shape_of
 
 _PLAIN: tuple[Any, ...] = (0, 0.0, "", b"", [], {}, datetime.datetime.min)
 """msgspec accepts decoded data for any class that it is an instance of, such as `Iterable`."""
 
 
-def flaw_in(annotation: Any) -> Refusal | None:
+def type_problem(annotation: Any) -> SerializationError | None:
     """Returns the first flaw of an annotation. Subclasses and validators show only in values."""
     try:
         return None if annotation in (typing.NoReturn, typing.Never) else _first_flaw(annotation)
     except Exception as error:  # annotations are code, and a warning must not prevent a start
-        return Refusal(f"its annotation raises {type(error).__name__}: {error}", "correct it")
+        return SerializationError(
+            f"its annotation raises {type(error).__name__}: {error}", "correct it"
+        )
 
 
-def _first_flaw(annotation: Any) -> Refusal | None:
+def _first_flaw(annotation: Any) -> SerializationError | None:
     if flaw := _undecodable_part(annotation):
         return flaw
     shape = shape_of(annotation)
@@ -39,7 +41,7 @@ def _first_flaw(annotation: Any) -> Refusal | None:
     return None
 
 
-def _undecodable_part(annotation: Any) -> Refusal | None:
+def _undecodable_part(annotation: Any) -> SerializationError | None:
     """Returns why msgspec refuses an annotation, whatever the value."""
     # A flaw spoils all the types around it, so the innermost one is to blame.
     parts = list(shape_of(annotation).walk(into_models=False))
@@ -47,12 +49,14 @@ def _undecodable_part(annotation: Any) -> Refusal | None:
         try:
             msgspec.msgpack.Decoder(part.hint)
         except NameError as error:
-            return Refusal(str(error), "define or import it at the top level of its module", path)
+            return SerializationError(
+                str(error), "define or import it at the top level of its module", path
+            )
         except TypeError as error:
             if part.kind != "union":
-                return Refusal(str(error), "use a supported type", path)
+                return SerializationError(str(error), "use a supported type", path)
             members = " | ".join(name_of(one.cls) for one in part.arguments)
-            return Refusal(
+            return SerializationError(
                 f"the members of {members.replace('NoneType', 'None')} cannot be told apart",
                 "use only one of them, or a msgspec.Struct with `tag=True` for each",
                 path,
@@ -76,7 +80,7 @@ def _is_map(shape: Shape) -> bool:
     return not (config.array_like if config else issubclass(shape.cls, tuple))
 
 
-def _secret_in(model: Shape) -> Refusal | None:
+def _secret_in(model: Shape) -> SerializationError | None:
     """A serialiser may reveal a secret, so only fields without one are certain to fail."""
     decorators = model.cls.__pydantic_decorators__
     if decorators.field_serializers or decorators.model_serializers:

@@ -12,7 +12,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from otp.client.control.selection import find, root_of
-from otp.client.control.snapshot import NodeSnapshot, ShownCalls, summary
+from otp.client.control.snapshot import CallDisplay, NodeSnapshot, summary
 from otp.client.control.status import concerning
 from otp.client.control.updates import including, title
 from otp.client.control.view import (
@@ -68,7 +68,7 @@ class ProcessRow(msgspec.Struct, frozen=True):
     restarts: str
     cpu: str
     memory: str
-    calls: ShownCalls
+    calls: CallDisplay
     release: str
     other_release: str
     last_exit: str

@@ -12,12 +12,12 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from otp.copies.log_copy import OutsideEffect
+from otp.copies.log_copy import HostEffect
 from otp.copies.store import StoreError
 from otp.core.messages import Reason
 from otp.durable.call_queue import CallQueue
 from otp.durable.cluster.writer_search import WriterSearch
-from otp.durable.folder import GROUP_WORDING
+from otp.durable.folder import GROUP_MESSAGES
 from otp.durable.front import PAUSE_SECONDS
 from otp.durable.requests import SettleFailed
 from otp.durable.rows import Answer, Calls, Later, Retry, encode
@@ -81,7 +81,7 @@ class ShardHost(Host):
             store=cast("Any", self),
             outside=self,
             owner=self.name,
-            wording=GROUP_WORDING,
+            wording=GROUP_MESSAGES,
             methods=Runner(Account, GROUP, NoLimits()),
             remember=REMEMBER_SECONDS,
             clock=self.clock,
@@ -196,14 +196,14 @@ class ShardHost(Host):
         self.world.count(f"call for later ends on a {self.copy.role}")
         self.copy.call_ended(later, self.time(), attempt)
 
-    # --- the store, and `Outside` --------------------------------------------------------------
+    # --- the store, and `CopyHost` --------------------------------------------------------------
 
     path = "memory"
 
     def scan(self, start: int = 1, stop: int | None = None) -> Iterator[Entry]:
         return self.store.scan(start, stop)
 
-    def perform(self, effect: OutsideEffect) -> None:
+    def perform(self, effect: HostEffect) -> None:
         if not isinstance(effect, ReadJournal):  # a shard has none
             self.in_time(partial(super().perform, effect))
 

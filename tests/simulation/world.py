@@ -36,7 +36,7 @@ from otp.copies.log_copy import (
     CopyDismissed,
     CopyReplaced,
     CopyStopped,
-    OutsideEffect,
+    HostEffect,
 )
 from otp.copies.records import check_change, with_next_incarnation
 from otp.replication.events import (
@@ -233,9 +233,9 @@ class Host:
         self.store.apply(save)
         self.world.saved.update((entry.hash, entry) for entry in save.entries)
 
-    # --- see `Outside` -------------------------------------------------------------------------
+    # --- see `CopyHost` -------------------------------------------------------------------------
 
-    def perform(self, effect: OutsideEffect) -> None:
+    def perform(self, effect: HostEffect) -> None:
         match effect:
             case Send(to, message):
                 self.world.between_effects()

@@ -21,9 +21,9 @@ from otp.core import importer
 from otp.core.errors import OtpError
 from otp.core.text import one_line
 from otp.core.tree import FRONT
-from otp.durable.checks.running import check_running, local_figures
+from otp.durable.checks.running import check_running, local_stats
 from otp.durable.requests import OLDER_NODE, AcceptClass
-from otp.telemetry.durable_health import MISFIT_ADVICE, GetHealth, Health
+from otp.telemetry.durable_health import MISMATCH_ADVICE, GetHealth, Health
 
 VERDICT_SECONDS_MAX = 10.0
 """How long a command waits for the shards' own check."""
@@ -58,7 +58,7 @@ def accept(arguments: argparse.Namespace) -> None:
     with chosen_child(arguments) as child:
         call = partial(child.client.call, timeout=child.seconds)
         shards = child.shards()
-        figures = local_figures(call, [f"{child.target.address}/{number}" for number in shards])
+        figures = local_stats(call, [f"{child.target.address}/{number}" for number in shards])
         classes = {one.cls for one in figures}
         if classes == {""}:
             raise OtpError(OLDER_NODE)
@@ -90,7 +90,7 @@ def warn_of_misfits(arguments: argparse.Namespace, children: Iterable[str]) -> N
                 warn(f"{child}: the check of its class has no result ({error}); see `otp status`")
                 continue
             if problem := _complaint(health):
-                advice = f". {MISFIT_ADVICE.format(child)}" if problem == health.misfit else ""
+                advice = f". {MISMATCH_ADVICE.format(child)}" if problem == health.misfit else ""
                 warn(one_line(f"{child}: {problem}{advice}", None))
             elif not _is_checked(health):
                 warn(f"{child} is still checking its class; `otp status` will show the result")

@@ -14,7 +14,7 @@ from otp.cli.command import (
 from otp.cli.durable.child import Child, chosen_child, warn
 from otp.core.errors import OtpError, Undecodable
 from otp.core.tree import FRONT
-from otp.durable.cluster.health import GetNodeFigures
+from otp.durable.cluster.health import GetNodeStats
 from otp.durable.requests import EraseKeys
 from otp.durable.rows import shard_of
 from otp.telemetry.durable_health import CANNOT_SCRUB, GetHealth
@@ -60,7 +60,7 @@ def _warn_of_older_nodes(child: Child, health: Health, shards: Iterable[int]) ->
     for node in sorted({node for shard in shards for node in health.shards[shard].complete}):
         front = f"{child.target.address}/{FRONT}@{node}"
         try:
-            copies = child.client.call(front, GetNodeFigures(), timeout=child.seconds)
+            copies = child.client.call(front, GetNodeStats(), timeout=child.seconds)
         except OtpError as error:
             warn(f"cannot tell whether node {node} erases fully ({error}); repeat this command")
             continue

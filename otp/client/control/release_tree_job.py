@@ -22,7 +22,7 @@ from otp.core.release import Code, is_within, moved
 from otp.core.requests import Declared
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec import check_process, encode, facts, import_order, next_release
-from otp.spec.checks import check, questions_about
+from otp.spec.checks import check, queries_about
 from otp.spec.facts import StartFacts
 from otp.spec.loader import load, look_up_tree
 from otp.spec.replicas import expanded
@@ -100,7 +100,7 @@ def _from_python(name: str) -> Supervisor:
 
 def _import_all(tree: Supervisor) -> None:
     """Imports in the order of a node. Raises OtpError for a broken `preload`."""
-    answers, failures = import_order.answer(questions_about(tree))
+    answers, failures = import_order.answer(queries_about(tree))
     if failures:
         raise OtpError(next(iter(failures.values())))
     facts.remember(answers)

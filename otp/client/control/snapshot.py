@@ -8,7 +8,7 @@ import msgspec
 
 from otp.client.control.view import release_text, span, uptime
 from otp.core.requests import (
-    CallFigures,
+    CallStats,
     Certificates,
     Metric,
     ProcessInfo,
@@ -40,7 +40,7 @@ class ShownUpdate(msgspec.Struct, frozen=True):
     text: str
 
 
-class ShownCalls(NamedTuple):
+class CallDisplay(NamedTuple):
     """Calls per second, calls that wait for their reply, and the age of the oldest, as text."""
 
     rate: str = ""
@@ -66,7 +66,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     problem: str = ""
     updates: tuple[ShownUpdate, ...] = ()
     metrics: tuple[Metric, ...] = ()
-    calls: dict[str, CallFigures] = {}
+    calls: dict[str, CallStats] = {}
     releases: ReleaseInfo = ReleaseInfo()
     certificates: Certificates = Certificates()
 
@@ -84,16 +84,16 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
         name = release_text(row)
         return "" if name == self.releases.running or row.type == "zygote" else name
 
-    def calls_of(self, row: ProcessInfo) -> ShownCalls:
+    def calls_of(self, row: ProcessInfo) -> CallDisplay:
         """The figures of a child's calls. Those of a pool are in the row of its supervisor."""
         calls = self.calls.get(row.path)
         if calls is None or row.type not in ("worker", "supervisor"):  # the node may share a path
-            return ShownCalls()
+            return CallDisplay()
         rate = f"{calls.per_second:.1f}" if 0 < calls.per_second < 10 else f"{calls.per_second:.0f}"
         if not calls.open:
-            return ShownCalls(rate)
+            return CallDisplay(rate)
         oldest = f"{calls.oldest * 1000:.0f}ms" if calls.oldest < 1 else span(calls.oldest)
-        return ShownCalls(rate, str(calls.open), oldest)
+        return CallDisplay(rate, str(calls.open), oldest)
 
     def unfinished_updates(self) -> list[ShownUpdate]:
         """The updates that run or wait. Failed ones are among the warnings."""

@@ -14,9 +14,9 @@ from otp.client.control.selection import Selection, find_all
 from otp.client.control.updates import including, list_updates
 from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import (
-    CallFigures,
+    CallStats,
     Certificates,
-    GetCallFigures,
+    GetCallStats,
     GetCertificates,
     Metric,
     NodeInfo,
@@ -61,7 +61,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     everything = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     rows, named = selected_rows(paths, everything)
     releases = releases_of(control, compare=True)
-    calls = call_figures(control)
+    calls = call_stats(control)
     tls = certificates_of(control)
     now = time.time()
     durable = []
@@ -92,10 +92,10 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     return Status(is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards, warnings)
 
 
-def call_figures(control: ControlConnection) -> list[CallFigures]:
+def call_stats(control: ControlConnection) -> list[CallStats]:
     """Returns the figures of the children that have been called. Raises OtpError."""
     try:
-        return list(control.ask(GetCallFigures(), timeout=ANSWER_SECONDS_MAX))
+        return list(control.ask(GetCallStats(), timeout=ANSWER_SECONDS_MAX))
     except Undecodable:  # the node is too old to count calls
         return []
 

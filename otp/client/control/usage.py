@@ -8,7 +8,7 @@ from contextlib import closing
 
 from otp.client.control.running_code import releases_of
 from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, ShownUpdate, Usage
-from otp.client.control.status import call_figures, certificates_of
+from otp.client.control.status import call_stats, certificates_of
 from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
 from otp.core import marker
@@ -83,7 +83,7 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
     usage = sampler.sample([pid for row in rows for pid in pids_of(row)], zygote)
     metrics = _metrics(control)
     paths = {row.path for row in rows}
-    calls = {one.path: one for one in call_figures(control) if one.path in paths}
+    calls = {one.path: one for one in call_stats(control) if one.path in paths}
     compare = sampler.comparison.take_turn(time.monotonic())
     releases = sampler.comparison.completed(releases_of(control, compare=compare))
     return NodeSnapshot(

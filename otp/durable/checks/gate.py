@@ -22,7 +22,7 @@ from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
 from otp.durable.checks.checking import ReceiverCheck
 from otp.durable.checks.fingerprint import fingerprint_of
-from otp.durable.checks.running import check_running, local_figures, stranded_calls
+from otp.durable.checks.running import check_running, local_stats, stranded_calls
 from otp.durable.missing.messages import GetDataStatus
 from otp.durable.requests import AcceptClass, GetVersion
 
@@ -84,7 +84,7 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
         return Verdict(rises, f"{cls.__name__} does not fit its data: {done.report.problems[0]}")
     # The comparison with the running class misses a rename that this one has, too.
     found = done.scan().found
-    for one in local_figures(call, check.shards):
+    for one in local_stats(call, check.shards):
         if one.is_misfit and one.rename and found and one.rename.stands(found):
             text = f"{cls.__name__} still does not fit its data: {one.rename}"
             return Verdict(rises, text) if protect else Verdict(rises, warnings=[text])

@@ -10,8 +10,8 @@ from otp.core.errors import OtpError, Undecodable
 from otp.core.tree import FRONT
 from otp.durable.backup import live
 from otp.durable.checks.checking import ClassCheck, Finding, ReceiverCheck, receiver_of
-from otp.durable.cluster.health import GetFigures
-from otp.durable.fit_record import FitFigures
+from otp.durable.cluster.health import GetStats
+from otp.durable.fit_record import FitStats
 from otp.durable.requests import CompareFields
 from otp.durable.rows import Later
 
@@ -61,11 +61,11 @@ def stranded_calls(
     return live.with_attempts(attempt)
 
 
-def local_figures(call: live.Call, shards: Iterable[str]) -> list[FitFigures]:
+def local_stats(call: live.Call, shards: Iterable[str]) -> list[FitStats]:
     """Asks the processes at these paths. Leaves out those that are down, or have no copy."""
     found = []
     for shard in shards:
         with suppress(OtpError):
-            if (figures := call(shard, GetFigures())) is not None:
+            if (figures := call(shard, GetStats())) is not None:
                 found.append(figures.fit)
     return found

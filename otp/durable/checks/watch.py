@@ -20,14 +20,14 @@ from otp.copies.copy_server import CopyServer
 from otp.core.tree import DurableConfig
 from otp.durable.checks.background import BackgroundCheck
 from otp.durable.checks.fingerprint import fingerprint_of
-from otp.durable.cluster.health import CopyFigures, GetFigures
+from otp.durable.cluster.health import CopyStats, GetStats
 from otp.durable.cluster.health_poller import SHARD_SECONDS, ask_all
-from otp.durable.fit_record import CHECKING, REFUSING, FitFigures, FitRecord, Scan
+from otp.durable.fit_record import CHECKING, REFUSING, FitRecord, FitStats, Scan
 from otp.durable.folder import known_nodes
 from otp.durable.rows import ShardNotes
 from otp.durable.shard_copy import ShardCopy
 from otp.replication.events import HandOverTo
-from otp.telemetry.durable_health import MISFIT_ADVICE
+from otp.telemetry.durable_health import MISMATCH_ADVICE
 
 POLL_SECONDS = 0.02
 ASK_SECONDS_MAX = 0.5
@@ -74,12 +74,12 @@ class FitWatch:
         self._refuse_at = 0.0
         self._has_other_rows = False
 
-    def figures(self) -> FitFigures:
+    def figures(self) -> FitStats:
         self.review()
         record = self._copy.table.notes.fit
         is_checking = self._check is not None or not record.cls
         verdict = self._verdict
-        return FitFigures(
+        return FitStats(
             self._own, is_checking, self._problem, verdict.is_misfit, verdict.rename, self.refusal
         )
 
@@ -186,7 +186,7 @@ class FitWatch:
         if scan.found is None:
             self._recheck_at = time.monotonic() + RETRY_SECONDS
         if self._problem:
-            self._server.log(f"warning: {self._problem}. {MISFIT_ADVICE.format(self._child)}")
+            self._server.log(f"warning: {self._problem}. {MISMATCH_ADVICE.format(self._child)}")
 
     def _cancel(self) -> None:
         if self._check is not None:
@@ -211,7 +211,7 @@ class FitWatch:
             return
         problem = self._problem if self._verdict.is_misfit else self._elsewhere
         if problem and self._check is None:
-            advice = MISFIT_ADVICE.format(self._child)
+            advice = MISMATCH_ADVICE.format(self._child)
             self.refusal = f"{REFUSING} {problem}. {advice}"
             now = time.monotonic()
             self._refuse_at = min(self._refuse_at, now + HAND_OVER_SECONDS_MAX)
@@ -238,7 +238,7 @@ class FitWatch:
         addresses = {(number, node): f"{self._child}/{number}@{node}" for number, node in copies}
         self._ask_at = _NEVER
         then = partial(self._answered, record, others)
-        ask_all(self._server, addresses, GetFigures(), SHARD_SECONDS, then)
+        ask_all(self._server, addresses, GetStats(), SHARD_SECONDS, then)
 
     def _answered(self, record: FitRecord, others: set[int], replies: dict[Any, Any]) -> None:
         now = time.monotonic()
@@ -246,7 +246,7 @@ class FitWatch:
         self._ask_seconds = min(2 * self._ask_seconds, ASK_SECONDS_MAX)
         if record is not self._copy.table.notes.fit or not self._copy.commands.writes:
             return
-        copies = {at: one for at, one in replies.items() if isinstance(one, CopyFigures)}
+        copies = {at: one for at, one in replies.items() if isinstance(one, CopyStats)}
         self._elsewhere = ""
         absent = []
         for number in sorted(others):
@@ -266,7 +266,7 @@ class FitWatch:
         elif others <= self._passed:
             self._save(replace(record, is_confirmed=True))
 
-    def _hand_over(self, followers: dict[str, CopyFigures]) -> None:
+    def _hand_over(self, followers: dict[str, CopyStats]) -> None:
         """One node with the wrong code need not stop a shard that another node can run."""
         for node, one in followers.items():
             may_fit = one.fit.cls != self._own and not one.fit.refusal

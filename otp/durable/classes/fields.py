@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from otp.core.text import shown
-from otp.values.errors import Refusal
+from otp.values.errors import SerializationError
 from otp.values.round_trip import dump
 from otp.worker.methods import Hints
 
@@ -79,7 +79,7 @@ def field_problems(cls: type) -> Iterator[str]:
             continue
         try:
             dump(default, hint)
-        except Refusal as refusal:
+        except SerializationError as refusal:
             yield refusal.not_saved(f"the default of {cls.__name__}.{name}")
     annotated = {name for base in cls.__mro__ for name in inspect.get_annotations(base)}
     for name, value in inspect.getmembers_static(cls):

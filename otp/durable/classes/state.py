@@ -16,7 +16,7 @@ from otp.durable.classes.nested import Differences
 from otp.durable.rows import VALUE_BYTES_MAX, Fields, encode, join_state, split_state
 from otp.values.decode import converted
 from otp.values.encode import Flattener
-from otp.values.errors import Refusal
+from otp.values.errors import SerializationError
 from otp.values.round_trip import dump, snapshot
 
 _decode = msgspec.msgpack.Decoder().decode
@@ -53,7 +53,7 @@ def _upgraded(cls: Any, fields: Fields, version: int) -> Fields:
     try:
         return {name: msgspec.Raw(encode(Flattener().flatten(one))) for name, one in new.items()}
     except Exception as error:  # so can the `dump` of an added type
-        problem = error.problem if isinstance(error, Refusal) else str(error)
+        problem = error.problem if isinstance(error, SerializationError) else str(error)
         raise ValueError(f"{title} returned a value that cannot be saved: {problem}") from error
 
 
@@ -130,7 +130,7 @@ class Loaded:
                 continue
             try:
                 data = dump(value, self._types[name])
-            except Refusal as refusal:
+            except SerializationError as refusal:
                 raise TypeError(refusal.not_saved(f"{cls.__name__}.{name}")) from None
             if is_written:
                 if self._nested is not None:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 
 from otp.core.messages import Message, Request
-from otp.durable.fit_record import FitFigures
+from otp.durable.fit_record import FitStats
 from otp.replication.messages import majority
 from otp.replication.progress import IN_FLIGHT_MAX
 from otp.telemetry.durable_health import CANNOT_SCRUB, CATCHING_UP, REPORTS, ShardHealth
@@ -21,14 +21,14 @@ def is_much_slower(seconds: float, others: float) -> bool:
     return seconds > max(SLOW_SAVE_SECONDS, SLOW_FACTOR * others)
 
 
-class CopyTrouble(Message, frozen=True, tag="otp.CopyTrouble"):
+class CopyProblem(Message, frozen=True, tag="otp.CopyTrouble"):
     """From a shard to the front of its node: why its copy has stopped, or cannot start."""
 
     shard: int
     problem: str
 
 
-class CopyFigures(msgspec.Struct, frozen=True):
+class CopyStats(msgspec.Struct, frozen=True):
     """The figures of one copy. `has_log`: it is filled, and counts for a majority.
 
     `is_silent`: its process runs, but has not replied in time. The rest is from its last reply.
@@ -49,7 +49,7 @@ class CopyFigures(msgspec.Struct, frozen=True):
     version: int = 1
     agreed: int = 1
     """The version of its class, and the one in its log."""
-    fit: FitFigures = FitFigures()
+    fit: FitStats = FitStats()
     erased: int = 0
     """The position of the last erasure in its log."""
     scrubbed: int | None = None
@@ -71,23 +71,23 @@ class CopyFigures(msgspec.Struct, frozen=True):
     """The writer, if this copy is a follower that can reach it."""
 
 
-class GetFigures(Request[CopyFigures | None], frozen=True, tag="otp.GetFigures"):
+class GetStats(Request[CopyStats | None], frozen=True, tag="otp.GetFigures"):
     """Asks the process of a shard. None: it has no copy."""
 
 
-class GetNodeFigures(Request[list[CopyFigures | None]], frozen=True, tag="otp.GetNodeFigures"):
+class GetNodeStats(Request[list[CopyStats | None]], frozen=True, tag="otp.GetNodeFigures"):
     """Asks a front for the figures of all shards on its node."""
 
 
 def shard_health(
-    number: int, needed: int, recorded_writer: str, members: Mapping[str, CopyFigures | str]
+    number: int, needed: int, recorded_writer: str, members: Mapping[str, CopyStats | str]
 ) -> ShardHealth:
     """Judges a shard with `needed` copies. Each member has its figures, or why there are none.
 
     Only a writer runs methods, so only its silence means "busy". While the record is not known,
     `recorded_writer` is empty, and `members` has all nodes.
     """
-    copies = {node: one for node, one in members.items() if isinstance(one, CopyFigures)}
+    copies = {node: one for node, one in members.items() if isinstance(one, CopyStats)}
     missing = {node: why for node, why in members.items() if isinstance(why, str)}
     answering = {node: one for node, one in copies.items() if not one.is_silent}
     writers = [node for node, one in answering.items() if one.writes]
@@ -95,7 +95,7 @@ def shard_health(
     for node in copies.keys() - answering.keys() if writer is None else ():
         if node == recorded_writer or (not recorded_writer and copies[node].writes):
             writer = node
-    best = max(copies.values(), key=lambda one: (one.has_log, one.position), default=CopyFigures())
+    best = max(copies.values(), key=lambda one: (one.has_log, one.position), default=CopyStats())
     if writer in answering:
         best = answering[writer]
     for node, one in copies.items():
@@ -147,7 +147,7 @@ def shard_health(
     )
 
 
-def _writer_behind_broken_link(answering: Mapping[str, CopyFigures], needed: int) -> str | None:
+def _writer_behind_broken_link(answering: Mapping[str, CopyStats], needed: int) -> str | None:
     """Returns a node that some have lost, but that still has enough followers to commit."""
     lost = {node for one in answering.values() for node in one.away} - answering.keys()
     for node in sorted(lost):
@@ -157,16 +157,16 @@ def _writer_behind_broken_link(answering: Mapping[str, CopyFigures], needed: int
     return None
 
 
-def _misfit_of_follower(copies: Mapping[str, CopyFigures]) -> str:
+def _misfit_of_follower(copies: Mapping[str, CopyStats]) -> str:
     texts = (f"on {node}, {one.fit.problem}" for node, one in copies.items() if one.fit.problem)
     return min(texts, default="")
 
 
-def _failed(copy: CopyFigures) -> int:
+def _failed(copy: CopyStats) -> int:
     return copy.failed
 
 
-def _why_not_scrubbed(copy: CopyFigures | str, erased: int) -> str:
+def _why_not_scrubbed(copy: CopyStats | str, erased: int) -> str:
     """Nothing is known about a missing copy, which is a problem of its own."""
     if isinstance(copy, str) or (copy.scrubbed or 0) >= erased:
         return ""

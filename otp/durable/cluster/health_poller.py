@@ -17,10 +17,10 @@ from otp.core.errors import CallTimeout, Overloaded
 from otp.core.messages import Message
 from otp.core.tree import FRONT, DurableConfig
 from otp.durable.cluster.health import (
-    CopyFigures,
-    CopyTrouble,
-    GetFigures,
-    GetNodeFigures,
+    CopyProblem,
+    CopyStats,
+    GetNodeStats,
+    GetStats,
     shard_health,
 )
 from otp.durable.rows import KnownRecords
@@ -48,13 +48,13 @@ class Survey:
         self.known = KnownRecords(own, [own] * config.shards if config.copies == 1 else [], "")
         self.data: DataState = "present"
         self._group = server.path.rpartition("/")[0]
-        self._last = [CopyFigures()] * config.shards
+        self._last = [CopyStats()] * config.shards
         self.away: set[str] = set()
         self._troubles: dict[int, tuple[str, float]] = {}
         self._health = Health(config.copies, [], "")
         server.send_after(UNWELL_METRICS_SECONDS, SurveyDue())
 
-    def note_trouble(self, trouble: CopyTrouble) -> None:
+    def note_trouble(self, trouble: CopyProblem) -> None:
         self._troubles[trouble.shard] = (trouble.problem, time.monotonic() + TROUBLE_SECONDS)
 
     def refresh(self) -> None:
@@ -67,36 +67,36 @@ class Survey:
 
         self.ask_group(again)
 
-    def ask_node(self, then: Callable[[list[CopyFigures | None]], None]) -> None:
+    def ask_node(self, then: Callable[[list[CopyStats | None]], None]) -> None:
         """Passes the figures of this node's copies to `then`."""
         shards = {n: f"{self._group}/{n}" for n in range(self._config.shards)}
 
         def ended(replies: dict[int, Any]) -> None:
             then([self._figures(number, replies[number]) for number in shards])
 
-        ask_all(self._server, shards, GetFigures(), SHARD_SECONDS, ended)
+        ask_all(self._server, shards, GetStats(), SHARD_SECONDS, ended)
 
-    def _figures(self, number: int, reply: Any) -> CopyFigures | None:
+    def _figures(self, number: int, reply: Any) -> CopyStats | None:
         if isinstance(reply, CallTimeout | Overloaded):
             return replace(self._last[number], is_silent=True)
-        figures = reply if isinstance(reply, CopyFigures) else None
-        self._last[number] = figures or CopyFigures()
+        figures = reply if isinstance(reply, CopyStats) else None
+        self._last[number] = figures or CopyStats()
         if figures is not None:
             return replace(figures, away=sorted(self.away))
         problem, until = self._troubles.get(number, ("", 0.0))
-        return CopyFigures(problem=problem) if time.monotonic() < until else None
+        return CopyStats(problem=problem) if time.monotonic() < until else None
 
     def ask_group(self, then: Callable[[Health], None]) -> None:
         """Passes the health of the child to `then`."""
         nodes = {node for number in range(self._config.shards) for node in self._members(number)}
         fronts = {node: f"{self._group}/{FRONT}@{node}" for node in nodes}
-        ask_all(self._server, fronts, GetNodeFigures(), NODE_SECONDS, partial(self._judge, then))
+        ask_all(self._server, fronts, GetNodeStats(), NODE_SECONDS, partial(self._judge, then))
 
     def _members(self, number: int) -> tuple[str, ...]:
         return self.known.members[number] if self.known.members else self.known.nodes
 
     def _judge(self, then: Callable[[Health], None], replies: dict[str, Any]) -> None:
-        def copy_on(node: str, number: int) -> CopyFigures | str:
+        def copy_on(node: str, number: int) -> CopyStats | str:
             if node not in replies:
                 return CATCHING_UP  # it has just become a member
             if not isinstance(reply := replies[node], list):
@@ -107,7 +107,7 @@ class Survey:
         note = self.known.problem
         for number in range(self._config.shards):
             members = {node: copy_on(node, number) for node in self._members(number)}
-            copies = [one for one in members.values() if isinstance(one, CopyFigures)]
+            copies = [one for one in members.values() if isinstance(one, CopyStats)]
             note = note or max((one.records_problem for one in copies), default="")
             writer = self.known.members[number][0] if self.known.members else ""
             shards.append(shard_health(number, needed, writer, members))

@@ -7,8 +7,8 @@ from functools import partial
 from typing import Any
 
 from otp.copies.copy_server import CopyServer
-from otp.copies.failure_detector import SAVES_MAX, SilenceWatch
-from otp.durable.cluster.health import SLOW_SAVE_SECONDS, CopyFigures, GetFigures, is_much_slower
+from otp.copies.failure_detector import SAVES_MAX, FailureDetector
+from otp.durable.cluster.health import SLOW_SAVE_SECONDS, CopyStats, GetStats, is_much_slower
 from otp.durable.cluster.health_poller import SHARD_SECONDS, ask_all
 from otp.durable.shard_copy import ShardCopy
 from otp.replication.events import CheckFollowers, HandOverTo
@@ -26,7 +26,7 @@ class WriterWatch:
         self._server = server
         self._copy = copy
         self._version = cls._otp_version
-        self._silence = SilenceWatch(server, METHODS_MAX * cls.call_timeout + MARGIN_SECONDS)
+        self._silence = FailureDetector(server, METHODS_MAX * cls.call_timeout + MARGIN_SECONDS)
 
     def look(self) -> None:
         """Call it every `LOOK_SECONDS`. Raises `StoreError`."""
@@ -40,7 +40,7 @@ class WriterWatch:
         elif is_slow:
             store.time_a_save()  # or an idle copy would count as slow for ever
 
-    def _leave_slow_disk(self, others: dict[str, CopyFigures]) -> None:
+    def _leave_slow_disk(self, others: dict[str, CopyStats]) -> None:
         own = self._copy.store.save_seconds
         for node, figures in others.items():
             if self._can_write(figures) and is_much_slower(own, figures.save_seconds):
@@ -52,24 +52,24 @@ class WriterWatch:
         """Hands over to a node, unless it is sick or would only hand the shard back."""
         self._ask([node], partial(self._move_if_fit, node))
 
-    def _move_if_fit(self, node: str, others: dict[str, CopyFigures]) -> None:
+    def _move_if_fit(self, node: str, others: dict[str, CopyStats]) -> None:
         figures = others.get(node)
         if figures is None or not self._can_write(figures):
             return
         if not is_much_slower(figures.save_seconds, self._copy.store.save_seconds):
             self._copy.take(HandOverTo(node))
 
-    def _can_write(self, figures: CopyFigures) -> bool:
+    def _can_write(self, figures: CopyStats) -> bool:
         if figures.fit.refusal or figures.fit.is_checking:
             return False
         return figures.has_log and figures.version == self._version and not figures.problem
 
-    def _ask(self, nodes: Iterable[str], then: Callable[[dict[str, CopyFigures]], None]) -> None:
+    def _ask(self, nodes: Iterable[str], then: Callable[[dict[str, CopyStats]], None]) -> None:
         def ended(replies: dict[str, Any]) -> None:
-            then({node: one for node, one in replies.items() if isinstance(one, CopyFigures)})
+            then({node: one for node, one in replies.items() if isinstance(one, CopyStats)})
 
         stalled = self._copy.stalled_followers
         addresses = {node: self._server.address_on(node) for node in nodes if node not in stalled}
         # This process may spend most of the wait in its own saves.
         seconds = SHARD_SECONDS + SAVES_MAX * self._copy.store.save_seconds
-        ask_all(self._server, addresses, GetFigures(), seconds, ended)
+        ask_all(self._server, addresses, GetStats(), seconds, ended)

@@ -19,7 +19,7 @@ from otp.cli import main
 from otp.client.keys import CountShards, Listing, ListKeys
 from otp.core.requests import GetMetrics
 from otp.durable.backup.lines import lines_of
-from otp.durable.cluster.health import CopyFigures, shard_health
+from otp.durable.cluster.health import CopyStats, shard_health
 from otp.durable.requests import BeginImport, DropCall, EndImport, ImportRows, ListOverdue
 from otp.durable.rows import Call, Later, State, encode
 from otp.durable.state import indexes, operations
@@ -121,9 +121,9 @@ def test_keys_and_calls_from_programs_and_from_the_command(grow, folder, on):
 
 # ---------------------------------------------------------------- health
 
-WRITER = CopyFigures(writes=True, epoch=2, has_log=True, position=1000, keys=7)
-FOLLOWER = CopyFigures(epoch=2, has_log=True, position=990, keys=6)
-SILENT = CopyFigures(is_silent=True)
+WRITER = CopyStats(writes=True, epoch=2, has_log=True, position=1000, keys=7)
+FOLLOWER = CopyStats(epoch=2, has_log=True, position=990, keys=6)
+SILENT = CopyStats(is_silent=True)
 AWAY = "is not responding"
 
 
@@ -132,10 +132,10 @@ AWAY = "is not responding"
     [
         ((WRITER, FOLLOWER, FOLLOWER), "a", ""),
         ((SILENT, FOLLOWER, FOLLOWER), "a", ""),
-        ((CopyFigures(True, 1, True, 990), WRITER, FOLLOWER), "b", ""),
+        ((CopyStats(True, 1, True, 990), WRITER, FOLLOWER), "b", ""),
         ((WRITER, SILENT, FOLLOWER), "a", "2 of 3 copies (b is not responding)"),
-        ((WRITER, FOLLOWER, CopyFigures(position=1000)), "a", "2 of 3 copies (c is catching up)"),
-        ((WRITER, FOLLOWER, CopyFigures(has_log=True)), "a", "2 of 3 copies (c is catching up)"),
+        ((WRITER, FOLLOWER, CopyStats(position=1000)), "a", "2 of 3 copies (c is catching up)"),
+        ((WRITER, FOLLOWER, CopyStats(has_log=True)), "a", "2 of 3 copies (c is catching up)"),
         ((AWAY, FOLLOWER, FOLLOWER), None, "no writer; 2 of 3 copies (a is not responding)"),
         ((WRITER, AWAY, AWAY), None, f"no writer; 1 of 3 copies (b {AWAY}, c {AWAY})"),
     ],

@@ -13,7 +13,7 @@ import otp
 from otp.cli.top import layout
 from otp.client.control.snapshot import NodeSnapshot
 from otp.client.control.view import ASCII_LINES
-from otp.core.requests import CALL_BUCKETS, CallFigures, ProcessInfo
+from otp.core.requests import CALL_BUCKETS, CallStats, ProcessInfo
 from otp.telemetry import health
 from otp.telemetry.exporter import ReportCounts, render_page
 from otp.testing import eventually
@@ -34,7 +34,7 @@ ROWS = (
     *(row(f"shop/model/{n}") for n in range(4)),
 )
 BUCKETS = (2, *[0] * (len(CALL_BUCKETS) - 1), 1)
-CALLS = CallFigures("shop/model", {"ok": 3}, BUCKETS, 200.0, 12.4, 3, 0.04)
+CALLS = CallStats("shop/model", {"ok": 3}, BUCKETS, 200.0, 12.4, 3, 0.04)
 
 
 @pytest.mark.parametrize(

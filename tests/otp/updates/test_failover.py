@@ -2,17 +2,17 @@
 
 import pytest
 
-from otp.durable.cluster.health import CopyFigures, shard_health
+from otp.durable.cluster.health import CopyStats, shard_health
 from otp.telemetry.durable_health import Health
 from otp.updates import failover
 
 COPIES = {
-    "W": CopyFigures(writes=True, has_log=True),
-    "f": CopyFigures(has_log=True),
-    "2": CopyFigures(has_log=True, version=2),
-    "N": CopyFigures(writes=True, has_log=True, version=2),
-    "!": CopyFigures(writes=True, has_log=True, problem="it runs no calls"),
-    "e": CopyFigures(),
+    "W": CopyStats(writes=True, has_log=True),
+    "f": CopyStats(has_log=True),
+    "2": CopyStats(has_log=True, version=2),
+    "N": CopyStats(writes=True, has_log=True, version=2),
+    "!": CopyStats(writes=True, has_log=True, problem="it runs no calls"),
+    "e": CopyStats(),
     "-": "is not responding",
 }
 

@@ -14,7 +14,7 @@ import pydantic
 import pytest
 
 import otp
-from otp.values.errors import Refusal
+from otp.values.errors import SerializationError
 from otp.values.round_trip import dump
 from tests.otp.values.samples import (
     BERLIN,
@@ -123,7 +123,7 @@ def test_a_supported_type_cannot_get_another_form():
 
 
 def test_huge_arrays_are_refused_before_they_are_copied():
-    with pytest.raises(Refusal, match="several calls"):
+    with pytest.raises(SerializationError, match="several calls"):
         dump(np.broadcast_to(0, 10**12), np.ndarray)
 
 

@@ -10,7 +10,7 @@ from etcd3gw.exceptions import Etcd3Exception
 from ballot.cli.status import etcd_warnings
 from otp.copies.etcd import connect
 from otp.core.requests import CancelUpdate, ListUpdates
-from otp.durable.cluster.health import GetFigures
+from otp.durable.cluster.health import GetStats
 from otp.spec.etcd import EtcdOptions
 from otp.telemetry.durable_health import GetHealth
 from otp.testing import eventually
@@ -109,7 +109,7 @@ def test_a_copy_must_return_and_only_a_broken_one_is_replaced_without_a_spare(ot
         eventually(is_waiting, within=PATIENCE_SECONDS)
         a.ask(CancelUpdate(info.id))
         assert a.wait(info).state == "cancelled"
-        assert a.node.call("orders/0", GetFigures(), timeout=PATIENCE_SECONDS).has_log
+        assert a.node.call("orders/0", GetStats(), timeout=PATIENCE_SECONDS).has_log
 
         for command in ("stop orders", "deploy", "start orders"):  # the way around the checks
             assert a.otp(*command.split()).returncode == 0
@@ -117,4 +117,4 @@ def test_a_copy_must_return_and_only_a_broken_one_is_replaced_without_a_spare(ot
         assert_refused("majority", {b: "rollback", c: "restart orders --new-code"})
         a.code(3, order("count"))
         a.node.deploy()
-        assert a.node.call("orders/0", GetFigures(), timeout=PATIENCE_SECONDS).has_log
+        assert a.node.call("orders/0", GetStats(), timeout=PATIENCE_SECONDS).has_log

@@ -8,7 +8,7 @@ import pytest
 
 import otp
 from otp.core.reports import MessagesDropped
-from otp.core.requests import GetCallFigures
+from otp.core.requests import GetCallStats
 from otp.testing import eventually
 from tests.system.help import restart_mailroom
 from tests.system.keys.rooms import Room
@@ -61,7 +61,7 @@ def said_after(node, key, action):
     with ThreadPoolExecutor(1) as threads:
         call = threads.submit(lambda: room(node, key).say("queued"))
         eventually(
-            lambda: any(one.open for one in node.control.ask(GetCallFigures())), within=SECONDS
+            lambda: any(one.open for one in node.control.ask(GetCallStats())), within=SECONDS
         )
         action()
         return call.result()

@@ -47,7 +47,7 @@ ALLOWED = {
         NONE: "NodeInfo GetMetrics KillProcess KeepStopped StopNode RegisterHost Subscribe Reload "
         "RecentReports GetDeclared StopChild Update WatchUpdate CancelUpdate ListUpdates "
         "Deploy Rollback UpdateCode GetReleases "
-        "GetCallFigures GetCertificates",
+        "GetCallStats GetCertificates",
     },
     "supervisor": {
         ALL: "TerminateChild RestartChild DeleteChild WhichChildren CountChildren",
@@ -64,19 +64,19 @@ ALLOWED = {
         NONE: f"{RECORDS} CopyReady Wake _Scan Down CreateData AcceptData CheckStore",
     },
     "Front": {
-        ALL: "ListKeys CountShards GetHealth GetNodeFigures",
+        ALL: "ListKeys CountShards GetHealth GetNodeStats",
         NONE: "ListOverdue DropCall GetImport BeginImport ImportRows EndImport CopyReady "
         "CreateData AcceptData GetDataStatus DataStatus AcceptClass PingShard "
         "ListStates ListFailed SettleFailed EraseKeys TakeSnapshot ReadSnapshot CompareFields "
-        "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost Relay CopyTrouble ListTimers",
+        "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost Relay CopyProblem ListTimers",
     },
     "Shard": {
-        ALL: "GetCopy GetFigures GetVersion",
+        ALL: "GetCopy GetStats GetVersion",
         (PEER,): "Prepare Fetch Append Adopt WriterHeartbeat HandOver Leave Promise Refuse NoCopy "
         "FetchChunk Ack Gap Join HeartbeatOk PreVote PreVoteGranted Trimmed ResumeShard "
         "GetEntry ReadsReceipts",
         NONE: "Calls Wake FilesDeleted CheckRecord ReplaceCopies MoveWriter StartCopy Down NodeUp "
-        "NodeLost LookDue",
+        "NodeLost PollDue",
     },
 }
 """By receiver: who may send which types. Before you add a type, think of what it lets them do."""

@@ -9,7 +9,7 @@ import pytest
 
 import otp
 from otp.copies.store import LOCK_NAME, Store, StoreCorrupt
-from otp.durable.cluster.health import CopyFigures, shard_health
+from otp.durable.cluster.health import CopyStats, shard_health
 from otp.durable.rows import Later, shard_of
 from otp.durable.state.outbox import Outbox
 from otp.durable.state.table import Table
@@ -83,7 +83,7 @@ def test_changes_without_a_count_are_no_damage(tmp_path):
 
 @pytest.mark.parametrize("follows", ["a", ""])
 def test_a_writer_behind_a_broken_link_counts_while_a_majority_follows_it(follows):
-    copy = partial(CopyFigures, has_log=True)
+    copy = partial(CopyStats, has_log=True)
     members = {"a": "is not responding", "b": copy(away=["a"]), "c": copy(follows=follows)}
     health = shard_health(0, 3, "a", members)
     assert (health.writer, health.busy, [*health.missing]) == (follows or None, False, ["a"])
@@ -111,7 +111,7 @@ def test_a_silent_shard_delays_only_the_calls_to_its_keys():
     ],
 )
 def test_a_copy_that_saves_nothing_is_missing(writer, follower, text):
-    copy = partial(CopyFigures, has_log=True)
+    copy = partial(CopyStats, has_log=True)
     members = {"a": copy(writes=True, **writer), "b": copy(), "c": copy(**follower)}
     missing = shard_health(0, 3, "a", members).missing
     assert text in missing["c"] if text else not missing

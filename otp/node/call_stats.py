@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from otp.core.frames import Control, ReadMeters
 from otp.core.reactor import Reactor, Timer
-from otp.core.requests import CallFigures
+from otp.core.requests import CallStats
 from otp.supervisor.supervisor import Respond, SupervisorRunner
 
 MAILROOM_SECONDS_MAX = 1.0
@@ -30,7 +30,7 @@ def series_of(address: str, supervisors: SupervisorRunner) -> str:
 
 
 class FigureRequests:
-    """Answers `GetCallFigures`. Concurrent requests share one question to the mailroom."""
+    """Answers `GetCallStats`. Concurrent requests share one question to the mailroom."""
 
     def __init__(self, reactor: Reactor, send: Callable[[Control], bool]) -> None:
         self._reactor = reactor
@@ -48,7 +48,7 @@ class FigureRequests:
         else:
             self.received([])
 
-    def received(self, figures: list[CallFigures]) -> None:
+    def received(self, figures: list[CallStats]) -> None:
         """Passes the mailroom's answer on."""
         if self._timer is not None:
             self._timer.cancel()
