@@ -14,7 +14,7 @@ import re
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import cache
-from types import FunctionType
+from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
 CACHE = type(cache(len))
@@ -91,6 +91,8 @@ class _Forward(NamedTuple):
 
     added: int
     keeps_keywords: bool
+    drops_keywords: bool = False
+    """The wrapper takes `**kwargs`, but this call has no `**`."""
 
 
 class _Wrapper:
@@ -98,9 +100,10 @@ class _Wrapper:
         self._code = code = function.__code__
         named, self._args, self._kwargs = inspect.getargs(code)
         self._own = named[0 if is_static else 1 : code.co_argcount]
+        self._receiver = named[code.co_posonlyargcount : code.co_argcount - len(self._own)]
         self._keyword_only = named[code.co_argcount :]
         self._has_defaults = bool(function.__defaults__)
-        self._steps = [one for one in dis.get_instructions(code) if one.opname not in _NOISE]
+        self._steps = list(_steps_of(code))
         self._words = [self._word(step) for step in self._steps]
         wrapped = set(_names_of_wrapped(function))
         self._forwards = [
@@ -112,13 +115,11 @@ class _Wrapper:
 
     def _word(self, step: dis.Instruction) -> str:
         if step.opcode in dis.haslocal + dis.hasfree:
-            # From Python 3.13, one instruction may use two variables.
-            variables = step.argval if type(step.argval) is tuple else (step.argval,)
-            if self._args in variables and "STORE" in step.opname:
+            if step.argval == self._args and "STORE" in step.opname:
                 return "new_args"
-            if self._kwargs in variables:
+            if step.argval == self._kwargs:
                 return "kwargs"
-            if self._args in variables:
+            if step.argval == self._args:
                 return "args"
         return f"{step.opname}:{step.arg}" if step.opname.startswith("BUILD_") else step.opname
 
@@ -131,10 +132,12 @@ class _Wrapper:
         if (start := _start_of(self._steps[load])) is None or start != _start_of(self._steps[end]):
             return None
         text = " ".join(self._words[load + 1 : end])
+        drops = self._kwargs is not None and "DICT_MERGE" not in text
         if text.removeprefix("args") in _SAME_KEYWORDS:
-            return _Forward(-self._code.co_argcount, True)
+            return _Forward(-self._code.co_argcount, True, drops)
         if match := _LEADING.fullmatch(text):
-            return _Forward(int(match[1]) - self._code.co_argcount, match[2] in _SAME_KEYWORDS)
+            added = int(match[1]) - self._code.co_argcount
+            return _Forward(added, match[2] in _SAME_KEYWORDS, drops)
         return None
 
     def fills(self, inner: list[str]) -> list[str] | None:
@@ -168,7 +171,9 @@ class _Wrapper:
         )
 
     def only_forwards(self) -> bool:
-        is_plain = set(self._forwards) == {_Forward(0, True)}
+        is_plain = {one and (one.added, one.keeps_keywords) for one in self._forwards} == {
+            (0, True)
+        }
         return is_plain and not self._own and not self._reads_keywords()
 
     def looks_at_keywords(self, names: Collection[str]) -> bool:
@@ -180,12 +185,15 @@ class _Wrapper:
         takes_names = self._code.co_posonlyargcount <= self._code.co_argcount - len(self._own)
         if not takes_names or self._own != positional[: len(self._own)]:
             return False
+        if not set(self._receiver).isdisjoint(positional):  # it would get two values
+            return False
         if self._args is None:
             return self._kwargs is not None or self._own == positional
         return (
             self._kwargs is not None
             and self._words.count("args") == len(self._forwards)
             and all(one is not None and one.added == 0 for one in self._forwards)
+            and not (self._forwards and all(one and one.drops_keywords for one in self._forwards))
         )
 
     def keeps_arguments(self, positional: list[str]) -> bool:
@@ -226,6 +234,19 @@ class _Wrapper:
         around = next((at for at in calls if at is not None and at < start), None)
         callee = [one.argval for one in self._steps[:load] if around and _start_of(one) == around]
         return bool(callee and _READING_FUNCTIONS.fullmatch(str(callee[-1])))
+
+
+def _steps_of(code: CodeType) -> Iterator[dis.Instruction]:
+    """Yields the instructions that matter, in the same form for all versions of Python."""
+    for step in dis.get_instructions(code):
+        if step.opcode in dis.haslocal and type(step.argval) is tuple:  # 3.13 fuses two of them
+            halves = re.findall("LOAD_FAST|STORE_FAST", step.opname)
+            for opname, variable in zip(halves, step.argval, strict=False):
+                yield step._replace(opname=opname, argval=variable)
+        elif step.opname == "BINARY_OP" and step.argrepr == "[]":  # from 3.14
+            yield step._replace(opname="BINARY_SUBSCR")
+        elif step.opname not in _NOISE:
+            yield step
 
 
 def _names_of_wrapped(function: Any) -> Iterator[str]:

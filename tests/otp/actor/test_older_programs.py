@@ -64,6 +64,30 @@ def supplies_count(function):
     return wrapper
 
 
+def keeps_keywords_back(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        return "skipped" if kwargs.get("skip") else function(self, *args)
+
+    return wrapper
+
+
+def calls_self_show(function):
+    @functools.wraps(function)
+    def wrapper(show, *args, **kwargs):
+        return "skipped" if kwargs.get("skip") else function(show, *args, **kwargs)
+
+    return wrapper
+
+
+def indexes(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        return "too many" if kwargs["count"] > 4 else function(self, *args, **kwargs)
+
+    return wrapper
+
+
 def shop_with(*decorators):
     def sell(self, show: str, count: int) -> str:
         return "sold"
@@ -80,6 +104,8 @@ def shop_with(*decorators):
         ([forwards, rationed], "too many"),
         ([rationed, declares_option], "too many"),
         ([logs, rationed], "sold"),
+        ([keeps_keywords_back], "sold"),
+        ([calls_self_show], "sold"),
     ],
 )
 def test_a_decorator_finds_an_argument_by_name_unless_another_reads_args(decorators, answer):
@@ -101,7 +127,9 @@ def later_sell(decorator):
     return shop().otp.later(shop, "shops", key="opera").sell
 
 
-@pytest.mark.parametrize("decorator", [forwards, logs, rationed, declares_option, pops_option])
+@pytest.mark.parametrize(
+    "decorator", [forwards, logs, rationed, indexes, declares_option, pops_option]
+)
 def test_a_wrong_deferred_call_is_refused_before_the_commit(decorator):
     sell = later_sell(decorator)
     sell("Tosca", count=1)
@@ -116,6 +144,7 @@ def test_a_wrong_deferred_call_is_refused_before_the_commit(decorator):
 def test_a_deferred_call_may_rely_on_its_decorator():
     assert later_sell(declares_option)("Tosca", 1, urgent=True) is None
     assert later_sell(pops_option)("Tosca", 1, urgent=True) is None
+    assert later_sell(keeps_keywords_back)("Tosca", 1, urgent=True) is None
     assert later_sell(supplies_count)("Tosca") is None
 
 
