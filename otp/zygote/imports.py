@@ -22,7 +22,7 @@ from otp.core.system import stacks
 from otp.core.system.linux import create_memory_file, kill_all_below
 from otp.zygote import debugger, libraries, variables, worker_setup
 from otp.zygote.child import own_environ
-from otp.zygote.descriptors import Baseline, LeftOpen, open_files
+from otp.zygote.descriptors import Baseline, LeftOpen, open_files, release_pid_file
 
 CLEANUP_SECONDS_MAX = 10.0
 """The longest time for killing all descendants, before a restart or after the node exited."""
@@ -96,9 +96,11 @@ class Attempt:
     def prepare_exec(self) -> None:
         """After a failed pass: ends the processes and files of its imports, for the next one."""
         kill_all_below(CLEANUP_SECONDS_MAX)
-        for fd in open_files().keys() - self._inherited:
+        files = open_files()
+        for fd in files.keys() - self._inherited:
             with contextlib.suppress(OSError):  # a thread has closed it
                 os.set_inheritable(fd, False)  # C libraries often leave that out
+                release_pid_file(fd, files[fd])
         os.environ.update(own_environ)
         self._excluded.prepare_exec()
 

@@ -138,6 +138,25 @@ def test_modules_that_cannot_be_repeated_stay_shared_with_a_warning(write, otp_s
     assert sum("before inn_first" in text for text in notices(node)) == len(held)
 
 
+def test_a_repeated_import_does_not_find_its_own_pid_file(write, otp_start, tmp_path):
+    locks = """
+import fcntl, os
+locked = open('inn.pid', 'a+')
+fcntl.flock(locked, fcntl.LOCK_EX | fcntl.LOCK_NB)
+assert not os.path.getsize('inn.pid')
+files = [locked, open('inn.lock', 'x'), open('starts.log', 'a')]
+for file in files:
+    print(os.getpid(), file=file, flush=True)
+foreign = open('other.pid', 'a')
+"""
+    (tmp_path / "other.pid").write_text(str(os.getpid()))
+    write(inn_lock=locks + STEP, inn_first=STEP + OPENS, inn_desk=STEP + WORKER)
+    node = otp_start(tree(a={}), preload=["inn_lock", "inn_first"])
+    assert ask(node, "a", "','.join(steps)") == "inn_lock,inn_first,inn_desk"
+    assert len((tmp_path / "starts.log").read_text().split()) > 1
+    assert (tmp_path / "other.pid").read_text() == str(os.getpid())
+
+
 def test_a_locked_pid_file_is_shared_but_locked_data_is_not(write, otp_start):
     locks = (
         "import fcntl, os\nfile = open({!r}, 'a+')\nfcntl.{}(file, fcntl.LOCK_EX | fcntl.LOCK_NB)\n"
