@@ -38,7 +38,7 @@ from otp.core import codec
 from otp.core.errors import NoProcess, OtpError, Undecodable
 from otp.core.messages import SYSTEM_REQUESTS, Request, Via, parse_via, wire_address
 from otp.core.requests import NodeInfo
-from otp.core.text import shown
+from otp.core.text import format_value
 from otp.values.printable import without_marks
 from otp.worker.handles import CALL_SECONDS
 from otp.worker.methods import END, TYPE_ARGUMENT, Stream
@@ -62,14 +62,14 @@ def parse_request(words: Sequence[str]) -> Any:
             return _struct(value.pop("type"), value)
         return value
     if not _TYPE.fullmatch(first):
-        raise ValueError(f"{shown(first)} is neither JSON nor a request such as: Add n=5")
+        raise ValueError(f"{format_value(first)} is neither JSON nor a request such as: Add n=5")
     return _struct(first, dict(map(_field, rest)))
 
 
 def _field(word: str) -> tuple[str, Any]:
     name, equals, text = word.partition("=")
     if not equals or not name.isidentifier():
-        raise ValueError(f"{shown(word)} is not of the form field=value")
+        raise ValueError(f"{format_value(word)} is not of the form field=value")
     return name, _json(text)
 
 
@@ -84,10 +84,10 @@ def _json(text: str) -> Any:
 def _struct(tag: Any, fields: dict[str, Any]) -> Any:
     """Builds a request of a new class with this tag; the receiver decodes it as its own class."""
     if not isinstance(tag, str):
-        raise ValueError(f"`type` is {shown(tag)}; it must be the name of a request")
+        raise ValueError(f"`type` is {format_value(tag)}; it must be the name of a request")
     for name in fields:
         if not name.isidentifier() or name.startswith("__"):
-            raise ValueError(f"{shown(name)} is not a valid field name")
+            raise ValueError(f"{format_value(name)} is not a valid field name")
     if tag not in _SYSTEM:
         name = tag if tag.isidentifier() else "Request"
         request_class: Any = msgspec.defstruct(
@@ -104,7 +104,9 @@ def _struct(tag: Any, fields: dict[str, Any]) -> Any:
     for name in fields:
         if name not in known:
             has = ", ".join(known) or "none"
-            raise ValueError(f"{system_class.__name__} has no field {shown(name)}; it has {has}")
+            raise ValueError(
+                f"{system_class.__name__} has no field {format_value(name)}; it has {has}"
+            )
     try:
         return msgspec.convert(fields, system_class)
     except msgspec.ValidationError as error:

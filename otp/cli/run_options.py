@@ -11,7 +11,7 @@ from otp.spec.paths import (
     LITERAL,
     Entry,
     entries_of,
-    forms,
+    match_kinds,
     no_child,
     select,
     with_parents,
@@ -34,7 +34,7 @@ def only_paths(tree: Supervisor, words: Iterable[str]) -> tuple[str, ...]:
                 only += (child.id for child in tree.children if child.autostart)
             else:
                 only += (entry.short for entry in found)
-                if not forms(path, found[0]) & LITERAL:
+                if not match_kinds(path, found[0]) & LITERAL:
                     only += _whole_groups(tree, path)
     return tuple(only)
 

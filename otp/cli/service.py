@@ -16,7 +16,7 @@ from otp.client.control.variables import Variables
 from otp.client.systemd_unit import SYSTEM_PATH, Unit
 from otp.core.errors import OtpError
 from otp.core.system.typed_paths import absolute
-from otp.core.text import shown
+from otp.core.text import format_value
 from otp.spec import environment
 from otp.spec.tree import ChildSpec, Supervisor, paths
 
@@ -161,7 +161,7 @@ def _install(arguments: argparse.Namespace) -> None:
     name = arguments.name or node_name(tree) or tree.id
     if not _NAME.fullmatch(name):
         text = "use --name with letters from a to z, digits, _ and -"
-        raise OtpError(f"{shown(name)} cannot be used as a unit name: {text}")
+        raise OtpError(f"{format_value(name)} cannot be used as a unit name: {text}")
     names = list(dict.fromkeys(programs(tree)))
     own, shell = os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)
     path = given_path or service_path(names, own, shell)

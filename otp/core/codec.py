@@ -3,7 +3,7 @@
 A `Request` or `Message` is a Struct with a tag that names its class. The annotations of a server's
 handlers say which classes it accepts. A reply has no tag, since the request declares its type.
 Pickle is unsafe from outside, so mailrooms refuse it on network connections. A declared value that
-msgpack would change is sent in both forms: its own node gets the pickle, other nodes the msgpack.
+msgpack would change is sent both ways: its own node gets the pickle, other nodes the msgpack.
 """
 
 from __future__ import annotations
@@ -245,7 +245,7 @@ def in_one_piece(frame: bytes, envelope: Envelope | None = None) -> bytes:
     if not isinstance(frame, LargeFrame):
         return frame
     if not frame.file.is_needed:
-        return pickled.in_plain_form(frame)
+        return pickled.to_plain_frame(frame)
     if envelope.codec in NEEDS_TRUST:  # the receiver refuses it, whatever it contains
         return bytes(frame)
     if frame.file.size > BODY_BYTES_MAX:
@@ -255,7 +255,7 @@ def in_one_piece(frame: bytes, envelope: Envelope | None = None) -> bytes:
 
 
 def without_pickle(envelope: Envelope) -> Envelope | None:
-    """Returns the form of a message that needs no trust, or None if it has no such form."""
+    """Returns the encoding of a message that needs no trust, or None if it has none."""
     if envelope.kind == ERROR:  # the caller then reads only the description of the exception
         return msgspec.structs.replace(envelope, codec=MSGPACK)
     plain = pickled.plain_part(envelope.body, pickled.WHOLE) if envelope.codec == PICKLE else None
@@ -312,7 +312,7 @@ def load_reply(request: Any, codec: int, body: bytes) -> Any:
 
 
 def _as_it_was(body: bytes, decoded: Any) -> Any:
-    """Returns the pickled form of a value, unless the sender has other classes than this process.
+    """Returns the pickled copy of a value, unless the sender has other classes than this process.
 
     `decoded` is what its msgpack has given.
     """
@@ -494,7 +494,9 @@ def classes_in(annotation: Any) -> tuple[Any, ...]:
     if _is_union(annotation):
         members = map(without_alias, typing.get_args(annotation))
         return tuple(
-            part for one in members for part in (classes_in(one) if _is_union(one) else [one])
+            part
+            for member in members
+            for part in (classes_in(member) if _is_union(member) else [member])
         )
     return (typing.get_origin(annotation) or annotation,)
 

@@ -1,4 +1,4 @@
-"""Imports "module:Class".
+"""Imports the classes and functions that a tree names as "module:Class".
 
 If a module raises an error while it is imported, the message has the text and the line of that
 error, and does not claim that the module is missing.
@@ -14,7 +14,7 @@ import traceback
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from otp.core.text import did_you_mean, is_dotted, is_import_path, shown
+from otp.core.text import did_you_mean, format_value, is_dotted, is_import_path
 
 TEXT_CHARS_MAX = 300  # of the text of another error in a message
 
@@ -73,7 +73,9 @@ _MOVED = {
 def parse(start: str) -> tuple[str, str]:
     """Splits "module:attribute". Raises LookupError for other text."""
     if not is_import_path(start):
-        raise LookupError(f"{shown(start)} is not of the form 'module:Class'{_as_colon(start)}")
+        raise LookupError(
+            f"{format_value(start)} is not of the form 'module:Class'{_as_colon(start)}"
+        )
     module_name, attribute = start.split(":")
     return _MOVED.get(module_name, module_name), attribute
 
@@ -85,7 +87,9 @@ def look_up(start: str) -> Any:
     for name in attribute.split("."):
         if not hasattr(value, name):
             guess = did_you_mean(name, (n for n in vars(value) if not n.startswith("_")))
-            raise LookupError(f"module {shown(module_name)} has no {shown(attribute)}{guess}")
+            raise LookupError(
+                f"module {format_value(module_name)} has no {format_value(attribute)}{guess}"
+            )
         value = getattr(value, name)
     return value
 
@@ -94,14 +98,16 @@ def find(start: str) -> Callable[..., Any]:
     """Imports the class or function "module:attribute". Raises LookupError."""
     target = look_up(start)
     if not callable(target):
-        raise LookupError(f"{shown(start)} is a {type(target).__name__}, not a class or function")
+        raise LookupError(
+            f"{format_value(start)} is a {type(target).__name__}, not a class or function"
+        )
     return target  # type: ignore[no-any-return]
 
 
 def missing_module(name: str) -> str | None:
     """Returns why a module cannot be found, or None. Imports its parent packages only."""
     if not is_dotted(name):
-        return f"{shown(name)} is not the name of a module"
+        return f"{format_value(name)} is not the name of a module"
     try:
         spec = importlib.util.find_spec(name)
     except (Exception, SystemExit) as error:
@@ -161,12 +167,12 @@ def import_failure(name: str, error: BaseException) -> str:
     advice = ""
     if absent and "." not in absent:
         advice = f"; install it for {sys.executable}, or name another `python` under `node:`"
-    return f"importing {shown(name)} failed: {type(error).__name__}: {text}{place}{advice}"
+    return f"importing {format_value(name)} failed: {type(error).__name__}: {text}{place}{advice}"
 
 
 def _no_module(name: str) -> str:
     advice = f"install it for {sys.executable}, or run from the folder that contains it"
-    return f"there is no module {shown(name)}; {advice}"
+    return f"there is no module {format_value(name)}; {advice}"
 
 
 def is_importable(cls: Any) -> bool:

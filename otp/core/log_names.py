@@ -29,7 +29,7 @@ HEADER = "# output of "
 
 
 class LogLink(msgspec.Struct, frozen=True):
-    """The content of a link: a log file outside the folder, or one whose lines have no path.
+    """Describes a log file that is outside the log folder, or whose lines name no child.
 
     `start` is the size that the file had when the link was made. `user` is that of the child.
     """

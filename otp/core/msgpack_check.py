@@ -29,7 +29,7 @@ _RECORDS = (types.DataclassType, types.NamedTupleType, types.StructType)
 
 
 def encoded(value: Any) -> bytes | None:
-    """Returns a value as msgpack, or None if it has no such form."""
+    """Returns a value as msgpack, or None if msgpack cannot encode it."""
     try:
         return _encode(value)
     except (TypeError, ValueError, OverflowError, RecursionError):
@@ -98,13 +98,13 @@ def _all_in(info: types.Type) -> Iterator[types.Type]:
     todo: list[Any] = [info]
     seen: set[int] = set()
     while todo:
-        if isinstance(one := todo.pop(), tuple):
-            todo += one
-        elif isinstance(one, types.Type | types.Field) and id(one) not in seen:
-            seen.add(id(one))
-            todo += msgspec.structs.astuple(one)
-            if isinstance(one, types.Type):
-                yield one
+        if isinstance(part := todo.pop(), tuple):
+            todo += part
+        elif isinstance(part, types.Type | types.Field) and id(part) not in seen:
+            seen.add(id(part))
+            todo += msgspec.structs.astuple(part)
+            if isinstance(part, types.Type):
+                yield part
 
 
 def _class_of(record: Any) -> type:

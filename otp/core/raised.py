@@ -1,10 +1,10 @@
 """Carries an exception to another process, for servers, actors and tasks.
 
-An exception travels in two forms. Its pickle is exact, but only processes of the same node and user
-accept it. Its description has the names of its classes, and the fields that are plain or have a
-form in `forms.tagged`. To read that, a process imports none of the user's modules, and runs no
-constructor of the user's classes. Only pydantic's ValidationError is built by its library, since it
-has no fields that could be set.
+An exception travels in two encodings. Its pickle is exact, but only processes of the same node and
+user accept it. Its description has the names of its classes, and the fields that are plain or have
+an encoding in `values.tagged`. To read that, a process imports none of the user's modules, and runs
+no constructor of the user's classes. Only pydantic's ValidationError is built by its library, since
+it has no fields that could be set.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Validation(msgspec.Struct):
 
 
 class Raised(msgspec.Struct, omit_defaults=True):
-    """An exception, with those that belong to it.
+    """A serialized exception, with related ones such as its cause.
 
     `classes` are its class and the bases, each as (module, name). `arguments` is None if they are
     not plain. `members` are those of an exception group. msgpack turns tuples into lists, so
@@ -83,8 +83,8 @@ def text_of(error: BaseException) -> str:
         return "(no text: its __str__ raised)"
 
 
-def _tagged_forms() -> Any:
-    """Imports `forms.tagged`, which few processes need. A failure must not hide the exception."""
+def _import_tagged() -> Any:
+    """Imports `values.tagged`, which few processes need. A failure must not hide the exception."""
     try:
         from otp.values import tagged
     except (ImportError, OSError):  # such as too many open files
@@ -112,13 +112,13 @@ def pack(error: BaseException, *, pickles: bool, objects: bool = True) -> Raised
 
 
 class _Objects:
-    """Encodes the fields that are not plain. An exception shares `room` bytes with its causes."""
+    """Encodes an exception's non-primitive fields, in `room` bytes that its causes share."""
 
     def __init__(self, room: int) -> None:
         self._room = room
 
     def add(self, raised: Raised, name: str, value: Any) -> None:
-        if (tagged := _tagged_forms()) and (data := tagged.dump(value, self._room)) is not None:
+        if (tagged := _import_tagged()) and (data := tagged.dump(value, self._room)) is not None:
             raised.objects[name] = data
             self._room -= len(data)
 
@@ -184,11 +184,11 @@ def _describe_validation(error: Any) -> Validation | None:
     hides_input = ", input_value=" not in str(error)  # `hide_input_in_errors` has no getter
     errors = error.errors(include_url=False)
     size = 0
-    for one in errors:
-        one["input"] = None if hides_input else _plain_or_text(one["input"])
-        if "ctx" in one:
-            one["ctx"] = {name: _plain_or_text(value) for name, value in one["ctx"].items()}
-        size += len(msgspec.msgpack.encode(one))
+    for detail in errors:
+        detail["input"] = None if hides_input else _plain_or_text(detail["input"])
+        if "ctx" in detail:
+            detail["ctx"] = {name: _plain_or_text(value) for name, value in detail["ctx"].items()}
+        size += len(msgspec.msgpack.encode(detail))
         if size > FIELD_BYTES_MAX:
             return None
     return Validation(error.title, errors, hides_input)
@@ -227,11 +227,15 @@ def _pickle(error: BaseException, fields: dict[str, Any]) -> bytes:
     fields = {name: value for name, value in fields.items() if _dumps(value)}
     if isinstance(error, BaseExceptionGroup):
         return _dumps((type(error), None, fields))
-    forms = [(error, error.args, fields), (type(error), error.args, fields), (error, None, fields)]
+    encodings = [
+        (error, error.args, fields),
+        (type(error), error.args, fields),
+        (error, None, fields),
+    ]
     if type(error).__reduce__ in (BaseException.__reduce__, OSError.__reduce__):
-        forms[:2] = forms[1], forms[0]
-    for form in forms:
-        if (data := _dumps(form)) and _gives_back(data, error):
+        encodings[:2] = encodings[1], encodings[0]
+    for encoding in encodings:
+        if (data := _dumps(encoding)) and _gives_back(data, error):
             return data
     return b""
 
@@ -291,8 +295,8 @@ def _unpack(raised: Raised, trusted: bool) -> BaseException:
 def _unpickle(data: bytes, group: list[Any]) -> BaseException | None:
     """Returns None if this process cannot load it. `group` has the arguments of a group."""
     try:
-        form = pickling.loads(data)
-        error, arguments, fields = form.load() if isinstance(form, Pickled) else form
+        encoding = pickling.loads(data)
+        error, arguments, fields = encoding.load() if isinstance(encoding, Pickled) else encoding
         if isinstance(error, type):
             return _create(error, group or arguments, fields)
         return _restore(error, arguments, fields)
@@ -326,7 +330,7 @@ def _from_description(raised: Raised, group: list[Any]) -> BaseException:
 
 def _with_objects(raised: Raised) -> Raised:
     """Adds the objects that this process can read to the fields and the arguments."""
-    if (tagged := _tagged_forms()) is None:
+    if (tagged := _import_tagged()) is None:
         return raised
     found = ((name, tagged.load(data)) for name, data in raised.objects.items())
     fields = {name: value for name, value in found if value is not msgspec.UNSET}
@@ -347,8 +351,8 @@ def _with_tuples(value: Any, tuples: set[int], positions: Iterator[int]) -> Any:
 def _validation_error(validation: Validation) -> BaseException:
     core = sys.modules[_PYDANTIC[0]]
     errors = [
-        {**one, "type": _error_type(core, one), "loc": tuple(one["loc"])}
-        for one in validation.errors
+        {**detail, "type": _error_type(core, detail), "loc": tuple(detail["loc"])}
+        for detail in validation.errors
     ]
     create = core.ValidationError.from_exception_data
     return cast(BaseException, create(validation.title, errors, hide_input=validation.hides_input))

@@ -26,6 +26,8 @@ if hasattr(select, "epoll"):  # other systems import this module, but run no loo
 
 
 class HasFileno(Protocol):
+    """A socket or file that the event loop can watch."""
+
     def fileno(self) -> int: ...
 
 

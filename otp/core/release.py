@@ -1,4 +1,7 @@
-"""Describes the code of a release. The sources themselves stay in the run directory."""
+"""Messages that describe a release (a version of the user's code) and its data checks.
+
+The sources themselves stay in the run directory. See `otp.releases`.
+"""
 
 from __future__ import annotations
 
@@ -69,13 +72,15 @@ def moved(path: str, old: str, new: str) -> str:
 
 
 # ---------------------------------------------------------------- data check
-# The orders for the process that checks a release against durable data, and its answer.
+# The requests to the process that checks a release against durable data, and its answer.
 
 MODULE = "otp.durable.checks.gate"
 
 
 class DataCheck(msgspec.Struct, frozen=True, tag=True):
-    """`payload` is that of the new shards. `senders` are all durable children that are running.
+    """Asks whether the class of a new release can read a durable child's saved data.
+
+    `payload` is that of the new shards. `senders` are all durable children that are running.
 
     Without `reads_data`, the class is only compared with that of the running `shards`. Unless it
     `is_dry_run`, the shards learn that the class has passed, or that the user `overrides` this.
@@ -107,6 +112,8 @@ class CallsCheck(msgspec.Struct, frozen=True, tag=True):
 
 
 class Verdict(msgspec.Struct, frozen=True):
+    """The result of a `DataCheck` or `CallsCheck`. It has passed if `problem` is empty."""
+
     version_rises: bool = False
     problem: str = ""
     warnings: list[str] = []

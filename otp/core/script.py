@@ -1,4 +1,4 @@
-"""The global variables of the programs whose code runs in this process.
+"""Recreates a script's global variables in the process that runs its functions.
 
 A worker never imports the script of a program. It has one module for each program that has sent it
 code. This module is `sys.modules["__main__"]` while code of the program runs, so that pickle, type
@@ -45,7 +45,7 @@ class NotImported(Exception):
 
 
 class Program:
-    """A program, and its module in this process.
+    """This process's copy of another program's global variables, kept in a module.
 
     `is_own` is True if the module is that of the script itself. No pickle changes this one.
     """
@@ -77,7 +77,7 @@ class Program:
             return
         variables = list(variables)
         self.received += sum(len(new.data) for new in variables if new.data)
-        changed = [new for new in variables if self._is_news(new)]
+        changed = [new for new in variables if self._needs_update(new)]
         if missing := [new.path for new in changed if new.data is None]:
             raise UnknownVariable(missing)
         for path, version, data in changed:
@@ -94,7 +94,7 @@ class Program:
             while unpickler.has_more():
                 unpickler.load()
 
-    def _is_news(self, new: Variable) -> bool:
+    def _needs_update(self, new: Variable) -> bool:
         if new.path in self.versions:
             return new.version > self.versions[new.path]
         return new.version > self.started or not self._has(new.path)

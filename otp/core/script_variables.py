@@ -67,7 +67,7 @@ class _TooLarge(Exception):
 
 
 class _ShortFile:
-    """Collects a pickle up to COMPARED_BYTES_MAX."""
+    """A write buffer that collects a pickle of up to COMPARED_BYTES_MAX."""
 
     def __init__(self) -> None:
         self.parts: list[bytes] = []
@@ -92,7 +92,7 @@ def _is_fixed(path: str, value: Any) -> bool:
 
 
 class _Same:
-    """The content of a value that cannot change. It keeps the value, so no other has its id."""
+    """Identifies an immutable value. It holds a reference, so that the id is not reused."""
 
     __slots__ = ("_value",)
 
@@ -135,7 +135,7 @@ def content(value: Any, depth: int = 0) -> Any:
 
 
 class _Sent:
-    """A variable as it was last sent, or noticed."""
+    """The last known state of a variable, for detecting changes."""
 
     __slots__ = ("content", "data", "needs", "order", "references", "value", "version")
 
@@ -153,15 +153,19 @@ class _Sent:
 
 
 class _Group:
-    """A global variable. If it is a class of the script, it has its attributes, too."""
+    """A global variable, together with its attributes if it is a class of the script."""
 
     def __init__(self, value: Any, sent: dict[str, _Sent]) -> None:
         self.value, self.sent = value, sent
-        self._changing = [one for one in sent.values() if one.content is not None]
+        self._changing = [entry for entry in sent.values() if entry.content is not None]
         self._classes = [
-            (one.value.__dict__, [*one.value.__dict__], [*map(id, one.value.__dict__.values())])
-            for path, one in sent.items()
-            if is_script_class(one.value, path)
+            (
+                entry.value.__dict__,
+                [*entry.value.__dict__],
+                [*map(id, entry.value.__dict__.values())],
+            )
+            for path, entry in sent.items()
+            if is_script_class(entry.value, path)
         ]
         self.is_fixed = not self._changing and not self._classes
 
@@ -429,8 +433,10 @@ def dump_function(
     script = Script(function, needs)
     variables = sender().bundle(script.needs).variables
     short = [
-        one._replace(data=None) if one.data and len(one.data) >= LARGE_VARIABLE_BYTES_MIN else one
-        for one in variables
+        variable._replace(data=None)
+        if variable.data and len(variable.data) >= LARGE_VARIABLE_BYTES_MIN
+        else variable
+        for variable in variables
     ]
     data = pickle.dumps(script.referring(short), 5)
     if short == variables:

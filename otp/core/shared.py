@@ -1,4 +1,4 @@
-"""One value for many messages: `otp.share`.
+"""`otp.share`: puts a value in shared memory once, for use in many messages.
 
 The value is pickled into a memory file once. Its stand-in pickles as the whole file, as one buffer.
 A message recognises that buffer, and passes the file's descriptor instead (see `pickled.to_body`).

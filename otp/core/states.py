@@ -35,7 +35,7 @@ LOOP_SECONDS = 60.0
 
 
 class State(msgspec.Struct, frozen=True):
-    """How people read a state, and its colour. `is_down`: the child should run, and does not."""
+    """The label and colour of a state. `is_down` means that the child should run, but does not."""
 
     text: str
     style: Style = ""

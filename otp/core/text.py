@@ -1,4 +1,4 @@
-"""Reads and writes durations, sizes and addresses; shows values in error messages."""
+"""Parses and formats durations, sizes and addresses, and formats values for error messages."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ INT_BITS_MAX = 256  # Python raises an error for the text of huge numbers
 _KINDS = {"NoneType": "nothing", "dict": "a mapping", "list": "a list", "tuple": "a list"}
 
 
-def shown(value: Any) -> str:
+def format_value(value: Any) -> str:
     """The value as in the source, cut if it is long; for a list, a mapping etc. only its type."""
     kind = type(value).__name__
     if isinstance(value, str):
@@ -225,10 +225,10 @@ TEXT_CHARS_MAX = 200
 def one_line(text: str, chars_max: int | None = TEXT_CHARS_MAX) -> str:
     """Makes text from outside safe for a terminal: one line, no control characters."""
     words = " ".join(text.split())
-    shown = "".join(c if c.isprintable() else "?" for c in words)
-    if chars_max is None or len(shown) <= chars_max:
-        return shown
-    return shown[: chars_max - 3] + "..."
+    printable = "".join(c if c.isprintable() else "?" for c in words)
+    if chars_max is None or len(printable) <= chars_max:
+        return printable
+    return printable[: chars_max - 3] + "..."
 
 
 def utc_minute(at: float) -> str:

@@ -145,7 +145,7 @@ def checked_chain(pem: TlsPem, file: str, node: str = "") -> tuple[Validity, ...
     chain: tuple[Validity, ...] = ()
     try:
         chain = chain_of(pem)
-        names = names_in(_shown_to_itself(pem, checks_time=True))
+        names = names_in(_handshake_with_itself(pem, checks_time=True))
     except ProtocolError as error:
         problem = _time_problem(chain, time.time())
         refusal = StartError(who=file, reason=problem or str(error))
@@ -159,14 +159,14 @@ def checked_chain(pem: TlsPem, file: str, node: str = "") -> tuple[Validity, ...
 
 
 def _time_problem(chain: tuple[Validity, ...], now: float) -> str:
-    for depth, one in reversed([*enumerate(chain)]):  # an authority must be renewed first
+    for depth, validity in reversed([*enumerate(chain)]):  # an authority must be renewed first
         what = "its authority's certificate" if depth else "the certificate"
-        if one.ends < now:
+        if validity.ends < now:
             command = "otp certs --renew-authority" if depth else "otp certs --renew"
             remedy = f"renew it, for example with `{command}`"
-            return f"{what} has expired ({utc_minute(one.ends)}); {remedy}"
-        if now < one.begins:
-            return f"{what} is not yet valid (until {utc_minute(one.begins)}); check the clock"
+            return f"{what} has expired ({utc_minute(validity.ends)}); {remedy}"
+        if now < validity.begins:
+            return f"{what} is not yet valid (until {utc_minute(validity.begins)}); check the clock"
     return ""
 
 
@@ -175,7 +175,7 @@ def chain_of(pem: TlsPem) -> tuple[Validity, ...]:
 
     Raises ProtocolError if the files do not belong together.
     """
-    chain: list[Any] = [_shown_to_itself(pem, checks_time=False)]
+    chain: list[Any] = [_handshake_with_itself(pem, checks_time=False)]
     unused = _authorities_in(pem.cert + pem.ca)
     while (name := chain[-1]["issuer"]) != chain[-1]["subject"]:
         issuers = [block for block, one in unused.items() if one["subject"] == name]
@@ -215,13 +215,13 @@ def _works_without(pem: TlsPem, blocks: set[bytes]) -> bool:
     for block in blocks:
         pem = TlsPem(pem.cert.replace(block, b""), pem.key, pem.ca.replace(block, b""))
     try:
-        _shown_to_itself(pem, checks_time=False)
+        _handshake_with_itself(pem, checks_time=False)
     except ProtocolError:
         return False
     return True
 
 
-def _shown_to_itself(pem: TlsPem, *, checks_time: bool) -> object:
+def _handshake_with_itself(pem: TlsPem, *, checks_time: bool) -> object:
     """Returns a certificate as another node gets it. Raises ProtocolError if it is refused."""
     try:
         tls = Tls(pem)

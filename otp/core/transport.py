@@ -41,7 +41,7 @@ from otp.core.large import (
     large_sizes,
     weight,
 )
-from otp.core.pickled import in_plain_form
+from otp.core.pickled import to_plain_frame
 from otp.core.reactor import Reactor
 from otp.core.system.file_budget import is_near_limit, spare_descriptor
 from otp.core.system.linux import unread_bytes
@@ -83,7 +83,7 @@ def with_length(frame: bytes) -> bytes:
 
 
 class _Transfer:
-    """Stands for the descriptor of a queued frame. Its file gets one only when it is sent."""
+    """A placeholder for a queued frame's file descriptor, which is only opened for sending."""
 
     __slots__ = ("frame", "opened")
 
@@ -319,13 +319,13 @@ class FrameSocket:
     def _send_large(self, frame: LargeFrame) -> None:
         file = frame.file
         if not self._sends_any_files and (file.shared or not file.is_large):
-            self.send(in_plain_form(frame))
+            self.send(to_plain_frame(frame))
             return
-        for one in (*(LargeFrame(_SHARED, shared) for shared in file.shared), frame):
-            length = _pack(~len(one))
-            transfer = _Transfer(one)
-            self._out += [(length[:-1], ()), (length[-1:], transfer), (one, transfer)]
-            self.waiting += len(length) + len(one)
+        for part in (*(LargeFrame(_SHARED, shared) for shared in file.shared), frame):
+            length = _pack(~len(part))
+            transfer = _Transfer(part)
+            self._out += [(length[:-1], ()), (length[-1:], transfer), (part, transfer)]
+            self.waiting += len(length) + len(part)
         self._note_weight(len(frame), frame)
         if sizes := large_sizes(frame):
             self.large_waiting().add(sizes)
@@ -438,7 +438,7 @@ class FrameSocket:
     def _withdraw(self, transfer: _Transfer) -> None:
         """Sends the first message without its file, although its length has announced one."""
         frame = transfer.frame
-        plain = with_length(in_plain_form(frame))
+        plain = with_length(to_plain_frame(frame))
         rest_of_length = b""
         if self._out[0][0] is not frame:
             rest_of_length = bytes(self._out.popleft()[0])
@@ -596,7 +596,10 @@ def check_server(sock: socket.socket) -> None:
 
 
 class NodeConnection:
-    """Calls `handle` with each message of the node. Stops the event loop when the node exits."""
+    """A process's connection to its node, which calls `handle` with each message.
+
+    It stops the event loop when the node exits.
+    """
 
     def __init__(
         self,

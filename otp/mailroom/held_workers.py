@@ -170,7 +170,7 @@ class HeldWorkers:
         elif envelope.kind == CALL:
             self._fail(envelope, failure)
         else:
-            self._dropped[hold.order.shown] += 1
+            self._dropped[hold.order.display_path] += 1
 
     def _cancel(self, envelope: Envelope, frame: bytes) -> bool:
         call = envelope.frm, envelope.ref

@@ -20,7 +20,7 @@ from otp.core.frames import (
     FromLogger,
     LineMatched,
     LoggerConfig,
-    LoggerFault,
+    LoggerProblem,
     LogReport,
     NodeConfig,
     OutputClosed,
@@ -145,7 +145,7 @@ class LoggerManager:
             case ReportsLogged(serial):
                 while self._waiting and self._waiting[0].serial <= serial:
                     self._waiting.popleft()
-            case LoggerFault(text):
+            case LoggerProblem(text):
                 self._fault(text)
             case LineMatched(serial):
                 captured = self._captured.get(serial)

@@ -23,7 +23,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 from otp.core import importer
 from otp.core.errors import StartError
 from otp.core.system import interpreter_check, linux
-from otp.core.text import shown
+from otp.core.text import format_value
 
 EXIT_SECONDS_MAX = 2.0
 """Timeout for the exit functions of the modules, and then for killing what they have started."""
@@ -40,7 +40,7 @@ class WrongPython(NoAnswer):
 
 
 class Setting(NamedTuple):
-    """Describes the process. The defaults are those of this program."""
+    """The interpreter and environment of a check's process. They default to this program's."""
 
     path: tuple[str, ...]
     environ: Mapping[str, str] | None = None
@@ -99,16 +99,18 @@ def _exchange(connection: Connection, job: Callable[[], T], setting: Setting, se
                 case "importing", name:
                     module = name
                 case "failed", text:
-                    raise NoAnswer(f"checking {shown(module)} failed: {' '.join(text.split())}")
+                    raise NoAnswer(
+                        f"checking {format_value(module)} failed: {' '.join(text.split())}"
+                    )
                 case _, result:
                     return cast(T, result)
     except (EOFError, OSError):
         if setting.python and not has_started:
             text = f"{setting.python} is not a working Python"
             raise WrongPython(f"{text}: create its virtual environment again") from None
-        text = f"Python crashed or exited while importing {shown(module)}"
+        text = f"Python crashed or exited while importing {format_value(module)}"
         raise NoAnswer(f"{text}: import it with `python -X faulthandler` to see where") from None
-    text = f"importing {shown(module)} did not finish within {seconds:.3g} s"
+    text = f"importing {format_value(module)} did not finish within {seconds:.3g} s"
     raise NoAnswer(f"{text}: move slow or blocking code into a function")
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from otp.core.release import CodeError
 from otp.core.system.typed_paths import absolute
-from otp.core.text import is_import_path, shown
+from otp.core.text import format_value, is_import_path
 from otp.spec.tree import ChildSpec, Supervisor, inherited, paths
 
 
@@ -33,7 +33,9 @@ def worker_folders(tree: Supervisor, release: str = "") -> list[str]:
         folders[folder] = None
         first = next(one for one in folders if _has_module(one, top))
         if not os.path.samefile(first, folder):
-            text = f"{path} needs the module {shown(top)} in {folder}, but {first} has one too"
+            text = (
+                f"{path} needs the module {format_value(top)} in {folder}, but {first} has one too"
+            )
             raise CodeError(f"{text}: rename one, since all Python workers share their modules")
     return [*folders]
 

@@ -1,4 +1,4 @@
-"""Everything that `checks` and `encode` need to know about the code that a tree names.
+"""Inspects the classes and functions that a tree names, for `checks` and `encode`.
 
 They never look at a class themselves, since it may be importable only in another process: see
 `import_order`. Each `cached_property` is a fact that such a process sends back, so it must contain
@@ -20,14 +20,14 @@ from otp.core import codec, importer
 from otp.core.hints.reading import signature_of
 from otp.core.messages import Request
 from otp.core.release import Code
-from otp.core.text import did_you_mean, shown
+from otp.core.text import did_you_mean, format_value
 
 _BY_NAME = (Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY)
 _VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 
 class Facts:
-    """Describes a value of a tree. If there is a `problem`, no other fact is available."""
+    """The result of inspecting code that a tree names. With a `problem`, it has no other fact."""
 
     def __init__(self, given: Any) -> None:
         self.given = given
@@ -54,12 +54,12 @@ class Facts:
                 try:
                     getattr(self, name)
                 except Exception as error:  # user code may raise anything
-                    self.problem = f"{shown(self.given)} cannot be used: {error}"
+                    self.problem = f"{format_value(self.given)} cannot be used: {error}"
         del self._value
 
 
 class ModuleFacts(Facts):
-    """A module of `preload`. It only has to exist: a node starts even if its import fails."""
+    """Says whether a `preload` module exists. A node starts even if its import fails."""
 
     def _load(self) -> None:
         if problem := importer.missing_module(self.given):
@@ -67,7 +67,7 @@ class ModuleFacts(Facts):
 
 
 class MethodFacts(NamedTuple):
-    """A public method of an actor."""
+    """Describes a public method of an actor."""
 
     arguments: tuple[str, ...]
     needs_arguments: bool
@@ -75,7 +75,7 @@ class MethodFacts(NamedTuple):
 
 
 class StartFacts(Facts):
-    """A class or function, or "module:name" of one."""
+    """Describes a child's `start`: a class or function, or "module:name" of one."""
 
     @cached_property
     def name(self) -> str:
@@ -130,8 +130,12 @@ class StartFacts(Facts):
         except (TypeError, ValueError):  # some functions in C have no signature
             return [Parameter("any", Parameter.VAR_KEYWORD)]
         return [
-            Parameter(one.name, one.kind, default=one.empty if one.default is one.empty else None)
-            for one in parameters
+            Parameter(
+                parameter.name,
+                parameter.kind,
+                default=parameter.empty if parameter.default is parameter.empty else None,
+            )
+            for parameter in parameters
         ]
 
     def accepts(self, name: str) -> bool:
@@ -145,16 +149,16 @@ class StartFacts(Facts):
 
         With `partial`, missing arguments are no problem: a template gets them later.
         """
-        names = [one.name for one in self._parameters if one.kind in _BY_NAME]
-        if not any(one.kind is Parameter.VAR_KEYWORD for one in self._parameters):
+        names = [parameter.name for parameter in self._parameters if parameter.kind in _BY_NAME]
+        if not any(parameter.kind is Parameter.VAR_KEYWORD for parameter in self._parameters):
             for key in keys:
                 if key not in names:
                     hint = did_you_mean(key, names) or f"; it takes {', '.join(names) or 'none'}"
-                    yield key, f"{self._title} takes no argument {shown(key)}{hint}"
-        for one in () if partial else self._parameters:
-            is_needed = one.default is one.empty and one.kind not in _VARIADIC
-            if is_needed and (one.name not in keys or one.name not in names):
-                yield None, f"{self._title} needs the argument {shown(one.name)}"
+                    yield key, f"{self._title} takes no argument {format_value(key)}{hint}"
+        for parameter in () if partial else self._parameters:
+            is_needed = parameter.default is parameter.empty and parameter.kind not in _VARIADIC
+            if is_needed and (parameter.name not in keys or parameter.name not in names):
+                yield None, f"{self._title} needs the argument {format_value(parameter.name)}"
 
 
 def is_server_class(start: Any) -> bool:
@@ -163,7 +167,7 @@ def is_server_class(start: Any) -> bool:
 
 
 class SetupFacts(Facts):
-    """The node's `setup`, which a check never calls."""
+    """Describes the node's `setup` function, without calling it."""
 
     def _load(self) -> None:
         function = super()._load()
@@ -173,7 +177,7 @@ class SetupFacts(Facts):
             or inspect.isasyncgenfunction(function)
         ):
             remedy = "use a plain function, without `async` or `yield`"
-            raise LookupError(f"{shown(self.given)} would never run: {remedy}")
+            raise LookupError(f"{format_value(self.given)} would never run: {remedy}")
         if hasattr(function, "__wrapped__"):  # its decorator may supply the arguments
             return
         for _, text in StartFacts(function).argument_problems((), partial=False):
@@ -181,7 +185,7 @@ class SetupFacts(Facts):
 
 
 class ProbeFacts(Facts):
-    """The `call` of a probe: a request, its class, "module:Class", or the name of a method."""
+    """Describes a probe's `call`: a request, its class, "module:Class", or a method name."""
 
     def _load(self) -> Any:
         if isinstance(name := self.given, str) and name.isidentifier():
@@ -191,12 +195,14 @@ class ProbeFacts(Facts):
             try:
                 call = call()
             except Exception as error:  # user code may raise anything
-                text = f"{shown(call.__name__)} cannot be created without arguments ({error})"
+                text = (
+                    f"{format_value(call.__name__)} cannot be created without arguments ({error})"
+                )
                 remedy = "give its fields defaults, or pass an instance in Python"
                 raise LookupError(f"{text}: {remedy}") from None
         if not isinstance(call, Request):
             remedy = "use an instance or 'module:Class'"
-            raise LookupError(f"{shown(call)} is not an otp.Request: {remedy}")
+            raise LookupError(f"{format_value(call)} is not an otp.Request: {remedy}")
         return call
 
     @cached_property
@@ -205,7 +211,7 @@ class ProbeFacts(Facts):
         return codec.short(codec.dump(self._value))
 
 
-class Question(NamedTuple):
+class Query(NamedTuple):
     """Asks another process for the facts about a name."""
 
     kind: type[Facts]
@@ -213,6 +219,8 @@ class Question(NamedTuple):
 
 
 class _Remembered(NamedTuple):
+    """Cached facts, with the search path and release for which they hold."""
+
     facts: Facts
     path: list[str]
     code: Code | None
@@ -229,9 +237,9 @@ def remember(answers: Iterable[Facts], code: Code | None = None) -> None:
         _remembered[type(facts), facts.given] = _Remembered(facts, [*sys.path], code)
 
 
-def are_known(questions: Iterable[Question]) -> bool:
+def are_known(queries: Iterable[Query]) -> bool:
     """Whether `Facts.of` answers all these without an import."""
-    return all(question in _remembered for question in questions)
+    return all(query in _remembered for query in queries)
 
 
 def forget_all() -> None:
@@ -239,9 +247,9 @@ def forget_all() -> None:
     _remembered.clear()
 
 
-def forget_outdated(questions: Iterable[Question], code: Code | None = None) -> None:
+def forget_outdated(queries: Iterable[Query], code: Code | None = None) -> None:
     """Forgets failures, which may be mended by now, and names that may mean another file now."""
-    for question in questions:
-        known = _remembered.get(question)
+    for query in queries:
+        known = _remembered.get(query)
         if known and (known.facts.problem or known.path != sys.path or known.code != code):
-            _remembered.pop(question, None)
+            _remembered.pop(query, None)

@@ -15,17 +15,17 @@ from functools import partial
 from otp.core import importer
 from otp.core.release import Code
 from otp.spec import check_process
-from otp.spec.facts import Facts, ModuleFacts, Question
+from otp.spec.facts import Facts, ModuleFacts, Query
 
 IMPORT_SECONDS_MAX = 120.0
 """Timeout for all imports together. A node has as long to start."""
 
 Answers = tuple[list[Facts], dict[str, str]]
-"""The facts for each question, and the error of each `preload` module that has raised one."""
+"""The facts for each query, and the error of each `preload` module that has raised one."""
 
 
 def ask(
-    questions: Sequence[Question],
+    queries: Sequence[Query],
     environ: Mapping[str, str] | None = None,
     code: Code | None = None,
     *,
@@ -40,19 +40,17 @@ def ask(
         setting = check_process.Setting(tuple(sys.path), environ)
     else:
         setting = check_process.Setting(code.path, environ, python=code.python)
-    job = partial(answer, questions, preloads=preloads, is_release=code is not None)
+    job = partial(answer, queries, preloads=preloads, is_release=code is not None)
     return check_process.run(job, setting, IMPORT_SECONDS_MAX)
 
 
-def answer(
-    questions: Sequence[Question], *, preloads: bool = True, is_release: bool = False
-) -> Answers:
+def answer(queries: Sequence[Query], *, preloads: bool = True, is_release: bool = False) -> Answers:
     """Does the work of `ask`, in the short-lived process."""
     if is_release:
         check_process.ignore_bytecode()
     answers = []
     failures = {}
-    for kind, name in questions:
+    for kind, name in queries:
         check_process.announce(name)
         facts = kind(name)
         if preloads and kind is ModuleFacts and not facts.problem:

@@ -1,4 +1,4 @@
-"""Lets a process read a tree as if the link to the release had moved already.
+"""Lets a process read the next release's tree before the release symlink points to it.
 
 A deploy moves the link last, but needs the new tree first. Paths keep the link in their names, so
 that unchanged children have equal specs, and `../data` means the same as after a reboot.

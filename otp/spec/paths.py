@@ -1,4 +1,4 @@
-"""What PATH means in every command. Pure; see "Which children" in docs/otp/commands.md."""
+"""Selects children by a command's PATH argument. See "Which children" in docs/otp/commands.md."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ import msgspec
 from otp.core.text import did_you_mean
 from otp.core.tree import WireSupervisor, walk
 
-Form: TypeAlias = Literal[
+MatchKind: TypeAlias = Literal[
     "root", "full", "short", "name", "bare_name", "root_glob", "full_glob", "short_glob"
 ]
 """A way to refer to an entry. A short path omits the root, and a pid counts as a name.
 
 A bare name is one that was typed without slashes around it.
 """
-Precedence: TypeAlias = tuple[set[Form], ...]
-"""Groups of forms. The first group that matches anything decides."""
+Precedence: TypeAlias = tuple[set[MatchKind], ...]
+"""Groups of match kinds. The first group that matches anything decides."""
 
-LITERAL: set[Form] = {"root", "full", "short", "name"}
-GLOB: set[Form] = {"full_glob", "short_glob"}
+LITERAL: set[MatchKind] = {"root", "full", "short", "name"}
+GLOB: set[MatchKind] = {"full_glob", "short_glob"}
 
 # Precedence only matters for an ambiguous PATH, such as one child's id that is another's name.
 # Commands were released with different orders, and a script must keep acting on the same child.
@@ -56,13 +56,13 @@ def is_pattern(word: str) -> bool:
     return "*" in word or "?" in word or "[" in word
 
 
-def forms(word: str, entry: Entry) -> set[Form]:
+def match_kinds(word: str, entry: Entry) -> set[MatchKind]:
     """Returns all the ways in which a PATH refers to an entry."""
     wanted = word.strip("/")
     is_root = entry.kind == "root"
     if not wanted:
         return {"root"} if word and is_root else set()
-    found: set[Form] = set()
+    found: set[MatchKind] = set()
     if wanted == entry.path:
         found.add("root" if is_root else "full")
     if wanted == entry.short:
@@ -88,7 +88,7 @@ def _fits(path: str, pattern: str) -> bool:
 
 def select(word: str, entries: Iterable[Entry], precedence: Precedence) -> list[Entry]:
     """Returns the entries that a PATH selects, in the given order."""
-    matches = [(entry, found) for entry in entries if (found := forms(word, entry))]
+    matches = [(entry, found) for entry in entries if (found := match_kinds(word, entry))]
     for group in precedence:
         if selected := [entry for entry, found in matches if found & group]:
             return selected
@@ -98,10 +98,10 @@ def select(word: str, entries: Iterable[Entry], precedence: Precedence) -> list[
 def select_one(word: str, entries: Iterable[Entry], precedence: Precedence) -> Entry | None:
     """Returns the entry that a PATH selects. Raises LookupError if a pattern matches several."""
     found = select(word, entries, precedence)
-    if len(found) > 1 and not forms(word, found[0]) & LITERAL:
-        shown = ", ".join(entry.short for entry in found[:MATCHES_SHOWN])
+    if len(found) > 1 and not match_kinds(word, found[0]) & LITERAL:
+        names = ", ".join(entry.short for entry in found[:MATCHES_SHOWN])
         more = ", ..." if len(found) > MATCHES_SHOWN else ""
-        raise LookupError(f"{word!r} matches {len(found)} children ({shown}{more}); specify one")
+        raise LookupError(f"{word!r} matches {len(found)} children ({names}{more}); specify one")
     return found[0] if found else None
 
 

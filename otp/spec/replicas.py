@@ -130,9 +130,9 @@ def with_number(child: WireChild) -> WireChild:
     def command(words: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(word.replace(MARK, index) for word in words)
 
-    def probe(one: WireProbe | None) -> WireProbe | None:
-        target = one and one.target.replace(MARK, index)
-        return one and replace(one, target=target, command=command(one.command))
+    def probe(original: WireProbe | None) -> WireProbe | None:
+        target = original and original.target.replace(MARK, index)
+        return original and replace(original, target=target, command=command(original.command))
 
     health, logs = child.health, child.logs
     return replace(

@@ -1,4 +1,4 @@
-"""What the fields of a tree accept.
+"""Validation rules for the fields of a tree.
 
 A rule stands beside its field in `tree`: `nice: Annotated[int | None, whole(..)]`. Most fields need
 none, since their type says enough. `rules_of` collects the rules of a struct for `checks`, and
@@ -17,14 +17,17 @@ from functools import cache
 from typing import Annotated, Any, Literal, get_args, get_origin
 
 from otp.core import text
-from otp.core.text import did_you_mean, shown
+from otp.core.text import did_you_mean, format_value
 from otp.core.tree import Backoff, WireChild, WireSupervisor
 
 Schema = dict[str, Any]
 
 
 class Rule:
-    """Returns the problem with a value, or None. `schema` is stricter than the type of a field."""
+    """Validates a field's value, and returns the problem or None.
+
+    `schema` is stricter than the type of the field.
+    """
 
     def __init__(self, problem: Callable[[Any], str | None], schema: Schema | None = None) -> None:
         self._problem, self.schema = problem, schema
@@ -68,7 +71,7 @@ SIZE: Schema = {
 
 def rule(expected: str, accepts: Callable[[Any], bool], schema: Schema | None = None) -> Rule:
     """Returns a rule whose message is "VALUE is not EXPECTED"."""
-    return Rule(lambda v: None if accepts(v) else f"{shown(v)} is not {expected}", schema)
+    return Rule(lambda v: None if accepts(v) else f"{format_value(v)} is not {expected}", schema)
 
 
 def whole(least: int, most: float = float("inf"), *, expected: str = "") -> Rule:
@@ -92,7 +95,9 @@ def choice(title: str, words: Any) -> Rule:
         if isinstance(value, str) and value in (*first, last):
             return None
         guess = did_you_mean(value, (*first, last)) if isinstance(value, str) else ""
-        return f"{shown(value)} is not a valid {title}: use {', '.join(first)} or {last}{guess}"
+        return (
+            f"{format_value(value)} is not a valid {title}: use {', '.join(first)} or {last}{guess}"
+        )
 
     return Rule(problem)
 
@@ -110,7 +115,7 @@ def command(example: str) -> Rule:
         items = example
         if isinstance(value, str) and value.strip() and not _SHELL.search(value):
             items = ", ".join(x if _PLAIN.fullmatch(x) else f"'{x}'" for x in value.split())
-        return f"{shown(value)} is not a list of a program and its arguments: use [{items}]"
+        return f"{format_value(value)} is not a list of a program and its arguments: use [{items}]"
 
     return Rule(problem, {"type": "array", "items": TEXTS, "minItems": 1})
 
@@ -146,11 +151,11 @@ def target(parse: Callable[[str], Any]) -> Rule:
 
     def problem(value: Any) -> str | None:
         if not is_text(value):
-            return f"{shown(value)} is not text"
+            return f"{format_value(value)} is not text"
         try:
             parse(value)
         except ValueError as error:
-            return f"{shown(value)} {error}"
+            return f"{format_value(value)} {error}"
         return None
 
     return Rule(problem)
@@ -259,7 +264,7 @@ def peer_problem(name: Any, address: Any, *, encrypted: bool) -> str | None:
     """Returns the problem with another node, or None."""
     if (problem := ID(name) or HOST_PORT(address)) or encrypted or is_loopback(address):
         return problem
-    text = f"the connection to {shown(address)} on another machine would not be encrypted"
+    text = f"the connection to {format_value(address)} on another machine would not be encrypted"
     return f"{text}: {ENCRYPT}"
 
 

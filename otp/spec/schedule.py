@@ -1,4 +1,4 @@
-"""When a child with a `schedule` starts: the five fields of cron(5), or a word such as @daily.
+"""Computes a child's start times from its `schedule`: cron(5) fields, or a word such as @daily.
 
 A job at 02:30 runs once when clocks are changed, as with cron.
 """
@@ -12,7 +12,7 @@ from contextlib import suppress
 from datetime import datetime, tzinfo
 from functools import lru_cache
 
-from otp.core.text import did_you_mean, shown
+from otp.core.text import did_you_mean, format_value
 
 WORDS = {
     "@hourly": "0 * * * *",
@@ -41,15 +41,15 @@ def next_run(schedule: str, timezone: str, minute: int) -> int:
     if len(fields.split()) != 5:
         words = ", ".join(WORDS)
         raise ValueError(
-            f"{shown(schedule)} is not a valid schedule: use minute, hour, day of the month, "
-            f"month and day of the week, such as '30 2 * * *', or one of {words}"
+            f"{format_value(schedule)} is not a valid schedule: use minute, hour, day of the "
+            f"month, month and day of the week, such as '30 2 * * *', or one of {words}"
         )
     try:
         # In the hour that comes twice, CronSim also names times of its first pass.
         run = next(run for run in CronSim(fields, after) if run.timestamp() > minute * 60)
     except (CronSimError, StopIteration) as error:
         reason = str(error) or "there is no such date"
-        raise ValueError(f"{shown(schedule)} is not a valid schedule: {reason}") from None
+        raise ValueError(f"{format_value(schedule)} is not a valid schedule: {reason}") from None
     return int(run.timestamp()) // 60
 
 
@@ -73,7 +73,7 @@ def _zone(name: str) -> tzinfo:
         hint = did_you_mean(given, sorted(known)) or (
             "; use a name such as Europe/Berlin" if known else "; install the package tzdata"
         )
-        raise ValueError(f"there is no time zone {shown(given)}{hint}") from None
+        raise ValueError(f"there is no time zone {format_value(given)}{hint}") from None
 
 
 def _rule(text: str) -> tzinfo:

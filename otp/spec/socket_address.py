@@ -1,4 +1,4 @@
-"""The values of `socket`: HOST:PORT, or the path of a Unix socket."""
+"""Parses a child's `socket` option: HOST:PORT, or the path of a Unix socket."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""YAML that remembers lines and columns.
+"""Parses YAML into nodes that keep their line and column, for error messages.
 
 * Every scalar keeps the text that the user wrote. `core` converts unquoted scalars to values:
   `null`, `~` and nothing, `true`, `false`, numbers as in JSON, `.inf`, `-.inf` and `.nan`.
@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 import yaml
 
 from otp.core.errors import Problem, SpecError
-from otp.core.text import shown
+from otp.core.text import format_value
 
 # A tree with a thousand children has about 100 KB. The limit bounds time and memory of parsing.
 FILE_BYTES_MAX = 1_000_000
@@ -77,7 +77,7 @@ class Mark(NamedTuple):
 
 
 class ScalarNode(NamedTuple):
-    """Text as written; `plain` means unquoted, `variable` that it is one `${NAME}` and no more."""
+    """A YAML scalar as written. `plain` means unquoted, `variable` that it is just `${NAME}`."""
 
     mark: Mark
     text: str
@@ -143,7 +143,7 @@ def is_null(node: Node) -> bool:
 
 
 class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """Composes nodes. The tag of a scalar is _PLAIN or _TEXT (quoted), not its type."""
+    """Parses YAML without inferring types: a scalar's tag is _PLAIN, or _TEXT if quoted."""
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
         if kind is yaml.ScalarNode:
@@ -174,10 +174,10 @@ def choose(documents: list[yaml.Node], file: str, tree: str | None) -> yaml.Node
         return full[0]
     if tree is not None and ids.count(tree) == 1:
         return full[ids.index(tree)]
-    available = ", ".join(shown(name) for name in ids[:SHOWN_MAX]) or "none"
+    available = ", ".join(format_value(name) for name in ids[:SHOWN_MAX]) or "none"
     if tree is not None:
         count = "no tree" if tree not in ids else f"{ids.count(tree)} trees"
-        raise _error(f"{count} with the id {shown(tree)}; the file has {available}", file)
+        raise _error(f"{count} with the id {format_value(tree)}; the file has {available}", file)
     if not full:
         raise _error("the file is empty: write a supervisor with `id:` and `children:`", file)
     raise _error(f"the file has {len(full)} trees: choose {available} with `tree`", file)
@@ -267,14 +267,18 @@ class Reader:
         if isinstance(node, yaml.ScalarNode):
             return self._scalar(node, mark)
         if node.tag not in ("map", "seq"):
-            self.problem(mark, f"tags such as {shown(node.tag)} are not supported: remove the tag")
+            self.problem(
+                mark, f"tags such as {format_value(node.tag)} are not supported: remove the tag"
+            )
         if isinstance(node, yaml.MappingNode):
             return MappingNode(mark, self._entries(node, file, depth))
         return ListNode(mark, [self.read(item, file, depth + 1) for item in node.value])
 
     def _scalar(self, node: yaml.ScalarNode, mark: Mark) -> ScalarNode:
         if node.tag not in (_PLAIN, _TEXT):
-            self.problem(mark, f"tags such as {shown(node.tag)} are not supported: remove the tag")
+            self.problem(
+                mark, f"tags such as {format_value(node.tag)} are not supported: remove the tag"
+            )
         if node not in self._scalars:
             expand = functools.partial(self._variable, mark)
             self._scalars[node] = _VARIABLE.sub(expand, node.value)
@@ -314,7 +318,9 @@ class Reader:
             elif key.value in own:
                 line = own[key.value].key.line
                 self.problem(
-                    mark, f"duplicate key {shown(key.value)}: it is already defined on line {line}"
+                    mark,
+                    f"duplicate key {format_value(key.value)}: "
+                    f"it is already defined on line {line}",
                 )
             else:
                 own[key.value] = MappingEntry(mark, self.read(value, file, depth + 1))

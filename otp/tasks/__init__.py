@@ -1,1 +1,8 @@
-"""Functions in other processes: the executor, and the processes that run calls."""
+"""Runs ordinary functions in supervised processes, for `otp.Executor` and tasks.
+
+Start with `executor`, the public interface. It queues calls for the thread in `pool_calls`, which
+`pool` extends with direct connections if the executor has its own node. `runner` executes the calls
+in a worker. `chunks` batches the items of a `map`, `generators` streams results, and
+`program_logging` forwards log records to the caller. `crashes` has the error for a worker that
+dies.
+"""

@@ -43,7 +43,7 @@ _LIST_AT = struct.calcsize("<q")
 
 
 class ResultsFile:
-    """The file for the results of one chunk after the other. The program creates it.
+    """A file that holds the results of the current chunk. The calling program creates it.
 
     The process that writes the results, and the program that reads them, have an object each.
     """

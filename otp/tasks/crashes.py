@@ -8,7 +8,7 @@ from otp.core import errors
 
 
 class TaskFailed(errors.TaskFailed, BrokenProcessPool):
-    """The process of this call has crashed. The pool goes on.
+    """The process that ran this call has crashed. The pool keeps working.
 
     Code that was written for `ProcessPoolExecutor` catches it as `BrokenProcessPool`.
     """

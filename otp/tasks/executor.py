@@ -221,8 +221,8 @@ class Executor(futures.Executor):
         if thread is not None:
             thread.finish(cancel=cancel_futures)
         if wait and threading.current_thread() not in all_threads:
-            for one in all_threads:
-                one.join()
+            for pool_thread in all_threads:
+                pool_thread.join()
 
     def kill(self, future: futures.Future[Any]) -> None:
         """Kills the process that runs this call, which then fails with `TaskFailed`.

@@ -1,4 +1,4 @@
-"""The results of a generator that runs in another process, one by one: `Executor.generate`.
+"""`Executor.generate`: streams the results of a generator that runs in another process.
 
 The process sends them over a socket, and waits while the program is some hundred kilobytes behind.
 """

@@ -1,4 +1,4 @@
-"""The pool of an executor with a node of its own: direct connections to its processes.
+"""Sends calls straight to the workers, for an executor that has started its own node.
 
 A call over them takes half the time of one over the mailroom, which only a pool with several
 programs needs. Each process has one call that runs, and one that waits. A free process takes over
@@ -50,7 +50,7 @@ _TTL = ttl_ms(TASK_SECONDS_MAX)
 
 
 class _Link:
-    """A connection to one process, and the calls that it has, by their numbers."""
+    """A connection to one worker, with its unanswered calls by number."""
 
     __slots__ = ("calls", "claims", "closed_at", "frames", "lane", "load", "path", "unsent")
 

@@ -36,7 +36,7 @@ processes wait for each other less often."""
 
 
 class PoolCall(ThreadCall):
-    """A call that waits or runs.
+    """A queued or running call of an executor.
 
     `packed` is its function. `since` (monotonic) is when the program has asked for it. `data` are
     the pickled arguments, or None before `prepare`.
@@ -129,7 +129,7 @@ class PoolCall(ThreadCall):
 
 
 class FutureCall(PoolCall):
-    """A call of `submit`."""
+    """A call made by `submit`, whose result goes to a future."""
 
     __slots__ = ("future",)
 
@@ -171,7 +171,7 @@ class FutureCall(PoolCall):
 
 
 class Failure:
-    """The error of an item, among the values of others."""
+    """Wraps the exception of a `map` item, to distinguish it from a returned value."""
 
     __slots__ = ("error",)
 
@@ -224,7 +224,7 @@ class Item(PoolCall):
 
 
 class Chunk(Item):
-    """Some items, which one process runs one after the other.
+    """A batch of `map` items, which one process runs in order.
 
     The process writes each result to a file. So after a crash, only the item that was running has
     failed. The finished ones are not repeated, and another process runs the rest.

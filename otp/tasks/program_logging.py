@@ -1,4 +1,4 @@
-"""Log records and warnings of a worker, for the program that uses it.
+"""Forwards a worker's log records and warnings to the calling program.
 
 The worker has the log levels of the program. Its root logger sends each record over a socket, and
 the logger of the same name handles it in the program. Warnings are shown by the filters of the
@@ -40,7 +40,7 @@ def program_levels() -> dict[str, int]:
 
 
 class ToProgram(logging.Handler):
-    """Sends records to the program."""
+    """A log handler that sends records to the calling program."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -109,7 +109,7 @@ def install(levels: Mapping[str, int]) -> ToProgram:
     return handler
 
 
-_shown: dict[Any, int] = {}
+_warning_registry: dict[Any, int] = {}
 """The warnings of all workers that the program has shown."""
 
 
@@ -128,6 +128,6 @@ def handle(sock: socket.socket) -> None:
             continue
         try:
             text, category, file, line = pickling.loads(data)
-            warnings.warn_explicit(text, category, file, line, registry=_shown)
+            warnings.warn_explicit(text, category, file, line, registry=_warning_registry)
         except Exception as error:  # a filter of the program makes it an error
             traceback.print_exception(error)

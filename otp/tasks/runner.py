@@ -81,7 +81,7 @@ def raise_error(error: Exception, *_: Any, **__: Any) -> None:
 
 
 class Runner(GenServer):
-    """Runs one call after the other.
+    """The worker that runs the functions of tasks, one at a time.
 
     It is killed when the process `owner` exits.
     """
@@ -180,7 +180,7 @@ class InitializerFailed(Exception):
 
 
 class PoolRunner(Runner):
-    """Runs one call after the other.
+    """The worker of an executor's pool, which runs one call at a time.
 
     If the `initializer` fails, the process answers the next call with its exception, and exits. The
     process also exits after `tasks_max` calls, or after a call that has left it with more than
@@ -289,7 +289,7 @@ _TOKEN = struct.Struct("=Q")
 
 
 class UseClaims(Message, frozen=True, tag="otp.worker.UseClaims"):
-    """From now on, the calls of `caller` have tokens in the named pipe at `path`.
+    """Tells a worker to claim each call of `caller` from the named pipe at `path` first.
 
     The process removes the path when it has opened it, which is after its initializer. `logs` is
     the socket for log records and warnings.
@@ -304,7 +304,7 @@ TRUSTED_MESSAGES.add(UseClaims)
 
 
 class Claims:
-    """One end of the named pipe."""
+    """A named pipe of tokens that decides whether a call is started or taken back."""
 
     def __init__(self, path: str) -> None:
         self.path = path

@@ -26,7 +26,7 @@ from otp.core.frames import (
     CaptureOutput,
     LineMatched,
     LoggerConfig,
-    LoggerFault,
+    LoggerProblem,
     LogReport,
     OutputClosed,
     OutputRead,
@@ -221,7 +221,7 @@ class Logger:
                 logs.output,
                 logs.socket,
                 drained=self._drained,
-                report=lambda text: self._node.send(LoggerFault(text)),
+                report=lambda text: self._node.send(LoggerProblem(text)),
             )
         if self._output == "terminal":
             wanted = not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
@@ -236,7 +236,7 @@ class Logger:
             format=logs.format,
             mode=logs.mode,
         )
-        return LogStore(files, self._reactor.now, lambda text: self._node.send(LoggerFault(text)))
+        return LogStore(files, self._reactor.now, lambda text: self._node.send(LoggerProblem(text)))
 
     def _log_report(self, report: LogReport) -> None:
         """Logs a report of the node after the output of the child that it is about.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from otp.core.shared import Shared
-from otp.core.text import shown
+from otp.core.text import format_value
 
 
 class SerializationError(Exception):
@@ -70,7 +70,7 @@ def name_of(cls: Any) -> str:
 
 def item_step(key: Any) -> str:
     """Returns the step of a path to an item of a list or dictionary."""
-    return f"[{shown(key)}]"
+    return f"[{format_value(key)}]"
 
 
 field_step = ".{}".format

@@ -10,7 +10,7 @@ from otp.core import pickling, raised, script
 from otp.core.errors import NoProcess, ServerDown, TaskFailed
 from otp.core.messages import NOPROC, TRUSTED_MESSAGES, Message, Reason, Request
 from otp.core.pickled import Pickled
-from otp.core.text import shown
+from otp.core.text import format_value
 
 TASK_SECONDS_MAX = 365 * 24 * 3600.0
 """The longest time that a task may run. Later results are ignored."""
@@ -131,7 +131,7 @@ def unpack_result(data: bytes | Pickled) -> tuple[Any, Exception | None, Reason]
 
 def call_name(function: Callable[..., Any], *arguments: Any) -> str:
     """Returns the function's name with the arguments of one call, for errors: "square(7)"."""
-    return f"{task_name(function)}({', '.join(map(shown, arguments))})"
+    return f"{task_name(function)}({', '.join(map(format_value, arguments))})"
 
 
 def task_name(function: Callable[..., Any]) -> str:

@@ -1,4 +1,4 @@
-"""The zygote's side of a fork server: orders spares from it, and gives them the jobs of a release.
+"""Lets the zygote start workers of another release, in forks from that release's fork server.
 
 A fork server forks twice, so the kernel makes each spare a child of the zygote. Until the zygote
 has adopted it, a spare counts as an orphan of its fork server, and is killed with it. With its job
@@ -35,13 +35,15 @@ LOST_SPARES_MAX = 20
 
 
 class _Waiting(NamedTuple):
+    """A start request that waits for a spare."""
+
     spawn: Spawn
     frame: bytes
     fds: list[int]
 
 
 class AdoptedSpares(Spares):
-    """The spare and the waiting jobs of one release.
+    """Matches the start requests of one release with idle processes from its fork server.
 
     `adopted` gets the pid of each spare. `forked` gets the serial of a job with its pid, and
     `failed` with its problem.

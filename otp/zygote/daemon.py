@@ -1,4 +1,4 @@
-"""Stays above a program that starts a daemon and exits, such as `pg_ctl start`.
+"""Keeps a daemon under supervision after its launcher, such as `pg_ctl start`, has exited.
 
 With `daemon: true`, the process of a child does not execute the program itself. It forks it, adopts
 what it leaves running, and exits with the last of these processes. So the child counts as running

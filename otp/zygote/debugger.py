@@ -52,7 +52,10 @@ def _debugger(terminal: str, path: str, stdin: TextIO, stdout: TextIO) -> Any:
     import pdb  # most workers never need it
 
     class OneAtATime(pdb.Pdb):
-        """Locks the terminal only while it prompts: a step may call a worker that stops, too."""
+        """A debugger that takes turns at the terminal with those of other workers.
+
+        It holds the lock only while it prompts, since a step may call a worker that stops too.
+        """
 
         def interaction(self, *args: Any, **options: Any) -> None:
             lock = _open(terminal)

@@ -1,4 +1,4 @@
-"""Imports one release, and forks spares from it, which the zygote adopts: see `adoption`.
+"""Imports one release, and forks its future workers, which the zygote adopts: see `adoption`.
 
 The node talks to a fork server only until the imports are done, in the same way as to a new zygote.
 """

@@ -31,7 +31,7 @@ EXCLUDED_VARIABLE = "OTP_ZYGOTE_EXCLUDED"
 
 
 class Exclusions(msgspec.Struct):
-    """The findings of a zygote's earlier attempts.
+    """The modules that workers cannot share, as found by a zygote's earlier import attempts.
 
     `modules` has the reason for each excluded module. Those in `reopened` start no threads, but
     leave something open or follow a `preload` that does, and may read `variables`. `libraries` are
@@ -65,7 +65,7 @@ class Exclusions(msgspec.Struct):
 
 
 class Attempt:
-    """One pass over the modules, in the zygote or a fork server.
+    """One attempt to import the shared modules, in the zygote or a fork server.
 
     `common` are those of the option `preload`. `announce` gets each name before its import.
     """

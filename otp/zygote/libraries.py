@@ -106,11 +106,11 @@ def set_thread_counts(environment: Mapping[str, str]) -> None:
 
 
 class _SystemNumber(int):
-    """A random number of the operating system. A numpy generator keeps the one it was seeded by."""
+    """Marks a seed as coming from the operating system. A numpy generator keeps its seed."""
 
 
 class _ImportWatcher:
-    """Notes which generators are created without a seed.
+    """An import hook that tracks which random generators are created without a seed.
 
     Python asks it for each new module. It changes `random` and `secrets` right after their import,
     since most workers need neither.

@@ -1,4 +1,4 @@
-"""Keeps processes ready for the next starts.
+"""Forks idle processes (spares) in advance, so that a start need not wait for a fork.
 
 A spare is a process that is forked in advance, so that a restart need not wait for a fork. It waits
 for its job, a `Spawn` with file descriptors, on its own socket. The zygote forks a new process
@@ -41,7 +41,7 @@ _decode = msgspec.msgpack.Decoder(Spawn).decode
 
 
 class Job(msgspec.Struct):
-    """A job that was sent to a spare. Once the spare has read it, the zygote closes `fds`."""
+    """A start request that was sent to a spare. Once it is read, the zygote closes `fds`."""
 
     spawn: Spawn
     frame: bytes
@@ -52,7 +52,7 @@ class Job(msgspec.Struct):
 
 
 class Spares(abc.ABC):
-    """Spares with the same modules, and the jobs that they have not read yet."""
+    """Idle processes with the same modules, and the start requests that they have not read yet."""
 
     def __init__(self, reactor: Reactor) -> None:
         self._reactor = reactor

@@ -1,4 +1,4 @@
-"""Finds the workers whose `env` would come too late in a fork of the zygote.
+"""Detects workers whose `env` sets a variable that a shared import has already read.
 
 A module that reads an environment variable at its import has read that of the zygote. So the zygote
 notes which variables its modules read. A worker that sets one of them starts in a new interpreter,

@@ -28,11 +28,11 @@ writes to it."""
 
 
 class _DummyRequest(Request[int], frozen=True):
-    """The only request."""
+    """The request that exercises the call path during a warm-up."""
 
 
 class _DummyServer(GenServer):
-    """Replies to a request."""
+    """The server that answers calls during a warm-up."""
 
     def handle_call(self, request: _DummyRequest, sender: From[int]) -> int:
         return 0

@@ -22,7 +22,7 @@ class SetupError(Exception):
 
 
 class WorkerSetup(msgspec.Struct, frozen=True):
-    """The options `preload` and `setup` of a node, with what its zygote has found.
+    """Runs a node's `setup` in a worker, after the imports that the zygote could not share.
 
     The modules in `reopened` leave something open, and may read `variables`. They must find the
     same files as in the zygote, so a worker imports them in the node's `folder`, as its user.

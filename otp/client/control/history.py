@@ -9,7 +9,7 @@ from otp.client.control.selection import find
 from otp.core.errors import OtpError
 from otp.core.messages import parse_via
 from otp.core.requests import ProcessInfo
-from otp.spec.paths import HISTORY, Entry, Form, forms, suggestion, with_parents
+from otp.spec.paths import HISTORY, Entry, MatchKind, match_kinds, suggestion, with_parents
 from otp.telemetry.log_format import short_path
 
 
@@ -29,7 +29,7 @@ class PathFilter:
         `rows` is only called to look up a name, so that paths work while the node hangs.
         """
         self._short = short
-        self._rules: list[tuple[str, set[Form]]] = []
+        self._rules: list[tuple[str, set[MatchKind]]] = []
         entries = [entry for path in dict.fromkeys(known) for entry in self._entries(path)]
         for word in words:
             if via := parse_via(word):  # the path of its process has served other keys before
@@ -41,7 +41,7 @@ class PathFilter:
 
     def __call__(self, path: str) -> bool:
         return not self._rules or any(
-            forms(word, entry) & group
+            match_kinds(word, entry) & group
             for entry in self._entries(path)
             for word, group in self._rules
         )
@@ -56,14 +56,14 @@ class PathFilter:
         ]
 
 
-def _by_path(word: str, entries: Sequence[Entry]) -> tuple[str, set[Form]] | None:
-    found = {form for entry in entries for form in forms(word, entry)}
+def _by_path(word: str, entries: Sequence[Entry]) -> tuple[str, set[MatchKind]] | None:
+    found = {form for entry in entries for form in match_kinds(word, entry)}
     return next(((word, group) for group in HISTORY if group & found), None)
 
 
 def _by_name(
     word: str, entries: Sequence[Entry], rows: Sequence[ProcessInfo]
-) -> tuple[str, set[Form]] | None:
+) -> tuple[str, set[MatchKind]] | None:
     if word and rows:
         with suppress(OtpError):
             path = find(rows, word).row.path

@@ -9,7 +9,7 @@ import msgspec
 from otp.core.errors import OtpError
 from otp.core.messages import Via, all_keys, parse_via
 from otp.core.requests import ProcessInfo
-from otp.core.text import KEY_DISPLAY_CHARS, shown
+from otp.core.text import KEY_DISPLAY_CHARS, format_value
 from otp.core.tree import WireSupervisor
 from otp.spec.paths import (
     ONE_PROCESS,
@@ -63,11 +63,11 @@ def _find_key(rows: Sequence[ProcessInfo], via: Via) -> Selection:
     group = find(rows, via.group).row.path
     advice = f"choose a path from `otp ps {group}`"
     if len(via.key) > KEY_DISPLAY_CHARS:  # rows have only its beginning, which others may share
-        raise OtpError(f"the key {shown(via.key)} is too long to look up; {advice}")
+        raise OtpError(f"the key {format_value(via.key)} is too long to look up; {advice}")
     for row in rows:
         if row.key == via.key and row.path.rpartition("/")[0] == group:
             return _selection(rows, row)
-    raise OtpError(f"the key {shown(via.key)} has no process of its own; {advice}")
+    raise OtpError(f"the key {format_value(via.key)} has no process of its own; {advice}")
 
 
 def _entries(rows: Sequence[ProcessInfo]) -> dict[Entry, ProcessInfo]:

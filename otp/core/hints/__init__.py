@@ -1,1 +1,6 @@
-"""Type hints on all supported versions of Python: how to read them, and how to pickle them."""
+"""Reads and pickles type hints on all supported versions of Python.
+
+Start with `reading`, which evaluates lazy aliases and annotations. `reducers` pickles hints that
+another process cannot import. `older_structs` reads data that earlier versions of otp wrote for
+Structs that were sent by value.
+"""

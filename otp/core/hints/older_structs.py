@@ -37,7 +37,7 @@ def _dropped_tags(cls: Any) -> list[tuple[str, Any]]:
 
 
 def updated(plain: Any, annotation: Any) -> Any:
-    """Returns decoded msgpack with these Structs in their present form."""
+    """Returns decoded msgpack with these Structs in their current encoding."""
     try:
         info = _type_info(annotation)
     except (TypeError, NameError):  # no earlier version could save it
@@ -55,7 +55,7 @@ def _updated(plain: Any, info: types.Type | None) -> Any:
         if not _is_instance(plain, info):
             return plain
         if (cls := getattr(info.cls, "__origin__", info.cls)) in _affected:
-            plain = _present_form(plain, cls)
+            plain = _current_encoding(plain, cls)
     match info, plain:
         case types.Metadata(type=inner), _:
             return _updated(plain, inner)
@@ -89,7 +89,7 @@ def _is_instance(plain: Any, info: types.StructType) -> bool:
     return not info.array_like and plain.get(info.tag_field, info.tag) == info.tag
 
 
-def _present_form(plain: Any, cls: type[msgspec.Struct]) -> Any:
+def _current_encoding(plain: Any, cls: type[msgspec.Struct]) -> Any:
     tags = _dropped_tags(cls)
     if isinstance(plain, list):
         is_longer = len(plain) > len(cls.__struct_fields__)

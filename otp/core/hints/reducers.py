@@ -26,7 +26,7 @@ _HAS_TYPE_STATEMENT = sys.version_info >= (3, 12)
 
 
 class HintReducer:
-    """Reduces the hints in one pickle."""
+    """Tells a pickler how to rebuild the type hints in one pickle."""
 
     def __init__(self) -> None:
         self._aliases: dict[Any, Any] = {}

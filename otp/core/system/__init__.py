@@ -1,1 +1,8 @@
-"""What otp asks of Linux: system calls, executables, safe paths, readiness."""
+"""The interface to the operating system and the Python runtime.
+
+Start with `linux`, which wraps /proc, prctl and signals. `requirements`, `executables` and
+`interpreter_check` explain why something cannot start. `frozen` and `forked_programs` start Python
+programs, and `notify` learns when a program is ready. `safe_paths`, `typed_paths` and `key_files`
+deal with files. `call_timer`, `stacks` and `trackers` end or diagnose a worker that hangs or
+crashes.
+"""

@@ -1,4 +1,4 @@
-"""Why a program cannot be executed, in words that lead to the cause.
+"""Explains why a program cannot be executed.
 
 execve(2) has few error numbers. "No such file or directory" can mean a missing interpreter, and
 "Permission denied" a missing mode bit.

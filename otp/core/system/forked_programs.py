@@ -35,7 +35,7 @@ _Version = tuple[int, int, int]
 
 
 class Snapshot:
-    """The code that a zygote has after its imports, which run in the `with` block of this."""
+    """Records which code the zygote has loaded. The imports run in its `with` block."""
 
     def __init__(self, package: str) -> None:
         self.package = package

@@ -1,4 +1,4 @@
-"""Processes as Linux shows them: /proc, prctl, signals, reaping.
+"""Wraps the Linux interfaces for managing processes: /proc, prctl, signals and reaping.
 
 The zygote and all workers keep this module in memory, so it does without psutil. Any system can
 import it, but only Linux can call its functions.
@@ -78,7 +78,7 @@ def unread_bytes(fd: int) -> int:
 
 
 class _Mapping:
-    """Unmaps its memory when the last view of it has gone."""
+    """A memory mapping that is released when its last view is gone."""
 
     def __init__(self, fd: int, size: int) -> None:
         self._unmap = libc.munmap  # the module may be gone when the interpreter exits

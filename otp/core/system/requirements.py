@@ -1,4 +1,4 @@
-"""What a node needs from its machine, checked before anything starts.
+"""Checks that the machine can run a node, before anything starts.
 
 All other code must work outside Linux too, so no module reads a name that only Linux has while it
 is imported. Those that the pytest plugin imports do not even rely on POSIX.

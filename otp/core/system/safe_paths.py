@@ -1,4 +1,4 @@
-"""Opens files and folders for a node of root, also below folders of other users.
+"""Opens paths safely as root, even below folders that other users control.
 
 A program can replace each part of a path that lies in a folder of its user, at any time: also
 between a check of the path and its use. So root opens one folder after the other, each in the one
@@ -40,7 +40,7 @@ _ADVICE = "replace this link, or create it as root"
 
 
 class UnsafePath(PermissionError):
-    """A part of the path may be a trap of another user. The message says which part, and why."""
+    """Another user could have redirected a part of the path. The message says which, and why."""
 
 
 class _Folder(NamedTuple):
@@ -243,8 +243,8 @@ def _resolve(path: str, also: int, *, file: bool = False) -> _Found:
                         user, link = status.st_uid, here
                     todo += [_LINK_END] * (user != ROOT) + _parts(target)
                     if os.path.isabs(target):
-                        for one in way[1:]:
-                            os.close(one.fd)
+                        for step in way[1:]:
+                            os.close(step.fd)
                         del way[1:]
                     continue
             if stat.S_ISDIR(status.st_mode):
@@ -265,8 +265,8 @@ def _resolve(path: str, also: int, *, file: bool = False) -> _Found:
         error.filename = path
         raise
     finally:
-        for one in way:
-            os.close(one.fd)
+        for step in way:
+            os.close(step.fd)
 
 
 def _parts(path: str) -> list[str]:

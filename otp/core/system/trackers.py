@@ -1,4 +1,4 @@
-"""Does for error trackers and coverage.py what Python does at the exit of an ordinary program."""
+"""Reports a worker's crash to error trackers, and flushes them and coverage.py at its exit."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def report(error: BaseException) -> None:
 
 
 class _HeldStream:
-    """Stands in for a stream, and holds back what one thread writes."""
+    """Wraps a stream to capture what one thread writes."""
 
     def __init__(self, stream: Any) -> None:
         self.original = stream

@@ -1,4 +1,4 @@
-"""Absolute paths that keep the links by which the shell came to the current folder.
+"""Makes paths absolute without resolving the symlinks in the shell's working directory.
 
 After `cd current`, the kernel knows only `releases/41`. A path made from that name would stay with
 this release for ever, so every path that is followed again later comes from `absolute`.

@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from otp.core.text import shown
+from otp.core.text import format_value
 from otp.values.errors import SerializationError
 from otp.values.round_trip import dump
 from otp.worker.methods import Hints
@@ -56,7 +56,7 @@ def _without_default(cls: type, name: str, default: Any) -> str:
         return f"{title} has no default for new keys to start with: add one"
     text = f"{title} cannot use `field(...)`"
     if default.default not in (dataclasses.MISSING, msgspec.NODEFAULT):
-        return f"{text}: write `= {shown(default.default)}`"
+        return f"{text}: write `= {format_value(default.default)}`"
     if (factory := default.default_factory) in (list, dict, set):
         return f"{text}: write `= {factory()!r}`; each key gets its own copy"
     return (

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otp.core import text as sizes
-from otp.core.text import SHOWN_CHARS_MAX, did_you_mean, parse_duration, shown
+from otp.core.text import SHOWN_CHARS_MAX, did_you_mean, format_value, parse_duration
 
 
 @pytest.mark.parametrize(
@@ -74,13 +74,13 @@ def test_a_size_in_five_characters(count: int, text: str) -> None:
     ],
 )
 def test_a_value_is_shown_as_in_the_source(value: Any, expected: str) -> None:
-    assert shown(value) == expected
+    assert format_value(value) == expected
 
 
 @given(st.one_of(st.text(), st.integers(), st.floats(), st.binary()))
 def test_any_value_is_shown_in_one_short_line(value: Any) -> None:
-    assert len(shown(value).splitlines()) == 1
-    assert len(shown(value)) <= len(r"\U0001f600") * SHOWN_CHARS_MAX + len("''...")
+    assert len(format_value(value).splitlines()) == 1
+    assert len(format_value(value)) <= len(r"\U0001f600") * SHOWN_CHARS_MAX + len("''...")
 
 
 def test_only_a_similar_word_is_suggested() -> None:

@@ -13,7 +13,7 @@ from otp.core.errors import SpecError
 from otp.core.messages import Request
 from otp.core.tree import Backoff
 from otp.spec import checks
-from otp.spec.checks import check, faults, missing, unsafe
+from otp.spec.checks import check, find_problems, missing, unsafe
 from otp.spec.loader import loads
 from otp.spec.rules import LEVELS_MAX, rules_of
 from otp.spec.tree import (
@@ -331,7 +331,7 @@ SOUND = [
 @pytest.mark.parametrize("tree", SOUND)
 def test_a_valid_tree_passes(tree: Supervisor) -> None:
     check(tree)
-    assert list(faults(tree)) == []
+    assert list(find_problems(tree)) == []
 
 
 WRONG: list[tuple[Supervisor, str]] = [
