@@ -20,9 +20,9 @@ from unittest.mock import patch
 
 import psutil
 
+from ballot.cluster.dormant_elections import CHECK_SECONDS
 from ballot.cluster.embedded import Cluster
 from ballot.cluster.node import ClusterError
-from ballot.cluster.sleepers import CHECK_SECONDS
 from ballot.cluster.topology import embedded_members, place
 from ballot.requests import HOST
 from benchmarks.recovery.election import complete

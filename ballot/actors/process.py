@@ -14,12 +14,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 import otp
-from ballot.actors.bedtime import Bedtime, TryToSleep
 from ballot.actors.commands import FOLD_BYTES_MAX, FOLD_ENTRIES_MAX
 from ballot.actors.election_copy import READERS_MAX, ElectionCopy, adopt_from_journal
 from ballot.actors.ledger import UnknownEvent, decode_all
 from ballot.actors.plugins import installed
 from ballot.actors.repair import JournalRepair
+from ballot.actors.sleep_scheduler import Bedtime, TryToSleep
 from ballot.authorization import Officers, read_token
 from ballot.election import messages as m
 from ballot.requests import (

@@ -70,8 +70,8 @@ def _run(arguments: argparse.Namespace) -> int:
     with lasting_objects():
         from ballot.web.app import application
         from ballot.web.base.cluster_reader import ClusterReader
+        from ballot.web.base.dormant_cache import sleepers_file
         from ballot.web.base.server import serve
-        from ballot.web.base.sleepers import sleepers_file
 
     listener = _listen(port)
     sleepers = sleepers_file(Path(file.disk_dir), community)

@@ -29,10 +29,10 @@ import msgspec
 
 import otp
 from ballot.authorization import REFUSAL, Officers, read_token
+from ballot.cluster.dormant_copies import READERS_MAX, SleeperCare
+from ballot.cluster.dormant_elections import CHECK_SECONDS, Sleepers
 from ballot.cluster.node import SLEEP_AFTER, SLEEP_IDLE, seconds_of
 from ballot.cluster.recovery import lost_record_text
-from ballot.cluster.sleeper_care import READERS_MAX, SleeperCare
-from ballot.cluster.sleepers import CHECK_SECONDS, Sleepers
 from ballot.cluster.topology import COPIES, TooFewNodes, place, place_alone
 from ballot.cluster.versions import LEVEL
 from ballot.election.messages import EVENT_KINDS, CreateElection, Refused, Roll, payload_hash

@@ -14,7 +14,7 @@ from ballot.i18n.numbers import listing
 from ballot.installation import current_installation
 from ballot.report.action_words import WORDS_OF_KIND
 from ballot.report.names import visible
-from ballot.report.opening_news import holder_name
+from ballot.report.opening_status import holder_name
 from ballot.report.sentences import answer
 
 TOGETHER_MS = 60_000

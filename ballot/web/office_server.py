@@ -20,6 +20,7 @@ from ballot.office.database import OfficeError, OfficeStore, office_file
 from ballot.office.mail.smtp import mail_server
 from ballot.web.app import OFFICE_ROUTES, pages
 from ballot.web.base.cluster_reader import ClusterReader
+from ballot.web.base.dormant_cache import sleepers_file
 from ballot.web.base.office_socket import (
     SOCKET,
     Asked,
@@ -31,7 +32,6 @@ from ballot.web.base.office_socket import (
     serve_request,
 )
 from ballot.web.base.site_node import NODE
-from ballot.web.base.sleepers import sleepers_file
 from ballot.web.office.context import Office
 from otp.web.hosting import Application, Message, Receive, Send
 

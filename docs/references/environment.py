@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, TypeAlias
 
-from ballot.cluster.sleepers import CHECK_SECONDS
+from ballot.cluster.dormant_elections import CHECK_SECONDS
 from ballot.office.mail.smtp import MAILS_PER_HOUR, MAILS_PER_HOUR_MAX, MAILS_PER_HOUR_MIN
 from docs.references import markdown as md
 from otp.copies.directory import QUIET_SECONDS, REPLACE_SECONDS

@@ -5,8 +5,8 @@ from __future__ import annotations
 import itertools
 from functools import partial
 
-from ballot.actors import bedtime
-from ballot.cluster import sleepers
+from ballot.actors import sleep_scheduler
+from ballot.cluster import dormant_elections
 from ballot.election import messages as m
 from ballot.requests import GetOutcome
 from otp.replication.messages import START
@@ -32,9 +32,9 @@ def run(
     seed: int, changes: tuple[Change, ...] = (), *, tracing: bool = False, **_: object
 ) -> Result:
     """Runs one seed. An election has five copies that are never trimmed."""
-    short = Change(bedtime, "PAUSE_SECONDS_MIN", 0.05), Change(runs, "FAULTS_SECONDS", 8.0)
+    short = Change(sleep_scheduler, "PAUSE_SECONDS_MIN", 0.05), Change(runs, "FAULTS_SECONDS", 8.0)
     # A repeated request to sleep can undo a wake, which the manager retries only after this time.
-    retry = Change(sleepers, "CARE_SECONDS_MAX", 20.0)
+    retry = Change(dormant_elections, "CARE_SECONDS_MAX", 20.0)
     with runs.changed(*short, retry, *changes):
         world = SleepWorld(seed, tracing=tracing)
         return runs.result_of(seed, world, partial(live, world))

@@ -18,8 +18,8 @@ from functools import partial
 from typing import Any, cast
 
 from ballot import waking
-from ballot.actors.bedtime import Bedtime
-from ballot.cluster.sleepers import Sleepers
+from ballot.actors.sleep_scheduler import Bedtime
+from ballot.cluster.dormant_elections import Sleepers
 from ballot.cluster.versions import LEVEL
 from ballot.requests import IsInJournal, MaySleep, Outcome
 from otp.copies.copy_requests import Changes, ClusterNodes

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ballot import waking
-from ballot.actors import bedtime
+from ballot.actors import sleep_scheduler
 from ballot.actors.commands import Commands
 from ballot.actors.election_copy import ElectionCopy
 from otp.copies.directory import Directory
@@ -50,7 +50,7 @@ MUTANTS = {
     "any journal makes a voter": Change(FollowerMachine, "_lacks_the_end", lambda *_: False),
     "an incomplete copy wakes nothing": Change(FollowerMachine, "_wake", lambda *_: None),
     "each request wakes": Change(Commands, "answer_asleep", lambda *_: False),
-    "no wait for the journals": Change(bedtime, "journals_suffice", lambda *_: True),
+    "no wait for the journals": Change(sleep_scheduler, "journals_suffice", lambda *_: True),
     "it wakes without most copies": Change(waking, "may_wake", lambda *args: args[-1](True)),
     "a sleeper never moves": Change(Directory, "is_misplaced", lambda *_: False),
 }

@@ -45,7 +45,7 @@ from ballot.report.shares import ONLY_OFFICERS, has_public_figures
 from ballot.report.stages import STAGES, Stage, stage_of
 from ballot.requests import HOST, Outcome, Projected, question_key
 from ballot.web.base.api_types import Broken, CopyInfo, ElectionInfo, Turnout
-from ballot.web.base.sleepers import Sleeper, SleeperFile
+from ballot.web.base.dormant_cache import Sleeper, SleeperFile
 from ballot.web.base.streams import Feed, Streams
 from otp.copies.copy_requests import CopyStatus
 from otp.replication.messages import EntryId, Record

@@ -45,7 +45,7 @@ from ballot.web.base.forms import post_form
 from ballot.web.base.fresh import page_timeout
 from ballot.web.base.responses import go
 from ballot.web.office.context import Office
-from ballot.web.office.vote_trouble import is_key_lost
+from ballot.web.office.vote_problems import is_key_lost
 from ballot.web.results.counts import Counts
 
 STEPS = (

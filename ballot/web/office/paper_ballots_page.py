@@ -32,7 +32,7 @@ from ballot.office.paper_ballots import (
 )
 from ballot.office.paper_table import PaperTable
 from ballot.report.names import candidate_names, with_usual_answers
-from ballot.report.opening_news import lost_key_news
+from ballot.report.opening_status import lost_key_news
 from ballot.web.base import jobs
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.forms import ButtonForm, Files, Texts, post_form
@@ -42,7 +42,7 @@ from ballot.web.office.box_words import BoxWords
 from ballot.web.office.chosen_file import paper_table
 from ballot.web.office.context import Visit
 from ballot.web.office.members_page import search_text
-from ballot.web.office.vote_trouble import is_key_lost
+from ballot.web.office.vote_problems import is_key_lost
 
 PATH = f"{VOTE_PATH}/slips"
 ROWS_MAX = 30

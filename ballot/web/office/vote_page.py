@@ -32,8 +32,8 @@ from ballot.web.office.buttons import COMMAND_OF_BUTTON, action_form
 from ballot.web.office.context import Office, Visit
 from ballot.web.office.home import steps
 from ballot.web.office.seal_page import seal, seal_page
+from ballot.web.office.vote_problems import broken_rules, changed_key, envelope_news
 from ballot.web.office.vote_results import vote_results
-from ballot.web.office.vote_trouble import broken_rules, changed_key, envelope_news
 from ballot.web.office.waiting_requests import Waiting, as_shown, box_line, waiting_requests
 from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import vote_history

@@ -19,7 +19,7 @@ from ballot.installation import current_installation
 from ballot.report.bars import Bars
 from ballot.report.history import Line, history_lines
 from ballot.report.html import Site
-from ballot.report.opening_news import KEY_IS_LOST, lost_key_news
+from ballot.report.opening_status import KEY_IS_LOST, lost_key_news
 from ballot.report.result_page import history_part, sites_part, warnings_part
 from ballot.report.stages import STAGES, Group
 from ballot.web.audit.log_jobs import broken_text

@@ -15,7 +15,7 @@ from ballot.election.state import Status
 from ballot.i18n.language import current, language, say, use
 from ballot.office.communities import other_key
 from ballot.report.names import with_usual_answers
-from ballot.report.opening_news import lost_key_news
+from ballot.report.opening_status import lost_key_news
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import headline, result_status
 from ballot.report.stages import AFTER_CLOSE, STAGES, stage_of

@@ -42,7 +42,7 @@ from ballot.election.state import Opening, StepState
 from ballot.i18n.language import say
 from ballot.installation import CallAddress, current_installation
 from ballot.office.communities import CANNOT_CHECK, other_key
-from ballot.report.opening_news import KEY_IS_LOST
+from ballot.report.opening_status import KEY_IS_LOST
 from ballot.web.audit.audited_log import Audited
 from ballot.web.audit.log_jobs import LogIsBroken, audited, broken_text, run_nearest
 from ballot.web.audit.own_clock import RECHECK_SECONDS, seconds_early

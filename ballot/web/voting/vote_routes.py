@@ -19,7 +19,7 @@ from ballot.installation import current_installation
 from ballot.office.communities import CANNOT_CHECK
 from ballot.office.mail.link_again import LinkRequests
 from ballot.report.html import Site
-from ballot.report.opening_news import key_news, lost_key_news
+from ballot.report.opening_status import key_news, lost_key_news
 from ballot.report.stages import STAGES
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.forms import Form, form_data

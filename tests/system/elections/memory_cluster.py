@@ -27,9 +27,9 @@ from ballot.office.database import OfficeStore, office_file
 from ballot.web.app import application
 from ballot.web.audit.signatures import load_signer
 from ballot.web.base.cluster_reader import ClusterReader
+from ballot.web.base.dormant_cache import sleepers_file
 from ballot.web.base.server import serving
 from ballot.web.base.site_node import NODE
-from ballot.web.base.sleepers import sleepers_file
 from ballot.web.office.context import Office
 from ballot.web.secret.key_file import KeyFile, keys_file
 from ballot.web.secret.opener import Opener

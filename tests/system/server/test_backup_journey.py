@@ -12,7 +12,7 @@ import pytest
 
 from ballot.cluster.records import open_election_records
 from ballot.office.database import OfficeStore, office_file
-from ballot.report.opening_news import KEY_IS_LOST
+from ballot.report.opening_status import KEY_IS_LOST
 from ballot.server.backup_file import read_lock, read_parts
 from ballot.server.folder import open_folder
 from ballot.server.options import ServerOptions

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from ballot.cli.web import node_file
-from ballot.report.opening_news import KEY_IS_LOST
+from ballot.report.opening_status import KEY_IS_LOST
 from ballot.web.secret.key_file import KeyFile, keys_file
 from ballot.web.voting import voter_texts as texts
 from tests.system.elections.clusters import IN_MEMORY

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from ballot.web.base.sleepers import sleepers_file
+from ballot.web.base.dormant_cache import sleepers_file
 from tests.system.elections.clusters import IN_MEMORY, AnyCluster, ballot
 from tests.system.elections.memory_cluster import MemoryCluster
 from tests.system.elections.sleepy_cluster import SleepyCluster

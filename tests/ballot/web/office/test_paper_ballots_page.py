@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from ballot.office.database import Proxy
 from ballot.office.draft.form import QuestionForm
-from ballot.report.opening_news import KEY_IS_LOST
+from ballot.report.opening_status import KEY_IS_LOST
 from ballot.web.base import jobs
-from ballot.web.office import vote_trouble
+from ballot.web.office import vote_problems
 from tests.ballot.samples import AT
 from tests.ballot.web.board_site import CHAIR, KEY, PATH, board_site, words
 
@@ -124,7 +124,7 @@ def test_no_paper_is_handed_out_once_the_key_is_lost(board, monkeypatch):
         return True
 
     value = re.search('name="member" value="([^"]+)"', board.send("Ann", DESK).text)[1]
-    monkeypatch.setattr(vote_trouble, "_has_lost_key", is_lost)
+    monkeypatch.setattr(vote_problems, "_has_lost_key", is_lost)
     for page in (board.send("Ann", DESK), board.press("Ann", DESK, member=value)):
         assert KEY_IS_LOST in page.text and 'name="member"' not in page.text
     assert not board.state(CHAIR).slips.given

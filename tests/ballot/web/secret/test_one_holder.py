@@ -13,7 +13,7 @@ from ballot.election.messages import (
 from ballot.election.opening import ABSENT_MS, keys_of, notes, waits_for_key
 from ballot.election.rules import ballots_counted
 from ballot.installation import COMMUNITIES, Installation
-from ballot.report.opening_news import KEY_IS_LOST, opening_news
+from ballot.report.opening_status import KEY_IS_LOST, opening_news
 from ballot.web.secret.key_file import keys_file
 from tests.ballot.samples import KEY, ranked
 from tests.ballot.secret import NAMES, Vote, audit, holders, secret_definition

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 import otp
-from ballot.cluster.sleepers import Sleepers
+from ballot.cluster.dormant_elections import Sleepers
 from ballot.cluster.versions import node_version
 from ballot.requests import COORDINATION, MANAGER, GetNodeInfo, NodeInfo, copy_address, key_of
 from ballot.waking import may_wake

@@ -22,7 +22,7 @@ from ballot.web.base.cluster_reader import (
     WAKES_PER_SECOND,
     ClusterReader,
 )
-from ballot.web.base.sleepers import Sleeper, SleeperFile
+from ballot.web.base.dormant_cache import Sleeper, SleeperFile
 from otp.copies.copy_requests import Changes
 from otp.replication.messages import EntryId, Record
 from tests.ballot.samples import definition

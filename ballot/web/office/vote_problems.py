@@ -17,7 +17,7 @@ from ballot.office.clock import now_ms
 from ballot.office.communities import other_key, public_key
 from ballot.office.database import StoredVote
 from ballot.report.names import question_titles
-from ballot.report.opening_news import KEY_IS_LOST, ONLY_VOID, News, key_news, opening_news
+from ballot.report.opening_status import KEY_IS_LOST, ONLY_VOID, News, key_news, opening_news
 from ballot.report.sentences import answer
 from ballot.web.audit.log_jobs import broken_text
 from ballot.web.base.cluster_reader import KnownElection, opening_of

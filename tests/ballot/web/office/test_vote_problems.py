@@ -13,10 +13,10 @@ pytest.importorskip("litestar")
 from ballot.election.opening import ABSENT_MS
 from ballot.election.projections import Figures
 from ballot.installation import COMMUNITIES
-from ballot.report.opening_news import KEY_IS_LOST
+from ballot.report.opening_status import KEY_IS_LOST
 from ballot.web.base.api_types import Broken
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
-from ballot.web.office import vote_trouble
+from ballot.web.office import vote_problems
 from ballot.web.results.counts import Counts
 from tests.ballot.samples import AT
 from tests.ballot.secret import CODES, NAMES, Vote, holders, secret_definition
@@ -41,10 +41,10 @@ def news(monkeypatch, now, *votes):
         figures = Figures(states[key].status, casted_ballots=len(states[key].present))
         return KnownElection(key, RECORD, states[key].definition, figures)
 
-    monkeypatch.setattr(vote_trouble, "opening_of", opening_of)
-    monkeypatch.setattr(vote_trouble, "now_ms", lambda: now)
+    monkeypatch.setattr(vote_problems, "opening_of", opening_of)
+    monkeypatch.setattr(vote_problems, "now_ms", lambda: now)
     office = SimpleNamespace(reader=SimpleNamespace(known=known, installation=COMMUNITIES))
-    return asyncio.run(vote_trouble.envelope_news(office, SimpleNamespace(questions=states)))
+    return asyncio.run(vote_problems.envelope_news(office, SimpleNamespace(questions=states)))
 
 
 def test_officers_can_go_on_without_a_community_only_after_a_day(monkeypatch):
@@ -65,12 +65,12 @@ def test_the_page_names_a_community_that_was_set_up_anew(monkeypatch):
     async def public_key(name, url):
         return keys[name]
 
-    monkeypatch.setattr(vote_trouble, "public_key", public_key)
+    monkeypatch.setattr(vote_problems, "public_key", public_key)
     office = SimpleNamespace(calls=dict.fromkeys(NAMES, ""))
     vote = SimpleNamespace(secrecy="secret", sealed={"1": secret_definition()})
 
     def said():
-        return asyncio.run(vote_trouble.changed_key(office, vote, SimpleNamespace(status="open")))
+        return asyncio.run(vote_problems.changed_key(office, vote, SimpleNamespace(status="open")))
 
     keys["MI"] = None  # it does not answer
     assert said() == ""

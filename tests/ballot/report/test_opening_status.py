@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from ballot.election.messages import Report, SkipCommunity
 from ballot.election.opening import ABSENT_MS
-from ballot.report.opening_news import opening_news
+from ballot.report.opening_status import opening_news
 from tests.ballot.secret import CODES, Vote
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ballot.cluster.sleepers import CARE_SECONDS_MAX, CARES_MAX, CHECK_SECONDS, Sleepers
+from ballot.cluster.dormant_elections import CARE_SECONDS_MAX, CARES_MAX, CHECK_SECONDS, Sleepers
 from ballot.cluster.topology import COPIES, embedded_members, place
 from ballot.cluster.versions import LEVEL, LEVELS, SLEEP
 from otp.copies.copy_requests import Changes, ClusterNodes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ballot.actors.bedtime import journals_suffice, seconds_left
+from ballot.actors.sleep_scheduler import journals_suffice, seconds_left
 from ballot.election.messages import Recorded
 from tests.ballot.actors.memory_writer import (
     CLOSE,
