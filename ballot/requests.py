@@ -11,7 +11,7 @@ import otp
 from ballot.election import messages as m
 from ballot.election.counting.result import Result
 from ballot.election.projections import Figures
-from ballot.election.state import Slips, Status
+from ballot.election.state import PaperBallots, Status
 from otp.copies.copy_requests import Changes
 from otp.copies.log_user import Addresses, ErrorMessages
 from otp.replication.messages import Entry, EntryId
@@ -33,7 +33,7 @@ _PART = r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
 _KEY = re.compile(f"({_PART})/({_PART})")
 
 
-def key_fault(key: str) -> str | None:
+def key_problem(key: str) -> str | None:
     """The error in an election's key, or None for a valid key."""
     if _KEY.fullmatch(key):
         return None
@@ -61,7 +61,7 @@ def copy_address(key: str, node: str) -> str:
 
 
 ADDRESSES = Addresses(copy=copy_address, manager=MANAGER, coordination=COORDINATION)
-WORDING = ErrorMessages(
+ERROR_MESSAGES = ErrorMessages(
     one="election",
     many="elections",
     without_space=(
@@ -253,7 +253,7 @@ class OfficeStatus(msgspec.Struct, frozen=True, tag="office"):
     mailings: tuple[bytes, ...] = ()
     candidates: m.CandidateChanges = m.UNCHANGED
     """What has changed about them since the sealing."""
-    slips: Slips = msgspec.field(default_factory=Slips)
+    paper_ballots: PaperBallots = msgspec.field(default_factory=PaperBallots, name="slips")
     invalid: tuple[bytes, ...] = ()
     """The requested codes whose ballots were declared invalid. Older versions send none."""
 

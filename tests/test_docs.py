@@ -33,7 +33,7 @@ from ballot.cluster.node import SiteOptions
 from ballot.cluster.recovery import lost_record_text
 from ballot.election.counting.tally import METHODS
 from ballot.office.draft.election_file import ElectionFile, read_election_file
-from ballot.requests import WORDING
+from ballot.requests import ERROR_MESSAGES
 from otp.cli.main import parser
 from otp.cli.schema import schema
 from otp.core.errors import NotRestarted
@@ -495,7 +495,7 @@ def real_messages(shell: Shell) -> Iterator[str]:
     problem = difference((1, 2), [1, 2]).not_sent("the argument order.sizes")
     yield str(otp.Undecodable(what="call Shop.price", to="shop@b", problem=problem))
     yield str(otp.StreamClosed(to="model", seconds=60))
-    last = f"{WORDING.no_quorum}; retry with the same id"
+    last = f"{ERROR_MESSAGES.no_quorum}; retry with the same id"
     yield str(CommandTimeout(key="lake/1", seconds=60, last=last))
     yield lost_record_text("lake/site", ["CA-A-1", "MI-A-1", "NY-A-1", "TX-A-1", "TX-B-1"])
     reason = Reason("crash", f"cannot spawn: {open_files_text(1024)}")

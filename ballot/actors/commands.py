@@ -569,15 +569,15 @@ class Commands:
             self._reply(each.reply, each.answer, each.position)
 
     def _outcome(self, request: GetOutcome) -> Outcome | m.Refused:
-        figures = self._ledger.projections.figures()
-        if request.count and figures.status not in ("closed", "certified"):
+        stats = self._ledger.projections.stats()
+        if request.count and stats.status not in ("closed", "certified"):
             text = (
-                f"the election is {figures.status}; ballots can only be counted after it has closed"
+                f"the election is {stats.status}; ballots can only be counted after it has closed"
             )
-            if figures.status == "opening":
+            if stats.status == "opening":
                 text = opening.OPENS_ENVELOPES
             return m.Refused("bad_state", text)
-        return Outcome(figures)
+        return Outcome(stats)
 
     def _voter(self, request: GetVoter) -> VoterStatus | m.Refused:
         election, code = self._ledger.election, request.code
@@ -609,7 +609,7 @@ class Commands:
             ),
             mailings=election.mailings,
             candidates=election.candidates,
-            slips=election.slips,
+            paper_ballots=election.paper_ballots,
             invalid=tuple(
                 code for code in request.codes if election.judged.get(code.hex()) is False
             ),

@@ -81,7 +81,7 @@ class CountedLog:
                 more = notes(opening, self.election.from_browsers)
                 result = with_notes(result, *more)
             self._result = position, result
-        return Outcome(self.projections.figures(), self._result[1])
+        return Outcome(self.projections.stats(), self._result[1])
 
 
 class Counting(otp.GenServer):

@@ -25,7 +25,7 @@ from ballot.authorization import Officers
 from ballot.election.messages import EpochStarted, Retry
 from ballot.election.state import FINISHED
 from ballot.requests import (
-    WORDING,
+    ERROR_MESSAGES,
     Caller,
     ClientRequest,
     CommandBatch,
@@ -63,7 +63,7 @@ SCHEDULE_SECONDS_MIN, SCHEDULE_SECONDS_MAX = 0.01, 30.0
 """Limits of a wait for the schedule. The clock may have been set meanwhile."""
 
 
-class ElectionOutside(CopyHost, Protocol):
+class ElectionHost(CopyHost, Protocol):
     """Everything around the copy of an election."""
 
     def count(self, sender: Any, node: str) -> None:
@@ -101,7 +101,7 @@ class ElectionCopy(LogCopy):
     """The copy of the election `key` on `node`."""
 
     commands: Commands
-    _outside: ElectionOutside
+    _outside: ElectionHost
 
     def __init__(
         self,
@@ -109,10 +109,10 @@ class ElectionCopy(LogCopy):
         key: str,
         node: str,
         store: Store,
-        outside: ElectionOutside,
+        outside: ElectionHost,
         owner: str,
         officers: Officers,
-        wording: ErrorMessages = WORDING,
+        wording: ErrorMessages = ERROR_MESSAGES,
     ) -> None:
         self.ledger = Ledger()
         super().__init__(
@@ -130,7 +130,7 @@ class ElectionCopy(LogCopy):
         self._outdated = False  # the log has an event that this version does not know
         self.asked_at = 0
         """When somebody last used the finished election, in ms since 1970. Polls do not count."""
-        # Callers of a sleeper, who arrived before the record store was asked.
+        # Callers of a dormant election, who arrived before the record store was asked.
         self._round: deque[tuple[ClientRequest, Caller]] = deque()
         self._confirming = self._confirmed = False
         self._round_may_wake: bool | None = None  # None: the copies were not counted for it
@@ -182,7 +182,7 @@ class ElectionCopy(LogCopy):
         return TICK_SECONDS if is_next else QUIET_SECONDS
 
     def metrics(self) -> list[otp.Metric]:
-        """Returns the figures of an election, which its writer shows to Prometheus."""
+        """Returns the stats of an election, which its writer shows to Prometheus."""
         if not isinstance(self.machine, WriterMachine) or self.machine.phase != "serve":
             return []
         labels = {"election": self.key}
@@ -290,7 +290,7 @@ class ElectionCopy(LogCopy):
             record.status == "active" and last == machine.copy.last and self.complete_without(away)
         ):
             self._follow(())
-            summary = msgspec.json.encode(self.ledger.projections.figures()).decode()
+            summary = msgspec.json.encode(self.ledger.projections.stats()).decode()
             asleep = replace(record, asleep=last, summary=summary)
             self._outside.perform(r.SwapRecord(record, asleep))
 

@@ -21,7 +21,7 @@ from typing import Any, Final
 import msgspec
 
 import otp
-from ballot.actors.journal_file import JournalDamaged, JournalError, JournalFile, set_aside
+from ballot.actors.journal_file import JournalDamaged, JournalError, JournalFile, quarantine
 from ballot.election.messages import EpochStarted, LogEvent
 from ballot.requests import (
     MANAGER,
@@ -66,7 +66,9 @@ class NodeJournal:
         self._file: JournalFile | None = None
         self._ends: dict[str, EntryId] = {}  # key -> the last entry in the file
         self._saved: dict[str, Stamp] = {}  # key -> the copy as it was when it was read
-        self._awake: list[str] = []  # the folders of all copies but sleepers that are in the file
+        self._awake: list[
+            str
+        ] = []  # the folders of all copies but dormant elections that are in the file
         self._listed: Stamp | None = None  # the folder of the node when they were listed
         self._list_at = 0.0
         self._failed: set[str] = set()  # the copies that the last `save` could not read
@@ -134,7 +136,7 @@ class NodeJournal:
     def replace_damaged(self) -> Path:
         """Moves a damaged file aside, and returns its new path. `save` begins another one."""
         self.close()
-        return set_aside(self.path)
+        return quarantine(self.path)
 
     def close(self) -> None:
         """Closes the file."""

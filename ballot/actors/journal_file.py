@@ -160,7 +160,7 @@ class JournalFile:
             raise JournalError(f"journal {self.path}: {error}") from error
 
 
-def set_aside(path: Path) -> Path:
+def quarantine(path: Path) -> Path:
     """Moves a damaged journal away, since people may need it. Returns its new path.
 
     The first damaged one stays: a later one has only what was written since.

@@ -131,7 +131,7 @@ class Projections:
         """Returns whether readers may see this projection while the election is open."""
         return name in self._projections and self._projections[name].public
 
-    def figures(self) -> Figures:
+    def stats(self) -> Figures:
         """Returns the value of the built-in projection."""
         summary = self._projections[SUMMARY]
         assert isinstance(summary, Summary)

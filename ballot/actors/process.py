@@ -19,7 +19,7 @@ from ballot.actors.election_copy import READERS_MAX, ElectionCopy, adopt_from_jo
 from ballot.actors.ledger import UnknownEvent, decode_all
 from ballot.actors.plugins import installed
 from ballot.actors.repair import JournalRepair
-from ballot.actors.sleep_scheduler import Bedtime, TryToSleep
+from ballot.actors.sleep_scheduler import SleepScheduler, TryToSleep
 from ballot.authorization import Officers, read_token
 from ballot.election import messages as m
 from ballot.requests import (
@@ -27,8 +27,8 @@ from ballot.requests import (
     COORDINATION,
     COPIES,
     COUNTING,
+    ERROR_MESSAGES,
     JOURNAL,
-    WORDING,
     ClientRequest,
     GetJournalPart,
     GetLog,
@@ -100,14 +100,18 @@ SILENT_SECONDS_MAX = 6.0
 METRICS_SECONDS = 5.0
 """A writer shows its figures to Prometheus so long after a message."""
 READER_SECONDS_MIN, READER_SECONDS_MAX = 2.0, 30.0
-"""The copy of a sleeper stays for `sleep_idle` after a call, within these limits."""
+"""The copy of a dormant election stays for `sleep_idle` after a call, within these limits."""
 CONFIRM_SECONDS_MAX, CONFIRM_AGAIN_SECONDS_MAX = 5.0, 1.0
 """Time for the record store to confirm a sleep. After a failure, it is less than the timeout of a
 client's attempt."""
 
 
 def _wording(*, on_disk: bool, alone: bool) -> ErrorMessages:
-    wording = replace(WORDING, without_space="free some space on the disk") if on_disk else WORDING
+    wording = (
+        replace(ERROR_MESSAGES, without_space="free some space on the disk")
+        if on_disk
+        else ERROR_MESSAGES
+    )
     if not alone:
         return wording
     return replace(
@@ -164,7 +168,7 @@ class Copy(CopyServer):
             officers=Officers(read_token(Path(token_file))),
             wording=wording,
         )
-        self._bedtime = Bedtime(self, copy, sleep_after, sleep_idle)
+        self._sleep_scheduler = SleepScheduler(self, copy, sleep_after, sleep_idle)
         self._reader_seconds = min(max(sleep_idle, READER_SECONDS_MIN), READER_SECONDS_MAX)
         # If the election sleeps, this process stays for its readers, and until its manager has
         # said whether there are any.
@@ -207,7 +211,7 @@ class Copy(CopyServer):
         if isinstance(message, _ShowMetrics):
             self._show_metrics()
         elif isinstance(message, TryToSleep):
-            self._bedtime.attempt()
+            self._sleep_scheduler.attempt()
         elif isinstance(message, PollDue):
             self._guard(self._silence.look)
             self.send_after(LOOK_SECONDS, message)
@@ -231,7 +235,7 @@ class Copy(CopyServer):
         if self._untold_until and time.monotonic() > self._untold_until:
             self._untold_until = 0.0
         self._repair.follow()
-        self._bedtime.plan()
+        self._sleep_scheduler.plan()
 
     # ------------------------------------------------------------ sleep
 

@@ -40,7 +40,7 @@ def journals_suffice(answers: list[bool | None], members: int) -> bool:
     return False not in answers and answers.count(True) >= majority(members)
 
 
-class Bedtime:
+class SleepScheduler:
     """The attempts of one process. `after` and `idle` are `sleep_after` and `sleep_idle`."""
 
     def __init__(

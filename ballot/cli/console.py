@@ -53,9 +53,9 @@ from ballot.report.result_json import result_fields
 from ballot.report.result_text import result_text
 from ballot.requests import (
     COORDINATION,
+    ERROR_MESSAGES,
     JOURNAL,
     MANAGER,
-    WORDING,
     GetKnownRecords,
     GetLogKeys,
     copy_address,
@@ -215,7 +215,7 @@ class ConsoleSession:
             if (value := checked(found).value) is not None:
                 return msgspec.convert(value, Definition, strict=False)
             # The copy that has answered may be late. Only the writer knows.
-            if (await self.figures(key)).status == "absent":
+            if (await self.stats(key)).status == "absent":
                 return None
 
     async def questions(self, key: str) -> dict[str, Definition]:
@@ -248,8 +248,8 @@ class ConsoleSession:
         found = {key, question_key(key, 1)} & {*lost}
         return about_lost(found) if found else ""
 
-    async def figures(self, key: str) -> Figures:
-        """Returns the current figures of an election, from its writer."""
+    async def stats(self, key: str) -> Figures:
+        """Returns the current stats of an election, from its writer."""
         outcome = await self.elections.outcome(key, timeout=COMMAND_SECONDS)
         return checked(outcome).status  # type: ignore[no-any-return]
 
@@ -274,7 +274,7 @@ class ConsoleSession:
                             MANAGER, GetKnownRecords(), timeout=ANSWER_SECONDS
                         )
                         if known.members is not None:
-                            return known, f"{error}. {WORDING.without_store}"
+                            return known, f"{error}. {ERROR_MESSAGES.without_store}"
             raise
 
     async def ask(self, to: str, request: Any, *, timeout: float = COMMAND_SECONDS) -> Any:
@@ -414,16 +414,16 @@ async def _change(
     vote = Vote(questions.values())
     if len(questions) == 1:
         return vote, await session.command(kind, *questions)
-    figures = {question: await session.figures(question) for question in questions}
-    if kind is OpenElection and any(each.missing_codes for each in figures.values()):
+    stats = {question: await session.stats(question) for question in questions}
+    if kind is OpenElection and any(each.missing_codes for each in stats.values()):
         raise ConsoleError(f"{key}: the list of members is incomplete; run `ballot create` again")
-    left = [question for question, each in figures.items() if each.status != status]
+    left = [question for question, each in stats.items() if each.status != status]
     done = {}
     for question in left or questions:  # if none is left, the refusal says so
         try:
             done[question] = await session.command(kind, question)
         except ConsoleError:  # perhaps the schedule was faster
-            if not left or (await session.figures(question)).status != status:
+            if not left or (await session.stats(question)).status != status:
                 raise
     return vote, done
 

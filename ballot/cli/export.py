@@ -57,12 +57,12 @@ async def _closed_election(session: ConsoleSession, key: str) -> CountedLog:
     outcome = await session.elections.outcome(key)
     if isinstance(outcome, Refused) and outcome.reason == "no_such_election":
         raise await session.missing(key, "; create it first")
-    figures = checked(outcome).status
-    if figures.status == "opening":
+    stats = checked(outcome).status
+    if stats.status == "opening":
         raise ConsoleError(f"{key}: {OPENS_ENVELOPES}")
-    if figures.status not in ("closed", "certified"):
+    if stats.status not in ("closed", "certified"):
         raise ConsoleError(
-            f"{key}: the election is {figures.status}; its ballots can only be exported once it is "
+            f"{key}: the election is {stats.status}; its ballots can only be exported once it is "
             "closed"
         )
     nodes = dict((await session.records()).records)[key].members
@@ -75,7 +75,7 @@ async def _closed_election(session: ConsoleSession, key: str) -> CountedLog:
                     if not verified(entry, counted.last):
                         raise ConsoleError(f"{key}: entry {entry.position} on {node} is damaged")
                     counted.add(entry)
-        if counted.election.version >= figures.version:
+        if counted.election.version >= stats.version:
             return counted
         if time.monotonic() > deadline:
             raise ConsoleError(

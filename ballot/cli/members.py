@@ -262,7 +262,7 @@ async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace)
 async def _check_not_closed(session: ConsoleSession, paper: m.Paper) -> None:
     """Raises ConsoleError if the list of voters cannot change any more."""
     for key in paper.questions:
-        if (status := (await session.figures(key)).status) not in ("sealed", "open"):
+        if (status := (await session.stats(key)).status) not in ("sealed", "open"):
             raise ConsoleError(f"{key}: the election is {status}; nothing was changed")
 
 
@@ -286,7 +286,7 @@ async def _send_codes(session: ConsoleSession, paper: m.Paper, path: Path, links
     codes, done = code_hashes(links.first_codes), None
     first, later = codes[: paper.codes], codes[paper.codes :]
     for key in paper.questions:
-        if m.roll_hash(first) != paper.codes_hash and (await session.figures(key)).missing_codes:
+        if m.roll_hash(first) != paper.codes_hash and (await session.stats(key)).missing_codes:
             raise ConsoleError(
                 f"{path}: the first {paper.codes:,} members differ from the ones that `ballot "
                 "create` wrote; restore the original order of the lines and try again"

@@ -45,9 +45,9 @@ DRAIN_SECONDS = 60.0
 POLL_SECONDS = 0.25
 ELECTIONS_AT_ONCE = 32
 """Elections whose copies are asked at the same time."""
-SLEEPERS_SECONDS = 10.0
+DORMANT_SECONDS = 10.0
 """Timeout for a node to look into the files of all its copies."""
-SLEEPERS_POLL_SECONDS = 1.0
+DORMANT_POLL_SECONDS = 1.0
 LAG_MAX = 1_000
 """Entries that a complete copy may lack while ballots arrive: it gets them within moments."""
 
@@ -98,15 +98,15 @@ async def node_states(
     probes = (_is_up(session, name, changes.version) for name in names)
     asked, up = await asyncio.gather(ask_nodes(session, names), asyncio.gather(*probes))
     awake = [record for _, record in changes.records if record.asleep is None]
-    sleepers = [record for _, record in changes.records if record.asleep is not None]
-    columns = ("node", "address", "state", "writes", "follows", *(["asleep"] if sleepers else []))
+    dormant = [record for _, record in changes.records if record.asleep is not None]
+    columns = ("node", "address", "state", "writes", "follows", *(["asleep"] if dormant else []))
     table = Table(*columns, "version", box=None, pad_edge=False)
     answer = {}
     for name, running in zip(names, up, strict=True):
         state = "away" if not running else "drained" if name in nodes.drained else "up"
         writes = sum(record.writer == name for record in awake)
         follows = sum(name in record.members for record in awake) - writes
-        asleep = sum(name in record.members for record in sleepers)
+        asleep = sum(name in record.members for record in dormant)
         address = nodes.addresses[name]
         version = node.version if (node := asked.get(name)) else None
         answer[name] = {
@@ -118,7 +118,7 @@ async def node_states(
             "version": version,
         }
         colour = {"up": "green", "drained": "yellow", "away": "red"}[state]
-        numbers = (str(writes), str(follows), *([str(asleep)] if sleepers else []), version or "")
+        numbers = (str(writes), str(follows), *([str(asleep)] if dormant else []), version or "")
         table.add_row(name, address, f"[{colour}]{state}[/]", *numbers)
     return answer, table, asked
 
@@ -134,19 +134,19 @@ async def ask_copies(
 async def sleeping_copies(
     session: ConsoleSession, records: Mapping[str, Record], nodes: Iterable[str]
 ) -> dict[str, dict[str, bool]]:
-    """Returns for each sleeper which of these nodes answer, and whether their copies are complete.
+    """Returns for each dormant election which of these nodes answer, and whether their copies are complete.
 
     It starts no copy: the journal of each node looks into the files.
     """
 
     async def logs(node: str) -> dict[str, NodeLog] | None:
         with suppress(ConsoleError, JournalError):
-            found = await session.ask(f"{JOURNAL}@{node}", GetNodeLogs(), timeout=SLEEPERS_SECONDS)
+            found = await session.ask(f"{JOURNAL}@{node}", GetNodeLogs(), timeout=DORMANT_SECONDS)
             return {log.key: log for log in found}
         return None
 
-    sleepers = {key: record for key, record in records.items() if record.asleep is not None}
-    names = sorted({node for record in sleepers.values() for node in record.members} & {*nodes})
+    dormant = {key: record for key, record in records.items() if record.asleep is not None}
+    names = sorted({node for record in dormant.values() for node in record.members} & {*nodes})
     answers = dict(zip(names, await asyncio.gather(*map(logs, names)), strict=True))
     return {
         key: {
@@ -154,7 +154,7 @@ async def sleeping_copies(
             for node in record.members
             if (found := answers.get(node)) is not None
         }
-        for key, record in sleepers.items()
+        for key, record in dormant.items()
     }
 
 
@@ -293,8 +293,8 @@ async def _drain(session: ConsoleSession, arguments: argparse.Namespace) -> None
         unsafe = await _unsafe_elections(session, changes, node)
         is_late = time.monotonic() >= deadline
         if is_late or not unsafe:
-            unsafe |= await _unsafe_sleepers(session, changes, node)
-            pause = SLEEPERS_POLL_SECONDS
+            unsafe |= await _unsafe_dormant(session, changes, node)
+            pause = DORMANT_POLL_SECONDS
         if not unsafe:
             break
         if is_late:
@@ -308,7 +308,7 @@ async def _drain(session: ConsoleSession, arguments: argparse.Namespace) -> None
     session.show({"unsafe": {}}, f"{node} may be switched off")
 
 
-async def _unsafe_sleepers(session: ConsoleSession, changes: Changes, node: str) -> dict[str, str]:
+async def _unsafe_dormant(session: ConsoleSession, changes: Changes, node: str) -> dict[str, str]:
     """Returns the sleeping elections that still need this node, and why. They have no writers."""
     held = {key: record for key, record in changes.records if node in record.members}
     found = await sleeping_copies(session, held, {*_nodes_of(changes).addresses} - {node})

@@ -14,7 +14,7 @@ from ballot.cli.web import node_file
 from ballot.cluster.node import site_addresses
 from ballot.cluster.topology import parse_node
 from ballot.election.messages import ChangeOfficers, Officer, credential_hash
-from ballot.election.officers import officers_fault
+from ballot.election.officers import officers_problem
 from ballot.election.state import FINISHED
 from ballot.i18n.numbers import count
 from ballot.office.database import OfficeStore, office_file
@@ -66,8 +66,8 @@ async def _officer(session: ConsoleSession, arguments: argparse.Namespace) -> No
         session.show({"name": name, "community": community}, f"{text}{_votes(done)}")
         return
     others = [each for each in store.officers() if each.name != name]
-    if fault := officers_fault([*others, officer]):
-        raise ConsoleError(fault)
+    if problem := officers_problem([*others, officer]):
+        raise ConsoleError(problem)
     store.set_officer(officer)  # first: a repetition gives all votes the same link again
     if email is not None:
         store.set_officer_email(name, email)

@@ -27,10 +27,10 @@ from ballot.cluster.recovery import (
     has_stopped,
     is_single,
     needed,
+    nodes_with_final_log,
     restored,
     rivals,
     voters,
-    whole_sleepers,
 )
 from ballot.cluster.topology import COPIES, MemberList, TooFewNodes
 from ballot.cluster.versions import NEWEST
@@ -191,7 +191,7 @@ def _why_it_goes_on(logs: list[NodeLog], record: Record) -> str:
     single = len(record.members) == 1
     if (complete := len(complete_copies(logs, record))) >= needed(record):
         return "its copy is complete" if complete == 1 else f"{complete} copies are complete"
-    if (whole := len(whole_sleepers(logs, record))) < needed(record):
+    if (whole := len(nodes_with_final_log(logs, record))) < needed(record):
         return ""
     if single:
         return (
@@ -331,13 +331,13 @@ async def _restore_records(session: ConsoleSession, found: Found, copies: int) -
 
 
 def _by_urgency(found: Found, lost: Iterable[str]) -> list[str]:
-    """Returns all keys: those with recent entries first, and known sleepers last."""
+    """Returns all keys: those with recent entries first, and known dormant elections last."""
     last_at = dict.fromkeys(lost, 0)
     for log in found.logs:
         if log.last != START:
             last_at[log.key] = max(log.last_at, last_at.get(log.key, 0))
-    sleepers = {key for key, record in found.records.items() if record.asleep is not None}
-    return sorted(last_at, key=lambda key: (key in sleepers, -last_at[key], key))
+    dormant = {key for key, record in found.records.items() if record.asleep is not None}
+    return sorted(last_at, key=lambda key: (key in dormant, -last_at[key], key))
 
 
 async def _restore_record(session: ConsoleSession, found: Found, key: str) -> Record:

@@ -42,7 +42,7 @@ from ballot.cluster.topology import COPIES
 from ballot.cluster.versions import site_version
 from ballot.election.messages import Refused
 from ballot.election.projections import Figures
-from ballot.requests import COORDINATION, WORDING, question_key
+from ballot.requests import COORDINATION, ERROR_MESSAGES, question_key
 from otp.copies.copy_requests import Changes, CopyStatus, ReadRecord
 from otp.replication.messages import Record
 
@@ -105,27 +105,27 @@ async def _show_all(
     limit = asyncio.Semaphore(ELECTIONS_AT_ONCE)
 
     records = dict(changes.records)
-    sleepers = await sleeping_copies(session, records, up)
+    dormant = await sleeping_copies(session, records, up)
 
-    async def look(key: str, record: Record) -> tuple[dict[str, Any], str]:
-        if key in sleepers:
-            return _sleeper(key, record, sleepers[key])
+    async def describe(key: str, record: Record) -> tuple[dict[str, Any], str]:
+        if key in dormant:
+            return _dormant_election(key, record, dormant[key])
         async with limit:
             return await _election(session, key, record, up)
 
     rows = sorted(records.items())
-    found = await asyncio.gather(*(look(key, record) for key, record in rows))
+    found = await asyncio.gather(*(describe(key, record) for key, record in rows))
     lost = {} if store_problem else await lost_elections(session, up, records)
     elections = Table(*ELECTION_COLUMNS, box=None, pad_edge=False)
-    for (key, record), (figures, problem) in zip(rows, found, strict=True):
-        status, copies = figures.get("status", "unknown"), figures["copies"]
+    for (key, record), (stats, problem) in zip(rows, found, strict=True):
+        status, copies = stats.get("status", "unknown"), stats["copies"]
         copies = f"{copies} of {len(record.members)}"
-        writer = ASLEEP if key in sleepers else record.writer
-        row = (status, f"{figures.get('casted_ballots', 0):,}", copies, writer)
+        writer = ASLEEP if key in dormant else record.writer
+        row = (status, f"{stats.get('casted_ballots', 0):,}", copies, writer)
         elections.add_row(escape(key), *row, str(record.epoch), style="red" if problem else "")
     for key, holders in lost.items():
         elections.add_row(escape(key), LOST, "", f"{len(holders)} nodes", "", "", style="red")
-    answer = {key: figures for (key, _), (figures, _) in zip(rows, found, strict=True)}
+    answer = {key: stats for (key, _), (stats, _) in zip(rows, found, strict=True)}
     below = [elections] if records or lost else [NO_ELECTIONS]
     wrong = [
         f"the clock on {name} is {abs(seconds):,.0f} s {'fast' if seconds > 0 else 'slow'}: "
@@ -143,7 +143,7 @@ async def _show_all(
     }
     session.show(shown, node_table, *site_table, *wrong, "", *below)
     problems = [problem for _, problem in found if problem]
-    if sum(figures.get("status") == STOPPED for figures, _ in found) > 1:
+    if sum(stats.get("status") == STOPPED for stats, _ in found) > 1:
         problems.append(
             "you can recover all stopped elections with one command; next: ballot recover --all"
         )
@@ -177,7 +177,7 @@ def etcd_warnings(options: EtcdOptions | None) -> list[str]:
         return []
     from otp.copies.etcd_members import ask_members
 
-    silent, problem = ask_members(options, WORDING)
+    silent, problem = ask_members(options, ERROR_MESSAGES)
     if len(silent) == len(options.endpoints):
         return []
     advice = "start that member, or replace it if its disk is lost"
@@ -192,31 +192,33 @@ def certificate_warnings(nodes: Mapping[str, NodeAnswer | None]) -> list[str]:
     return [line for line in lines if line]
 
 
-def _sleeper(key: str, record: Record, copies: Mapping[str, bool]) -> tuple[dict[str, Any], str]:
-    """Like `_election`, with the figures in the record. `copies`: see `sleeping_copies`."""
+def _dormant_election(
+    key: str, record: Record, copies: Mapping[str, bool]
+) -> tuple[dict[str, Any], str]:
+    """Like `_election`, with the stats in the record. `copies`: see `sleeping_copies`."""
     silent, complete = sorted({*record.members} - {*copies}), sum(copies.values())
     known = {"copies": complete, "writer": record.writer, "epoch": record.epoch, "asleep": True}
-    figures = known
+    stats = known
     with suppress(msgspec.DecodeError):  # then its status is unknown
-        figures = msgspec.to_builtins(msgspec.json.decode(record.summary, type=Figures)) | known
+        stats = msgspec.to_builtins(msgspec.json.decode(record.summary, type=Figures)) | known
     if len(copies) < needed(record):
         where = "fewer than three nodes" if len(record.members) == COPIES else "too few nodes"
-        return figures, f"{key} is asleep on {where}; start {', '.join(silent)}"
+        return stats, f"{key} is asleep on {where}; start {', '.join(silent)}"
     if complete < needed(record):  # if that fails, it wakes, and `_election` says what to do
         if len(record.members) == 1:
             return (
-                figures,
+                stats,
                 f"the copy of {key} is being refilled from the journal; check again shortly",
             )
         then = f"start {', '.join(silent)} and check again" if silent else "check again shortly"
-        return figures, f"the copies of {key} are being refilled from the nodes' journals; {then}"
-    return figures, ""
+        return stats, f"the copies of {key} are being refilled from the nodes' journals; {then}"
+    return stats, ""
 
 
 async def _election(
     session: ConsoleSession, key: str, record: Record, up: set[str]
 ) -> tuple[dict[str, Any], str]:
-    """Returns the figures of an election, and why it takes no ballots now, if so."""
+    """Returns the stats of an election, and why it takes no ballots now, if so."""
     nodes = record.authoritative or record.members
     copies = await ask_copies(session, key, [node for node in nodes if node in up])
     silent = sorted(node for node in nodes if copies.get(node) is None)
@@ -237,14 +239,14 @@ async def _election(
     else:
         problem = f"{key} cannot accept ballots until more copies respond: {', '.join(silent)}"
     try:
-        figures = await _figures(session, key, ANSWER_SECONDS if problem else COMMAND_SECONDS)
+        stats = await _stats(session, key, ANSWER_SECONDS if problem else COMMAND_SECONDS)
     except CommandTimeout:
         return known, problem or f"{key} is not responding"
-    return {**figures, **known}, problem
+    return {**stats, **known}, problem
 
 
-async def _figures(session: ConsoleSession, key: str, seconds: float) -> dict[str, Any]:
-    """Returns the figures of the writer, or else of any copy. Raises CommandTimeout.
+async def _stats(session: ConsoleSession, key: str, seconds: float) -> dict[str, Any]:
+    """Returns the stats of the writer, or else of any copy. Raises CommandTimeout.
 
     A follower can lack what the last command has done.
     """
@@ -276,10 +278,8 @@ async def _show_questions(session: ConsoleSession, key: str, records: dict[str, 
     for question in takewhile(records.__contains__, (question_key(key, n) for n in count(1))):
         answer[question], table = await _copies_of(session, question, records[question])
         try:
-            figures = await _figures(session, question, ANSWER_SECONDS)
-            text = (
-                f"{figures.get('status', 'unknown')}, {figures.get('casted_ballots', 0):,} ballots"
-            )
+            stats = await _stats(session, question, ANSWER_SECONDS)
+            text = f"{stats.get('status', 'unknown')}, {stats.get('casted_ballots', 0):,} ballots"
         except CommandTimeout:
             text = "does not answer"
         shown += ["", f"{question}: {text}", table]

@@ -14,8 +14,8 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from ballot.cli.command_line import ConsoleError
-from ballot.cli.verify_restores import restore_faults, restore_lines
-from ballot.cli.verify_secrets import secret_faults, secret_lines
+from ballot.cli.verify_restores import restore_lines, restore_problems
+from ballot.cli.verify_secrets import secret_lines, secret_problems
 from ballot.cluster.topology import DATA_CENTRES
 from ballot.election.counting.result import Result
 from ballot.election.messages import definition_hash
@@ -99,9 +99,9 @@ def _run(arguments: argparse.Namespace) -> int:
     result = counted(data)
     communities = _communities(data, signed, voters, listed)
     missing = _missing(communities, demand_all=arguments.all)
-    secrets = secret_faults(data, signed, voters)
-    if faults := [*_faults(data, signed, result), *communities.faults, *secrets, *missing]:
-        lines = "\n".join(f"- {printable(fault)}" for fault in faults)
+    secrets = secret_problems(data, signed, voters)
+    if problems := [*_problems(data, signed, result), *communities.problems, *secrets, *missing]:
+        lines = "\n".join(f"- {printable(problem)}" for problem in problems)
         raise ConsoleError(f"{arguments.file} does not prove a result:\n{lines}")
     more = secret_lines(data, signed, result, voters, arguments.code)
     for line in (*_lines(data, signed, communities, listed is not None), *more):
@@ -196,7 +196,7 @@ class _Communities(msgspec.Struct):
     with_ballots: list[str] = []
     differs: dict[str, list[str]] = {}
     missing: list[str] = []
-    faults: list[str] = []
+    problems: list[str] = []
     total: int = COMMUNITIES
     alone: bool = False
 
@@ -231,12 +231,12 @@ def _communities(
             found.missing.append(f"{name} is missing; the file says: {each}")
             continue
         if each.count.community != name or not signatures_fit(each):
-            found.faults.append(f"counts.json: the signature of {name} is invalid")
+            found.problems.append(f"counts.json: the signature of {name} is invalid")
             continue
         key = fingerprint(each.count.public_key or "")
         owners.setdefault(key, []).append(name)
         if listed is not None and listed.get(name) != key:
-            found.faults.append(f"counts.json: {name} {key} is not in your list of fingerprints")
+            found.problems.append(f"counts.json: {name} {key} is not in your list of fingerprints")
         elif (
             other := "a different result" if each.count.hash != hash else _other(each.basis, basis)
         ):
@@ -255,7 +255,7 @@ def _communities(
     found.total = len(signed.counts) + len(absent) + rest
     for names in owners.values():
         if len(names) > 1:
-            found.faults.append(f"counts.json: {listing(names)} have the same key")
+            found.problems.append(f"counts.json: {listing(names)} have the same key")
     return found
 
 
@@ -310,11 +310,11 @@ def _missing(found: _Communities, *, demand_all: bool) -> Iterator[str]:
         yield f"counts.json: {number} signed {WITH_BALLOTS}, but {needed} are required"
 
 
-def _faults(data: Dataset, signed: SignedCounts, result: Result) -> Iterator[str]:
+def _problems(data: Dataset, signed: SignedCounts, result: Result) -> Iterator[str]:
     """Yields what in the file does not fit to its result."""
     if len(signed.counts) > COMMUNITIES_MAX:
         yield f"counts.json: lists more than {COMMUNITIES_MAX} communities"
-    yield from restore_faults(signed)
+    yield from restore_problems(signed)
     keys = {each.key for each in signed.counts.values() if isinstance(each, SignedCount)}
     if {key.replace("/", "-") for key in keys} != {data.id}:
         yield (
@@ -325,13 +325,13 @@ def _faults(data: Dataset, signed: SignedCounts, result: Result) -> Iterator[str
         yield "ballots.jsonl: contains precincts, which no community signs"
     if definition_hash(data.definition).hex() != signed.result.definition:
         yield "election.json: the candidates or rules do not match the result"
-    elif _figures(result) != _figures(signed.result):
+    elif _totals(result) != _totals(signed.result):
         names = {id: each.short for id, each in candidate_names(data.present.contest).items()}
         differs = difference(signed.result, result, names)
         yield f"ballots.jsonl: the recount does not match the result in counts.json: {differs}"
 
 
-def _figures(result: Result) -> Result:
+def _totals(result: Result) -> Result:
     """Returns a result without its notes: a later version can have other words for them."""
     return msgspec.structs.replace(result, notes=())
 

@@ -15,7 +15,7 @@ NOT_STATED = (
 """Older servers do not sign that. Anybody can make a newer file look like one of theirs."""
 
 
-def restore_faults(signed: SignedCounts) -> Iterator[str]:
+def restore_problems(signed: SignedCounts) -> Iterator[str]:
     """Yields a fault if a community has signed its count, but not this list of restores."""
     if signed.restores is UNSET:
         return
@@ -28,7 +28,7 @@ def restore_faults(signed: SignedCounts) -> Iterator[str]:
 
 
 def restore_lines(signed: SignedCounts, *, alone: bool) -> Iterator[str]:
-    """Yields a line for each restore, if the file has no `restore_faults`."""
+    """Yields a line for each restore, if the file has no `restore_problems`."""
     if signed.restores is UNSET:
         if alone:
             yield NOT_STATED

@@ -15,14 +15,14 @@ from ballot.election.opening import STEPS, only_holder
 from ballot.election.validation import HOLDERS
 from ballot.files.dataset import Dataset
 from ballot.files.export.opening_proof import OpeningProof, ProofError, check_proof
-from ballot.files.export.voter_lines import VoterLine, decode_voters, voters_fault
+from ballot.files.export.voter_lines import VoterLine, decode_voters, voters_problem
 from ballot.i18n.numbers import count, listing
 from ballot.web.audit.signatures import SignedCount, SignedCounts
 
 UNSIGNED = "Nobody has signed these changes: compare them with the history of the vote."
 
 
-def secret_faults(data: Dataset, signed: SignedCounts, voters: bytes | None) -> Iterator[str]:
+def secret_problems(data: Dataset, signed: SignedCounts, voters: bytes | None) -> Iterator[str]:
     """Yields what does not fit to a secret vote, or nothing if this is none."""
     is_secret = data.definition.secrecy == "secret"
     if is_secret != (voters is not None):
@@ -44,8 +44,8 @@ def secret_faults(data: Dataset, signed: SignedCounts, voters: bytes | None) -> 
     except msgspec.DecodeError as error:
         yield f"voters.jsonl: {error}"
         return
-    if fault := voters_fault(election, lines, data.count - data.inputs.slips):
-        yield f"voters.jsonl: {fault}"
+    if problem := voters_problem(election, lines, data.count - data.inputs.slips):
+        yield f"voters.jsonl: {problem}"
     elif signed.opening is not UNSET:
         try:
             check_proof(signed.opening, election, data, lines)
@@ -74,23 +74,23 @@ def secret_lines(
     lines = [*decode_voters(voters)]
     again = sum(bool(line.replaces) for line in lines)
     voted_again = count(again, "member has", "members have") if again else "Nobody has"
-    if slips := data.inputs.slips:
+    if on_paper := data.inputs.slips:
         yield (
-            f"Officers have entered {count(slips, 'ballot')} on paper. All other ballots are "
+            f"Officers have entered {count(on_paper, 'ballot')} on paper. All other ballots are "
             f"signed by their voters. {voted_again} voted again."
         )
     else:
         yield f"Each ballot is signed by its voter. {voted_again} voted again."
     proof = None if signed.opening is UNSET else signed.opening
     holder = only_holder(data.definition)
-    if data.count > slips:
+    if data.count > on_paper:
         yield from (note for note in signed.result.notes if note not in counted.notes)
         yield from _who_has_opened(proof, holder)
     yield from _changes_of_roll(data, proof)
     if code is not None:
         reports = len(STEPS) if holder else HOLDERS
         is_proved = proof is not None and proof.names_ballots and len(proof.reports) == reports
-        yield _ballot_of(code, lines, " from a browser" if slips else "", is_proved)
+        yield _ballot_of(code, lines, " from a browser" if on_paper else "", is_proved)
 
 
 def _who_has_opened(proof: OpeningProof | None, holder: str) -> Iterator[str]:

@@ -70,16 +70,16 @@ def _run(arguments: argparse.Namespace) -> int:
     with lasting_objects():
         from ballot.web.app import application
         from ballot.web.base.cluster_reader import ClusterReader
-        from ballot.web.base.dormant_cache import sleepers_file
+        from ballot.web.base.dormant_cache import dormant_cache_path
         from ballot.web.base.server import serve
 
     listener = _listen(port)
-    sleepers = sleepers_file(Path(file.disk_dir), community)
+    dormant_cache = dormant_cache_path(Path(file.disk_dir), community)
     reader = ClusterReader(
         community,
         Path(file.socket_dir),
         live=file.web.live,
-        sleepers=sleepers,
+        dormant_cache=dormant_cache,
         installation=file.installation,
     )
     if not arguments.quiet:

@@ -1,6 +1,6 @@
-"""What a manager does for elections that sleep. `sleepers` decides, and this module acts.
+"""What a manager does for elections that sleep. `dormant_elections` decides, and this module acts.
 
-A sleeper has no processes. The manager holds the files of its copy open, and starts it for each
+A dormant election has no processes. The manager holds the files of its copy open, and starts it for each
 message, for a check, and to delete a copy that belongs on another node.
 """
 
@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 import otp
-from ballot.cluster.dormant_elections import Sleepers
+from ballot.cluster.dormant_elections import DormantElections
 from ballot.cluster.versions import node_version
 from ballot.requests import COORDINATION, MANAGER, GetNodeInfo, NodeInfo, copy_address, key_of
 from ballot.waking import may_wake
@@ -26,23 +26,23 @@ from otp.replication.messages import Record
 from otp.replication.takeover import woken
 
 READERS_MAX: Final = 64
-"""Copies of sleepers that wait for further readers on one node; the oldest one makes room."""
+"""Copies of dormant elections that wait for further readers on one node; the oldest one makes room."""
 
 
-class SleeperCare:
+class DormantCopies:
     """A part of the process `manager`. `folder` returns the folder of a copy, `start` starts it."""
 
     def __init__(
         self,
         manager: otp.GenServer,
-        sleepers: Sleepers,
+        dormant: DormantElections,
         *,
         folder: Callable[[str], str],
         start: Callable[[str], None],
     ) -> None:
         self.readers: dict[str, None] = {}
-        """Sleepers whose copy runs here, the oldest first."""
-        self._manager, self._node, self._sleepers = manager, manager.node, sleepers
+        """Dormant elections whose copy runs here, the oldest first."""
+        self._manager, self._node, self._dormant = manager, manager.node, dormant
         self._folder, self._start = folder, start
         self._files = HeldFiles(allow_open_files())
         self._asked_levels: set[str] = set()
@@ -52,16 +52,16 @@ class SleeperCare:
 
     def may_sleep(self, key: str) -> tuple[str, ...] | None:
         """Answers `MaySleep`, and asks the nodes whose level is not known."""
-        for node in {*self._sleepers.unknown_levels()} - self._asked_levels:
+        for node in {*self._dormant.unknown_levels()} - self._asked_levels:
             self._asked_levels.add(node)
             told = partial(self._level_told, node)
             self._manager.send_request(f"{MANAGER}@{node}", GetNodeInfo(), told)
-        return self._sleepers.may_sleep(key, time.monotonic())
+        return self._dormant.may_sleep(key, time.monotonic())
 
     def _level_told(self, node: str, info: NodeInfo, error: Exception | None) -> None:
         self._asked_levels.discard(node)
         if error is None or isinstance(error, otp.Undecodable):
-            self._sleepers.levels[node] = node_version(None if error else info).level
+            self._dormant.levels[node] = node_version(None if error else info).level
 
     # --- copies with a process -------------------------------------------------------------------
 
@@ -75,10 +75,10 @@ class SleeperCare:
             self._files.forget(self._folder(key))
             self._manager.send(copy_address(key, self._node), FilesDeleted())
 
-    def tell(self, key: str, *, stay: bool) -> None:
+    def notify(self, key: str, *, stay: bool) -> None:
         """Tells the running copy that its election sleeps, or that it does not any more."""
         address, send = copy_address(key, self._node), self._manager.send
-        if (record := self._sleepers.records.get(key)) is None:
+        if (record := self._dormant.records.get(key)) is None:
             if key in self.readers:
                 del self.readers[key]
                 send(address, CheckRecord())
@@ -91,8 +91,8 @@ class SleeperCare:
     # --- copies without one ----------------------------------------------------------------------
 
     def hold(self, key: str) -> bool:
-        """Holds the files of a sleeper, or plans its repair. Returns whether they are complete."""
-        record = self._sleepers.records.get(key)
+        """Holds the files of a dormant election, or plans its repair. Returns whether they are complete."""
+        record = self._dormant.records.get(key)
         if record is None or record.asleep is None or self._node not in record.members:
             return False
         if self._files.is_full and not self._reported_limit:
@@ -103,19 +103,19 @@ class SleeperCare:
                 file=sys.stderr,
             )
         held = self._files.hold(self._folder(key), record.asleep.hash)
-        (self._sleepers.rests if held else self._sleepers.doubt)(key)
+        (self._dormant.rests if held else self._dormant.doubt)(key)
         return held
 
     def elsewhere(self, key: str) -> None:
         """Handles an election of other nodes. A copy that is left must run to delete itself."""
         if self._folder(key) in self._files:
             self._start(key)
-        elif key in self._sleepers.records and os.path.isdir(self._folder(key)):
-            self._sleepers.left_behind(key)  # it has moved while this node was off
+        elif key in self._dormant.records and os.path.isdir(self._folder(key)):
+            self._dormant.left_behind(key)  # it has moved while this node was off
 
     def is_deleted(self, key: str) -> bool:
-        """Returns whether a sleeper belongs on other nodes, and has no files here."""
-        record = self._sleepers.records.get(key)
+        """Returns whether a dormant election belongs on other nodes, and has no files here."""
+        record = self._dormant.records.get(key)
         is_elsewhere = record is not None and self._node not in record.members
         return is_elsewhere and not os.path.isdir(self._folder(key))
 
@@ -129,7 +129,7 @@ class SleeperCare:
             )
             print(f"{self._node}: {text}", file=sys.stderr)
         for folder in lost:
-            self._sleepers.doubt(key_of(os.path.basename(folder)))
+            self._dormant.doubt(key_of(os.path.basename(folder)))
 
     def close(self) -> None:
         """Closes all files."""
@@ -138,10 +138,10 @@ class SleeperCare:
     # --- checks and moves ------------------------------------------------------------------------
 
     def start_due(self) -> None:
-        """Begins the care of the next few sleepers that need it."""
-        for key, care in self._sleepers.due(time.monotonic()):
-            if care == "wake":
-                self._wake(key, self._sleepers.records[key])
+        """Begins the care of the next few dormant elections that need it."""
+        for key, task in self._dormant.due(time.monotonic()):
+            if task == "wake":
+                self._wake(key, self._dormant.records[key])
             else:
                 self._start(key)
 
@@ -156,13 +156,13 @@ class SleeperCare:
     def _wake(self, key: str, record: Record) -> None:
         def replied(reply: tuple[bool, Record | None], error: Exception | None) -> None:
             if error is not None or not reply[0]:
-                self._sleepers.not_woken(key)
+                self._dormant.not_woken(key)
 
         def counted(enough: bool) -> None:
             if enough:
                 wake = CasRecord(key, record, woken(record))
                 self._manager.send_request(COORDINATION, wake, replied)
             else:
-                self._sleepers.not_woken(key)
+                self._dormant.not_woken(key)
 
         may_wake(self._manager, key, record, counted)

@@ -1,9 +1,9 @@
 """What a manager decides about elections that sleep: which may, and which need care.
 
 A check starts the own copy. That reads its whole log, compares it with the record, and repairs
-itself if necessary. A sleeper is woken if it belongs on other nodes. A copy that was left behind
+itself if necessary. A dormant election is woken if it belongs on other nodes. A copy that was left behind
 by a move is started, and deletes itself. All this needs processes, and a node that returns may have
-hundreds of sleepers, so only a few get care at the same time.
+hundreds of dormant elections, so only a few get care at the same time.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from ballot.cluster.versions import LEVELS, SLEEP
 from otp.copies.directory import Directory
 from otp.replication.messages import Record, majority
 
-CARES_MAX: Final = 4
-"""Sleepers that one node checks or moves at the same time."""
-CARE_SECONDS_MAX: Final = 300.0
-"""After this time a sleeper that has not come to rest makes room for the next one."""
-LOOKS_MAX: Final = 128
-"""Sleepers that one decision examines."""
+TASKS_MAX: Final = 4
+"""Dormant elections that one node checks or moves at the same time."""
+TASK_SECONDS_MAX: Final = 300.0
+"""After this time a dormant election that has not come to rest makes room for the next one."""
+EXAMINED_MAX: Final = 128
+"""Dormant elections that one decision examines."""
 CHECK_SECONDS: Final = 300.0
-"""Interval in which a node checks one of its sleepers without a reason: 288 of them in a day."""
+"""Interval in which a node checks one of its dormant elections without a reason: 288 of them in a day."""
 
-Care = Literal["check", "wake", "delete"]
+MaintenanceTask = Literal["check", "wake", "delete"]
 
 
-class Sleepers:
-    """The sleepers in the directory of one node. Times are those of a steady clock."""
+class DormantElections:
+    """The dormant elections in the directory of one node. Times are those of a steady clock."""
 
     def __init__(
         self, node: str, directory: Directory, now: float, check_every: float = CHECK_SECONDS
@@ -39,9 +39,13 @@ class Sleepers:
         """The level that each node has reported since it was last connected."""
         self._node, self._directory = node, directory
         self._check_every, self._checked_at = check_every, now
-        self._queue = OrderedDict[tuple[str, Care], None]()  # what may be needed
-        self._cared: dict[tuple[str, Care], tuple[float, int]] = {}  # -> since when, epoch
-        self._view: object = None  # the nodes, when the places of all sleepers were last doubted
+        self._queue = OrderedDict[tuple[str, MaintenanceTask], None]()  # what may be needed
+        self._running: dict[
+            tuple[str, MaintenanceTask], tuple[float, int]
+        ] = {}  # -> since when, epoch
+        self._view: object = (
+            None  # the nodes, when the places of all dormant elections were last doubted
+        )
 
     # --- what the node learns --------------------------------------------------------------------
 
@@ -53,15 +57,15 @@ class Sleepers:
         self.records[key] = record
         if self._node in record.members:
             self._queue[key, "wake"] = None
-        if record.epoch > self._cared.get((key, "wake"), (0.0, record.epoch))[1]:
-            del self._cared[key, "wake"]
+        if record.epoch > self._running.get((key, "wake"), (0.0, record.epoch))[1]:
+            del self._running[key, "wake"]
 
     def doubt(self, key: str) -> None:
-        """The own copy of a sleeper may be missing, incomplete or damaged."""
+        """The own copy of a dormant election may be missing, incomplete or damaged."""
         self._queue[key, "check"] = None
 
     def left_behind(self, key: str) -> None:
-        """This node has a copy of a sleeper that has moved to other nodes."""
+        """This node has a copy of a dormant election that has moved to other nodes."""
         self._queue[key, "delete"] = None
 
     def rests(self, key: str) -> None:
@@ -71,13 +75,13 @@ class Sleepers:
 
     def ended(self, key: str) -> None:
         """The process of the own copy has ended."""
-        self._cared.pop((key, "check"), None)
-        self._cared.pop((key, "delete"), None)
+        self._running.pop((key, "check"), None)
+        self._running.pop((key, "delete"), None)
         self._queue.pop((key, "delete"), None)
 
     def not_woken(self, key: str) -> None:
-        """A sleeper has too few copies to wake, or its record could not be changed."""
-        self._cared.pop((key, "wake"), None)
+        """A dormant election has too few copies to wake, or its record could not be changed."""
+        self._running.pop((key, "wake"), None)
         self._queue[key, "wake"] = None
 
     # --- decisions -------------------------------------------------------------------------------
@@ -104,35 +108,35 @@ class Sleepers:
         return tuple(node for node in record.members if directory.is_away(node))
 
     def way_to(self, record: Record) -> str:
-        """Returns the node whose copy shall answer for a sleeper, or an empty text."""
+        """Returns the node whose copy shall answer for a dormant election, or an empty text."""
         if self._node in record.members:
             return self._node
         return next((node for node in record.members if self._directory.is_up(node)), "")
 
-    def due(self, now: float) -> list[tuple[str, Care]]:
-        """Returns the sleepers to check, wake or delete now."""
+    def due(self, now: float) -> list[tuple[str, MaintenanceTask]]:
+        """Returns the dormant elections to check, wake or delete now."""
         if not self._directory.is_quiet(now):
             return []
         self._add_doubts(now)
         due = []
-        for _ in range(min(LOOKS_MAX, len(self._queue))):
-            if len(self._cared) >= CARES_MAX:
+        for _ in range(min(EXAMINED_MAX, len(self._queue))):
+            if len(self._running) >= TASKS_MAX:
                 break
             item, _ = self._queue.popitem(last=False)
             record = self.records.get(item[0])
-            if record is None or item in self._cared or not self._needs(*item, record, now):
+            if record is None or item in self._running or not self._needs(*item, record, now):
                 continue
             if sum(map(self._directory.is_up, record.members)) < majority(len(record.members)):
                 self._queue[item] = None  # awake, it could not even be read
             else:
-                self._cared[item] = now, record.epoch
+                self._running[item] = now, record.epoch
                 due.append(item)
         return due
 
     def _add_doubts(self, now: float) -> None:
-        for item, (since, _) in [*self._cared.items()]:
-            if now - since >= CARE_SECONDS_MAX:
-                del self._cared[item]
+        for item, (since, _) in [*self._running.items()]:
+            if now - since >= TASK_SECONDS_MAX:
+                del self._running[item]
                 self._queue[item] = None
         if (view := self._directory.view(now)) != self._view:
             self._view = view
@@ -145,10 +149,10 @@ class Sleepers:
     def _own(self) -> list[str]:
         return sorted(key for key, record in self.records.items() if self._node in record.members)
 
-    def _needs(self, key: str, care: Care, record: Record, now: float) -> bool:
-        if care == "check":
+    def _needs(self, key: str, task: MaintenanceTask, record: Record, now: float) -> bool:
+        if task == "check":
             return self._node in record.members
-        if care == "delete":
+        if task == "delete":
             return self._node not in record.members
         # The node of the last writer may be gone, so the first member that is left decides.
         first = next((node for node in record.members if self._directory.is_up(node)), self._node)

@@ -38,7 +38,7 @@ from ballot.cluster.node import (
     SiteOptions,
     check_owner,
     load_node,
-    sleep_faults,
+    sleep_problems,
     tree_file,
 )
 from ballot.cluster.power_cut import AfterPowerCut, continue_elections, wait_for_writers
@@ -160,7 +160,7 @@ class Cluster:
         sleep_after: float | str = SLEEP_AFTER,
         sleep_idle: float | str = SLEEP_IDLE,
     ) -> None:
-        for (field,), problem in sleep_faults(sleep_after, sleep_idle):
+        for (field,), problem in sleep_problems(sleep_after, sleep_idle):
             raise ClusterError(f"{field}: {problem}")
         self._sleep_after, self._sleep_idle = sleep_after, sleep_idle
         self.nodes = list(embedded_members(nodes).nodes)

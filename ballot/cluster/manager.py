@@ -9,7 +9,7 @@ first asks all nodes for a log of this election: an election whose record was lo
 again.
 
 An election that sleeps has no processes, so the manager starts its copy for each message.
-`sleeper_care` does all else for sleepers.
+`dormant_copies` does all else for dormant elections.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ import msgspec
 
 import otp
 from ballot.authorization import REFUSAL, Officers, read_token
-from ballot.cluster.dormant_copies import READERS_MAX, SleeperCare
-from ballot.cluster.dormant_elections import CHECK_SECONDS, Sleepers
+from ballot.cluster.dormant_copies import READERS_MAX, DormantCopies
+from ballot.cluster.dormant_elections import CHECK_SECONDS, DormantElections
 from ballot.cluster.node import SLEEP_AFTER, SLEEP_IDLE, seconds_of
 from ballot.cluster.recovery import lost_record_text
 from ballot.cluster.topology import COPIES, TooFewNodes, place, place_alone
@@ -51,8 +51,8 @@ from ballot.requests import (
     MaySleep,
     NodeInfo,
     copy_address,
-    key_fault,
     key_of,
+    key_problem,
     reply_to_all,
     slug,
 )
@@ -144,8 +144,12 @@ class Manager(otp.GenServer):
             quiet=float(quiet),
             replace_after=float(replace_after),
         )
-        self.sleepers = Sleepers(self.node, self.directory, time.monotonic(), float(check_every))
-        self.care = SleeperCare(self, self.sleepers, folder=self._folder, start=self._start)
+        self.dormant = DormantElections(
+            self.node, self.directory, time.monotonic(), float(check_every)
+        )
+        self.dormant_copies = DormantCopies(
+            self, self.dormant, folder=self._folder, start=self._start
+        )
         self.wanted: set[str] = set()  # somebody waits for these copies to start
         self.has_store = False
         self.peers: dict[str, str] = {}
@@ -172,9 +176,9 @@ class Manager(otp.GenServer):
         sender: otp.From[Any],
     ) -> Any:
         if isinstance(request, MaySleep):
-            return self.care.may_sleep(request.key)
+            return self.dormant_copies.may_sleep(request.key)
         if isinstance(request, HasCopy):
-            if not (has_copy := self.care.has_copy(request.key)):
+            if not (has_copy := self.dormant_copies.has_copy(request.key)):
                 self._start_wanted(request.key)
             return has_copy
         if isinstance(request, GetNodeInfo):
@@ -204,7 +208,7 @@ class Manager(otp.GenServer):
         Without a writer, any copy keeps the message until there is one.
         """
         if record.asleep is not None:
-            node = self.sleepers.way_to(record)
+            node = self.dormant.way_to(record)
             if node == self.node:
                 return copy_address(key, node) if key in self.monitors else ""
             return node and f"{MANAGER}@{node}"
@@ -229,15 +233,15 @@ class Manager(otp.GenServer):
     def _learn(self, key: str) -> None:
         """Starts the own copy of an election, and forwards the messages that wait for it."""
         record = self.directory.records[key]
-        self.sleepers.learn(key, record)
+        self.dormant.learn(key, record)
         if self.node not in holders(record):
-            self.care.elsewhere(key)
+            self.dormant_copies.elsewhere(key)
         elif record.asleep is None or key in self.waiting:
             self._start(key)
         elif key not in self.monitors and key not in self.starting:
-            self.care.hold(key)
+            self.dormant_copies.hold(key)
         if key in self.monitors:
-            self._tell(key)
+            self._notify_copy(key)
         if key in self.waiting and (address := self._way_to(key, record)):
             self._forward_waiting(key, address)
 
@@ -332,11 +336,11 @@ class Manager(otp.GenServer):
         for command, token in self._waiting_creations(key):
             if not self.officers.include(token):
                 refused = Refused("not_authorized", REFUSAL)
-            elif fault := key_fault(key):
-                refused = Refused("bad_command", fault)
+            elif problem := key_problem(key):
+                refused = Refused("bad_command", problem)
             elif command.key != key:
-                fault = f"create_election was sent to {key}, but specifies a different key"
-                refused = Refused("bad_command", fault)
+                problem = f"create_election was sent to {key}, but specifies a different key"
+                refused = Refused("bad_command", problem)
             elif isinstance(digest := payload_hash(command), Refused):
                 refused = digest
             elif isinstance(answer := decide(Election(), command, 0, digest), Refused):
@@ -397,7 +401,7 @@ class Manager(otp.GenServer):
                 self._copy_exited(ref, reason)
             case otp.NodeUp(node):
                 self.directory.node_up(node, time.monotonic())
-                self.sleepers.levels.pop(node, None)
+                self.dormant.levels.pop(node, None)
             case otp.NodeLost(node):
                 self.directory.node_lost(node, time.monotonic())
             case Wake():
@@ -457,28 +461,28 @@ class Manager(otp.GenServer):
             self.directory.compare(self.nodes(), time.monotonic())
         self._connect()
         records = self.directory.records
-        awake = records.keys() - self.sleepers.records.keys()
+        awake = records.keys() - self.dormant.records.keys()
         own = {key for key in awake if self.node in holders(records[key])}
         for key in own:
             self._start(key)
         while self.undeleted:
             if (key := self.undeleted.pop()) not in self.monitors:
                 self._terminate(key)
-        for key in self.waiting.keys() & self.sleepers.records.keys():
+        for key in self.waiting.keys() & self.dormant.records.keys():
             self._learn(key)
         # A copy notices by itself that another writer exists, but not that a person chose one.
         recovered = {key for key in own if self.directory.records[key].recovered}
-        for key in self.monitors.keys() - (own - recovered) - self.care.readers.keys():
+        for key in self.monitors.keys() - (own - recovered) - self.dormant_copies.readers.keys():
             self.send(copy_address(key, self.node), CheckRecord())
         self._move_elections()
-        self._care_for_sleepers()
+        self._maintain_dormant()
         metrics = [
             otp.Metric(
                 "ballot_elections", len(self.directory.records), help="Total number of elections."
             ),
             otp.Metric(
                 "ballot_sleeping_elections",
-                len(self.sleepers.records),
+                len(self.dormant.records),
                 help="Finished elections that are asleep and have no running processes.",
             ),
             otp.Metric(
@@ -524,27 +528,27 @@ class Manager(otp.GenServer):
     # ------------------------------------------------------------ elections that sleep
 
     def _start_wanted(self, key: str) -> None:
-        """Starts a copy that somebody has asked for. That of a sleeper then stays for a while."""
-        record = self.sleepers.records.get(key)
+        """Starts a copy that somebody has asked for. That of a dormant election then stays for a while."""
+        record = self.dormant.records.get(key)
         is_busy = len(self.starting) >= READERS_MAX and key not in self.monitors  # callers repeat
         if record is not None and (is_busy or self.node not in record.members):
             return
         self.wanted.add(key)
         if key in self.monitors:
-            self._tell(key)
+            self._notify_copy(key)
         else:
             self._start(key)
 
-    def _tell(self, key: str) -> None:
-        self.care.tell(key, stay=key in self.wanted)
+    def _notify_copy(self, key: str) -> None:
+        self.dormant_copies.notify(key, stay=key in self.wanted)
         self.wanted.discard(key)
 
-    def _care_for_sleepers(self) -> None:
+    def _maintain_dormant(self) -> None:
         if self.has_store:  # without it, no copy could be repaired
-            self.care.start_due()
+            self.dormant_copies.start_due()
 
     def terminate(self, reason: otp.Reason) -> None:
-        self.care.close()
+        self.dormant_copies.close()
 
     # ------------------------------------------------------------ copies of this node
 
@@ -552,13 +556,13 @@ class Manager(otp.GenServer):
         return os.path.join(self.data_dir, self.node, slug(key))
 
     def _children_listed(self, children: list[otp.ChildInfo], error: Exception | None) -> None:
-        """Finds the copies of the manager before: those of sleepers would not be started again."""
+        """Finds the copies of the manager before: those of dormant elections would not be started again."""
         for child in children if error is None else ():
             self._start(key_of(child.id))
 
     def _check_files(self) -> None:
         """Tells copies whose files are gone. One process per node does this, to save CPU."""
-        self.care.check_files()
+        self.dormant_copies.check_files()
         for key in self.monitors:
             try:
                 inode = os.stat(os.path.join(self._folder(key), COPY_FILE)).st_ino
@@ -576,13 +580,13 @@ class Manager(otp.GenServer):
             return
         self.starting.add(key)
         self.undeleted.discard(key)
-        self.care.release(key)
+        self.dormant_copies.release(key)
         is_watched = self.copy_args["on_disk"] and not self.copy_args["alone"]
         copy = otp.ChildSpec(
             "copy",
             "ballot.actors.process:Copy",
             args=self.copy_args,
-            restart="transient",  # that of a sleeper ends normally
+            restart="transient",  # that of a dormant election ends normally
             heartbeat=WATCHED_HEARTBEAT_SECONDS if is_watched else HEARTBEAT_SECONDS,
         )
         tree = otp.Supervisor(
@@ -633,8 +637,8 @@ class Manager(otp.GenServer):
         if (old := self.monitors.pop(key, None)) is not None:
             self.demonitor(old)
         self.monitors[key] = self.monitor(copy_address(key, self.node))
-        self.care.copy_ready(key)
-        self._tell(key)
+        self.dormant_copies.copy_ready(key)
+        self._notify_copy(key)
         self._forward_waiting(key, copy_address(key, self.node))
 
     def _copy_exited(self, ref: int, reason: otp.Reason) -> None:
@@ -642,18 +646,18 @@ class Manager(otp.GenServer):
         if key is None:
             return
         del self.monitors[key]
-        self.care.readers.pop(key, None)
+        self.dormant_copies.readers.pop(key, None)
         self.inodes.pop(key, None)
         # A copy that deletes itself may end before it is monitored.
-        if reason.kind != "normal" and not self.care.is_deleted(key):
-            if key in self.sleepers.records:
-                self.sleepers.doubt(key)
+        if reason.kind != "normal" and not self.dormant_copies.is_deleted(key):
+            if key in self.dormant.records:
+                self.dormant.doubt(key)
             return
         # Its election sleeps, or has other members now.
         self._terminate(key)
-        self.sleepers.ended(key)
-        if self.care.hold(key) or self.care.is_deleted(key):
-            self._care_for_sleepers()
+        self.dormant.ended(key)
+        if self.dormant_copies.hold(key) or self.dormant_copies.is_deleted(key):
+            self._maintain_dormant()
 
     def _terminate(self, key: str) -> None:
         self.starting.add(key)
@@ -675,5 +679,5 @@ class Manager(otp.GenServer):
             self.undeleted.add(key)
         if key in self.wanted:
             self._start(key)
-        elif key in self.sleepers.records:
+        elif key in self.dormant.records:
             self._learn(key)

@@ -179,7 +179,7 @@ class ClusterError(Exception):
 
 def load_node(path: Path) -> NodeFile:
     """Reads the file of a node. Raises otp.SpecError with line and column of each mistake."""
-    return otp.load_config(path, NodeFile, check=_faults)
+    return otp.load_config(path, NodeFile, check=_problems)
 
 
 def seconds_of(duration: float | str) -> float:
@@ -191,7 +191,7 @@ def seconds_of(duration: float | str) -> float:
     return float(match[1]) * _UNIT_SECONDS[match[2] or "s"]
 
 
-def sleep_faults(after: float | str, idle: float | str) -> Iterator[tuple[tuple[str, ...], str]]:
+def sleep_problems(after: float | str, idle: float | str) -> Iterator[tuple[tuple[str, ...], str]]:
     """Yields the mistakes in `sleep_after` and `sleep_idle`, each with its field."""
     for field, duration in (("sleep_after", after), ("sleep_idle", idle)):
         try:
@@ -214,7 +214,7 @@ def link_sites(community: str, sites: Mapping[str, str]) -> list[str]:
     return [sites[name] for name in (community, *others[:1])]
 
 
-def _faults(file: NodeFile) -> Iterator[tuple[tuple[str, ...], str]]:
+def _problems(file: NodeFile) -> Iterator[tuple[tuple[str, ...], str]]:
     """Yields the fields with mistakes, and what is wrong."""
     try:
         parse_node(file.name)
@@ -229,7 +229,7 @@ def _faults(file: NodeFile) -> Iterator[tuple[tuple[str, ...], str]]:
         yield ("copies",), "nodes that use `etcd` keep five copies: set `copies: 5`"
     if file.public_address.rpartition(":")[0] in EVERYWHERE:
         yield ("listen",), "other nodes cannot connect to this host: add `address:`"
-    yield from sleep_faults(file.sleep_after, file.sleep_idle)
+    yield from sleep_problems(file.sleep_after, file.sleep_idle)
     try:
         otp.check(otp.Supervisor("node", node=otp.NodeOptions(**file.options())))
     except otp.SpecError as error:

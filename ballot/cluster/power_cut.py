@@ -5,7 +5,7 @@ the cluster does what `ballot recover --all --yes` does. It does so before any n
 log changes meanwhile, and no node has moved a damaged journal aside.
 
 If a journal cannot be read, it may have had the best log. Then all elections wait for a person.
-Sleepers need nothing: their nodes refill them.
+Dormant elections need nothing: their nodes refill them.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Any
 
 import otp
-from ballot.requests import MANAGER, WORDING
+from ballot.requests import ERROR_MESSAGES, MANAGER
 from otp.copies import coordination, records
 
 
@@ -35,7 +35,7 @@ class BadRecord(records.BadRecord):
 
 def open_election_records(store: str | EtcdOptions) -> records.Records:
     """Opens the record store of elections: see `open_records`."""
-    return coordination.open_records(store, wording=WORDING)
+    return coordination.open_records(store, wording=ERROR_MESSAGES)
 
 
 class ElectionCoordinator(coordination.Coordinator):
@@ -43,7 +43,7 @@ class ElectionCoordinator(coordination.Coordinator):
 
     def __init__(self, store: str | EtcdOptions, *, allow_tmpfs: bool = False) -> None:
         super().__init__(
-            store, manager=MANAGER, wording=WORDING, allow_tmpfs=allow_tmpfs, watches=True
+            store, manager=MANAGER, wording=ERROR_MESSAGES, allow_tmpfs=allow_tmpfs, watches=True
         )
 
     def handle_call(self, request: coordination.RecordRequest, sender: otp.From[Any]) -> Any:

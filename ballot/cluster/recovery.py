@@ -45,8 +45,8 @@ def complete_copies(logs: Sequence[NodeLog], record: Record) -> set[str]:
     return {log.node for log in voters(logs)} & {*(record.authoritative or ())}
 
 
-def whole_sleepers(logs: Sequence[NodeLog], record: Record) -> set[str]:
-    """Returns the nodes of a sleeper that have its whole log, in a copy or in their journal."""
+def nodes_with_final_log(logs: Sequence[NodeLog], record: Record) -> set[str]:
+    """Returns the nodes of a dormant election that have its whole log, in a copy or in their journal."""
     return {log.node for log in logs if log.last == record.asleep} & {*record.members}
 
 
@@ -55,7 +55,7 @@ def has_stopped(logs: Sequence[NodeLog], record: Record, silent: Container[str])
     if record.authoritative is None or record.recovered:
         return False
     away = {node for node in record.authoritative if node in silent}
-    left = max(complete_copies(logs, record), whole_sleepers(logs, record), key=len)
+    left = max(complete_copies(logs, record), nodes_with_final_log(logs, record), key=len)
     return len(left | away) < needed(record)
 
 

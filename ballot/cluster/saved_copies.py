@@ -57,7 +57,7 @@ def delete_copies(disk: Path) -> None:
 
 
 def _copy(source: Path, target: Path) -> None:
-    """Writes all files first, and then waits for many of them at once: sleepers can be hundreds."""
+    """Writes all files first, and then waits for many of them at once: dormant elections can be hundreds."""
     written = []
     for folder, _, names in os.walk(source):
         to = target / Path(folder).relative_to(source)

@@ -13,7 +13,7 @@ GROUP = "sites"
 """The supervisor of the sites in supervisors.yaml."""
 RETRY_SECONDS_AWAITED = 10.0
 """Time for further attempts, before anybody is told that a site does not start."""
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 """Interval in which sites that have not started yet are looked at."""
 
 
@@ -66,7 +66,7 @@ class Sites:
             }
             if time.monotonic() >= deadline:
                 self._tried.set()
-            if not missing or self._closed.wait(LOOK_SECONDS):
+            if not missing or self._closed.wait(POLL_SECONDS):
                 return
 
     def join(self) -> None:

@@ -30,7 +30,7 @@ class Audit(msgspec.Struct, frozen=True):
     - in_log: ballots in the log
     - lost: receipts whose ballot is not at its place in the log, or differs there
     - duplicated: ballots that repeat a command id or a credential
-    - faults: other errors in the log, as text
+    - problems: other errors in the log, as text
     - choices: number of ballots for each choice
     - head: hash of the last entry
     """
@@ -38,7 +38,7 @@ class Audit(msgspec.Struct, frozen=True):
     in_log: int
     lost: int
     duplicated: int
-    faults: tuple[str, ...]
+    problems: tuple[str, ...]
     choices: dict[Choice, int]
     head: bytes
 
@@ -52,12 +52,12 @@ class LogAuditor:
         self._count = 0
         self._choices: Counter[Choice] = Counter()
         self._credentials: set[str] = set()
-        self.faults: list[str] = []
+        self.problems: list[str] = []
 
     def add(self, entry: Entry) -> None:
         """Checks the next entry."""
         if not verified(entry, self.last):
-            self.faults.append(f"entry {entry.position} of the log does not match its hash")
+            self.problems.append(f"entry {entry.position} of the log does not match its hash")
         self.last = entry.id
         for leaf, event in decode_all(entry):
             if isinstance(event, BallotCasted):
@@ -73,8 +73,8 @@ class LogAuditor:
             for id, receipt in receipts.items()
         )
         duplicated = self._count - min(len(self._ballots), len(self._credentials))
-        faults, choices = tuple(self.faults), dict(self._choices)
-        return Audit(self._count, lost, duplicated, faults, choices, self.last.hash)
+        problems, choices = tuple(self.problems), dict(self._choices)
+        return Audit(self._count, lost, duplicated, problems, choices, self.last.hash)
 
 
 async def audit(
@@ -86,7 +86,7 @@ async def audit(
     while auditor.last.position < closed.position:
         if time.monotonic() > deadline:
             end = auditor.last.position
-            auditor.faults.append(f"{node} returned its log only up to position {end}")
+            auditor.problems.append(f"{node} returned its log only up to position {end}")
             break
         entries: tuple[Entry, ...] = ()
         with suppress(*RETRYABLE):

@@ -131,7 +131,7 @@ class Demo:
             audited = await audit(elections, self._key, self._members[1], load.receipts, closed)
             copies = await copy_statuses(elections, self._key, self._members)
         seconds = time.perf_counter() - started
-        differences = [*audited.faults]
+        differences = [*audited.problems]
         again = tally.count(definition, audited.choices, tally.CountInputs(lot=audited.head.hex()))
         if again != result:
             text = f"the writer's result differs from a recount of a follower's log: {again}"

@@ -115,7 +115,7 @@ async def play(
         poll_seconds=POLL_SECONDS,
         counts=lambda: (load.acknowledged, load.submitted - load.acknowledged),
     )
-    await map.look()
+    await map.poll()
     game = Game(killer, map, view.about_play)
     site = application(reader, routes=routes(game, reader))
     listener = socket.create_server(("127.0.0.1", 0))

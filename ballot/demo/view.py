@@ -28,7 +28,7 @@ from otp.copies.copy_requests import CopyStatus
 
 
 class DemoReport(msgspec.Struct, frozen=True):
-    """All figures of a demo; `--json` prints them as they are."""
+    """All stats of a demo; `--json` prints them as they are."""
 
     ok: bool
     election: str

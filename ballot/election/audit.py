@@ -76,13 +76,13 @@ class Auditor:
 
     def add(self, event: m.Event) -> None:
         """Applies the next event of the log. Raises BrokenRule, and then applies nothing."""
-        if rule := self.fault(event):
+        if rule := self.problem(event):
             raise BrokenRule(event, rule)
         self._used.add(event.command_id + event.actor.encode())
         self._was_overdue = self._is_overdue(event.at)
         self._last_at = event.at
         if isinstance(event, m.ElectionClosed):
-            is_scheduled = event.actor == SCHEDULE and not self.state.slips.counted_at
+            is_scheduled = event.actor == SCHEDULE and not self.state.paper_ballots.counted_at
             self.due = self.state.closes if is_scheduled else 0
         evolve(self.state, event)
 
@@ -96,7 +96,7 @@ class Auditor:
             return False
         return isinstance(scheduled(self.state, at), m.CloseElection)
 
-    def fault(self, event: m.Event) -> str:
+    def problem(self, event: m.Event) -> str:
         """Returns the rule that an event would break as the next one, or nothing."""
         state = self.state
         # The writer keeps these rules before it asks `decide`: see `ballot.actors.commands`.
@@ -104,7 +104,7 @@ class Auditor:
             return "this command has already been carried out"
         if isinstance(event, m.ElectionCreated) and event.key != self._key:
             return "this is the log of another election"
-        if rule := time_fault(event.at):
+        if rule := time_problem(event.at):
             return rule
         if isinstance(event, _BALLOTS) and self._is_overdue(event.at):
             return "this ballot was cast after the closing time"
@@ -123,7 +123,7 @@ class Auditor:
         return rule or "the schedule does not require this now"
 
 
-def time_fault(at: int) -> str:
+def time_problem(at: int) -> str:
     """Returns what is wrong with the time of an event, or nothing. The history must show it."""
     return "" if 0 <= at < TIME_MAX else "this time is out of range"
 
@@ -159,7 +159,10 @@ def _missing_fields(state: Election, event: m.Event) -> dict[str, Any]:
     if isinstance(event, m.BackupMade):
         return {"locked": True}
     if isinstance(event, m.SlipsCounted):
-        return {"box": sum(number for number, _ in event.ballots), "given": state.slips.given}
+        return {
+            "box": sum(number for number, _ in event.ballots),
+            "given": state.paper_ballots.given,
+        }
     if isinstance(event, m.VotersRemoved):
         new = tuple(_replacements(state, event)) if event.added else ()
         given = event.shares if isinstance(event, m.SharesRemoved) else ()

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ballot.election import messages as m
 from ballot.election.phrases import Phrase, later
-from ballot.election.validation import Fault, folded, name_fault
+from ballot.election.validation import Problem, folded, name_problem
 
 
 def after(
@@ -85,12 +85,12 @@ def sentences(
     )
 
 
-def withdrawal_fault(
+def withdrawal_problem(
     definition: m.Definition, changes: m.CandidateChanges, id: str
-) -> Fault | None:
+) -> Problem | None:
     """Returns why this candidate cannot withdraw, or None."""
-    if fault := _no_candidate(definition, changes, id):
-        return fault
+    if problem := _no_candidate(definition, changes, id):
+        return problem
     standing = [each.id for each in definition.contest.candidates if _can_win(definition, each)]
     if id not in standing:
         return "unknown_candidate", "this answer must always be available"
@@ -99,16 +99,16 @@ def withdrawal_fault(
     return None
 
 
-def new_name_fault(
+def new_name_problem(
     definition: m.Definition, changes: m.CandidateChanges, id: str, name: str
-) -> Fault | None:
+) -> Problem | None:
     """Returns why this candidate cannot get this name, or None.
 
     It must never have belonged to another one: else three corrections could swap two candidates.
     """
     if fault := _no_candidate(definition, changes, id):
         return fault
-    if problem := name_fault("name", name):
+    if problem := name_problem("name", name):
         return "bad_command", problem
     given: list[m.Candidate | m.NewName] = [*definition.contest.candidates, *changes.names]
     if any(folded(each.name) == folded(name) and each.id != id for each in given):
@@ -118,21 +118,21 @@ def new_name_fault(
     return None
 
 
-def changes_fault(definition: m.Definition, changes: m.CandidateChanges) -> str | None:
+def changes_problem(definition: m.Definition, changes: m.CandidateChanges) -> str | None:
     """Returns what is wrong with changes from a file, or None."""
     known = m.UNCHANGED
     for each in changes.names:
-        if fault := new_name_fault(definition, known, each.id, each.name):
-            return f"{each.id}: {fault[1]}"
+        if problem := new_name_problem(definition, known, each.id, each.name):
+            return f"{each.id}: {problem[1]}"
         known = replace(known, names=(*known.names, each))
     for id in changes.withdrawn:
-        if fault := withdrawal_fault(definition, known, id):
-            return f"{id}: {fault[1]}"
+        if problem := withdrawal_problem(definition, known, id):
+            return f"{id}: {problem[1]}"
         known = replace(known, withdrawn=(*known.withdrawn, id))
     return None
 
 
-def _no_candidate(definition: m.Definition, changes: m.CandidateChanges, id: str) -> Fault | None:
+def _no_candidate(definition: m.Definition, changes: m.CandidateChanges, id: str) -> Problem | None:
     if definition.contest.method == "motion":
         return "bad_state", "the answers to a motion cannot be changed"
     if id not in {each.id for each in definition.contest.candidates}:

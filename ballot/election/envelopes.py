@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, Suite
 
 from ballot.election import messages as m
-from ballot.election.validation import choice_fault, numbers_to_choice
+from ballot.election.validation import choice_problem, numbers_to_choice
 
 SUITE = Suite(KEM.P256, KDF.HKDF_SHA256, AEAD.AES_128_GCM)
 SEAL_BYTES = 65 + 16
@@ -127,4 +127,4 @@ def choice_of(contest: m.Contest, marks: bytes) -> m.Choice:
         choice = numbers_to_choice(contest, dict(zip(ids, marks, strict=True)))
     except ValueError:
         return INFORMAL
-    return INFORMAL if choice_fault(contest, choice) else choice
+    return INFORMAL if choice_problem(contest, choice) else choice

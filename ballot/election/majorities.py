@@ -14,7 +14,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from ballot.election.phrases import Phrase, fault_of, later
+from ballot.election.phrases import Phrase, later, problem_of
 from ballot.election.quorum import share
 
 QUORUM_MISSED = "The quorum of {} was not reached."
@@ -86,7 +86,7 @@ def quorum(text: str) -> tuple[Majority | int, bool]:
     return found, found.of_members
 
 
-def fault(majorities: Sequence[str], quorums: Sequence[str]) -> str | None:
+def problem(majorities: Sequence[str], quorums: Sequence[str]) -> str | None:
     """Returns what is wrong with these rules, or None."""
     try:
         for text in majorities:
@@ -94,7 +94,7 @@ def fault(majorities: Sequence[str], quorums: Sequence[str]) -> str | None:
         for text in quorums:
             quorum(text)
     except ValueError as error:
-        return fault_of(error)
+        return problem_of(error)
     return None
 
 
@@ -105,9 +105,9 @@ def reaches_quorum(text: str, votes: MotionVotes, members: MotionVotes, unit: in
     how many may vote.
     """
     needed, of_members = quorum(text)
-    figures, one = (members, 1) if of_members else (votes, unit)
+    totals, one = (members, 1) if of_members else (votes, unit)
     if isinstance(needed, int):
-        return figures.voted >= needed * one
-    if figures.everybody is None:
+        return totals.voted >= needed * one
+    if totals.everybody is None:
         raise LookupError(text)
-    return needed.has(figures.voted, figures.everybody)
+    return needed.has(totals.voted, totals.everybody)

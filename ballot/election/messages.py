@@ -562,7 +562,7 @@ class CountSlips(ElectionCommand, frozen=True, kw_only=True, tag="count_slips"):
 
     - ballots: each choice, with its number
     - box: how many ballots were in the box
-    - given: `Slips.given`, as the officer has seen it
+    - given: `PaperBallots.given`, as the officer has seen it
     """
 
     ballots: tuple[tuple[int, Choice], ...]

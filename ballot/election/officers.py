@@ -23,7 +23,7 @@ from typing import Final, get_args
 
 from ballot.election import messages as m
 from ballot.election.state import Election
-from ballot.election.validation import NAME_CHARS_MAX, Fault, folded, name_fault
+from ballot.election.validation import NAME_CHARS_MAX, Problem, folded, name_problem
 
 OFFICERS_MAX = 20
 REQUESTS_MAX = 50
@@ -56,14 +56,14 @@ def officer_name(state: Election, token: str) -> str | None:
     return next((name for name, known in state.officers.items() if known == hashed), None)
 
 
-def officers_fault(officers: Sequence[m.Officer]) -> str | None:
+def officers_problem(officers: Sequence[m.Officer]) -> str | None:
     """Returns what is wrong with a list of officers, or None."""
     if not 1 <= len(officers) <= OFFICERS_MAX:
         return f"{len(officers)} officers; expected 1 to {OFFICERS_MAX}"
     names = [folded(officer.name) for officer in officers]
     for name, officer in zip(names, officers, strict=True):
-        if fault := name_fault("the name of an officer", officer.name):
-            return fault
+        if problem := name_problem("the name of an officer", officer.name):
+            return problem
         if name in (SCHEDULE, CLUSTER) or _LIKE_A_CODE.fullmatch(name):
             return f"no officer can have the name {officer.name!r}"
         if names.count(name) > 1:
@@ -75,7 +75,7 @@ def officers_fault(officers: Sequence[m.Officer]) -> str | None:
     return None
 
 
-def mail_fault(command: m.SendMails) -> str | None:
+def mail_problem(command: m.SendMails) -> str | None:
     """Returns what is wrong with a mail to the members, or None."""
     if command.mail not in m.MAILS:
         return (
@@ -93,7 +93,7 @@ def mail_fault(command: m.SendMails) -> str | None:
     return None
 
 
-def officer_refusal(state: Election, command: m.Command) -> Fault | None:
+def officer_refusal(state: Election, command: m.Command) -> Problem | None:
     """Returns why the sender may not send a command now, or None."""
     actor = command.actor
     if not state.officers:
@@ -114,8 +114,8 @@ def officer_refusal(state: Election, command: m.Command) -> Fault | None:
         return "bad_command", f"the reason is longer than {REASON_CHARS_MAX:,} characters"
     is_first_list = isinstance(command, m.AddVoters) and not state.complete
     # Several desks mark members at the same time, while others change the vote.
-    needs_look = not (is_first_list or isinstance(command, m.GiveSlips))
-    if needs_look and (not command.seen or command.seen < state.changed):
+    needs_current_view = not (is_first_list or isinstance(command, m.GiveSlips))
+    if needs_current_view and (not command.seen or command.seen < state.changed):
         return (
             "wrong_version",
             "something has changed since you opened the page; reload it and check again",
@@ -139,7 +139,7 @@ def is_for_two(command: m.Command) -> bool:
     return not isinstance(command, ONE_IS_ENOUGH)
 
 
-def request_of(state: Election, command: m.ConfirmAction) -> m.Action | Fault:
+def request_of(state: Election, command: m.ConfirmAction) -> m.Action | Problem:
     """Returns the request that an officer confirms, or why that is not possible."""
     request = state.requests.get(command.command_id)
     if request is None:

@@ -37,7 +37,7 @@ from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.phrases import Phrase, later
 from ballot.election.projections import Projection
 from ballot.election.state import Election, Opening, StepState
-from ballot.election.validation import SECRET_BALLOTS_MIN, Fault
+from ballot.election.validation import SECRET_BALLOTS_MIN, Problem
 
 ENVELOPES: Final = "envelopes"
 """The name of the projection."""
@@ -155,7 +155,7 @@ def notes(opening: Opening, ballots: int) -> tuple[str, ...]:
 # --- commands ------------------------------------------------------------------------------------
 
 
-def cast(state: Election, command: m.CastEnvelope, header: EventHeader) -> m.Event | Fault:
+def cast(state: Election, command: m.CastEnvelope, header: EventHeader) -> m.Event | Problem:
     """Returns the event of a secret ballot, or why it is none. The actor is the hash of its key."""
     assert state.definition is not None
     size = envelope_bytes(state.definition.contest)
@@ -172,7 +172,7 @@ def cast(state: Election, command: m.CastEnvelope, header: EventHeader) -> m.Eve
 
 def carry_out(
     state: Election, command: m.OfCommunity | m.SkipCommunity, header: EventHeader, absent_ms: int
-) -> m.Event | Fault:
+) -> m.Event | Problem:
     """Returns the event of a command for the envelopes, or why it is refused."""
     opening, definition = state.opening, state.definition
     if opening is None or definition is None:
@@ -188,7 +188,7 @@ def carry_out(
     if not is_from(definition, command.actor, command.signature, text):
         return "not_authorized", f"{command.actor} has not signed this"
     if isinstance(command, m.ReportOpening):
-        return _report_fault(state, opening, command) or event
+        return _report_problem(state, opening, command) or event
     step, (first, second) = opening.step(command.step), opening.pair(command.step)
     if state.status != "sealed" or step.confirmed:
         return "bad_state", "both communities have the key, or it is too late"
@@ -202,7 +202,7 @@ def carry_out(
     return event if is_next else ("bad_state", "another message must come first")
 
 
-def _report_fault(state: Election, opening: Opening, command: m.ReportOpening) -> Fault | None:
+def _report_problem(state: Election, opening: Opening, command: m.ReportOpening) -> Problem | None:
     name, report = command.actor, command.report
     if state.status != "opening" or command.step != present_step(opening):
         return "bad_state", "these envelopes cannot be opened at this stage"
@@ -222,7 +222,7 @@ def _report_fault(state: Election, opening: Opening, command: m.ReportOpening) -
 
 def _record(
     state: Election, opening: Opening, command: m.RecordOpening, header: EventHeader
-) -> m.Event | Fault:
+) -> m.Event | Problem:
     step, report = opening.step(command.step), agreed(opening, command.step)
     if state.status != "opening" or report is None or step.complete:
         return "bad_state", "both communities must have the same list first"
@@ -246,7 +246,7 @@ def _skip(
     command: m.SkipCommunity,
     header: EventHeader,
     absent_ms: int,
-) -> m.Event | Fault:
+) -> m.Event | Problem:
     if opening.alone:
         return "bad_state", "only this server has the keys, so the vote cannot continue without it"
     name = present_step(opening)

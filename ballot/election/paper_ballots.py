@@ -21,8 +21,8 @@ import msgspec
 
 from ballot.election import messages as m
 from ballot.election.envelopes import short_number
-from ballot.election.state import Election, Slips
-from ballot.election.validation import SECRET_BALLOTS_MIN, Fault, choice_fault
+from ballot.election.state import Election, PaperBallots
+from ballot.election.validation import SECRET_BALLOTS_MIN, Problem, choice_problem
 
 ON_PAPER: Final = b"paper"
 """Stands in `Election.present` in place of a command id, for a member who votes on paper."""
@@ -37,9 +37,9 @@ NAMES: Final[dict[Kind, str]] = {
 }
 
 
-def are_missing(slips: Slips) -> bool:
+def are_missing(on_paper: PaperBallots) -> bool:
     """Returns whether members vote on paper, and nobody has counted their ballots yet."""
-    return slips.out > 0 and not slips.counted_at
+    return on_paper.out > 0 and not on_paper.counted_at
 
 
 def box_number(ballots: Iterable[tuple[int, m.Choice]]) -> str:
@@ -54,21 +54,23 @@ def box_number(ballots: Iterable[tuple[int, m.Choice]]) -> str:
     return short_number(hashlib.sha256(msgspec.msgpack.encode(sorted(totals.items()))).digest())
 
 
-def cast_fault(state: Election, voter: str, at: int) -> Fault | None:
+def cast_problem(state: Election, voter: str, at: int) -> Problem | None:
     """Returns why a ballot from a browser is refused at a time in ms, or None.
 
     `voter` is the hash of the code. The election stays open while slips are counted.
     """
     if state.present.get(voter) == ON_PAPER:
         return "already_voted", VOTES_ON_PAPER
-    if state.slips.counted_at or (are_missing(state.slips) and 0 < state.closes <= at):
+    if state.paper_ballots.counted_at or (
+        are_missing(state.paper_ballots) and 0 < state.closes <= at
+    ):
         return "not_open", "voting has closed, and the paper ballots have been counted"
     return None
 
 
-def give_fault(state: Election, command: m.GiveSlips) -> Fault | None:
+def give_problem(state: Election, command: m.GiveSlips) -> Problem | None:
     """Returns why members cannot get a ballot on paper, or None."""
-    if state.status not in ("sealed", "open") or state.slips.counted_at:
+    if state.status not in ("sealed", "open") or state.paper_ballots.counted_at:
         return "bad_state", "nobody can vote on paper at the moment"
     codes = command.credentials
     if not codes or any(len(code) != m.CREDENTIAL_HASH_BYTES for code in codes):
@@ -85,13 +87,13 @@ def give_fault(state: Election, command: m.GiveSlips) -> Fault | None:
     return None
 
 
-def count_fault(state: Election, command: m.CountSlips) -> Fault | None:
+def count_problem(state: Election, command: m.CountSlips) -> Problem | None:
     """Returns why this cannot be the content of the box, or None."""
-    slips, definition = state.slips, state.definition
+    on_paper, definition = state.paper_ballots, state.definition
     assert definition is not None
-    if state.status != "open" or not are_missing(slips):
+    if state.status != "open" or not are_missing(on_paper):
         return "bad_state", "there are no paper ballots left to enter"
-    if command.given != slips.given:
+    if command.given != on_paper.given:
         return (
             "wrong_version",
             "more members have been marked as voting on paper since you opened the page; reload "
@@ -102,16 +104,16 @@ def count_fault(state: Election, command: m.CountSlips) -> Fault | None:
         in_box = "1 ballot was" if command.box == 1 else f"{command.box:,} ballots were"
         entered = "1 was" if total == 1 else f"{total:,} were"
         return "bad_ballot", f"{in_box} in the box, but {entered} entered"
-    if total > slips.out:
-        given = "1 member was" if slips.out == 1 else f"{slips.out:,} members were"
+    if total > on_paper.out:
+        given = "1 member was" if on_paper.out == 1 else f"{on_paper.out:,} members were"
         return "bad_ballot", f"{total:,} paper ballots were entered, but only {given} given one"
-    if state.opening is not None and (text := secret_fault(total, state.from_browsers)):
+    if state.opening is not None and (text := secret_problem(total, state.from_browsers)):
         return "bad_state", text
-    faults = (choice_fault(definition.contest, choice) for _, choice in command.ballots)
-    return next(filter(None, faults), None)
+    problems = (choice_problem(definition.contest, choice) for _, choice in command.ballots)
+    return next(filter(None, problems), None)
 
 
-def secret_fault(on_paper: int, envelopes: int) -> str:
+def secret_problem(on_paper: int, envelopes: int) -> str:
     """Returns why a secret vote with these numbers cannot be counted, or nothing."""
     if (kind := needed(on_paper, envelopes)) is None:
         return ""

@@ -33,7 +33,7 @@ class Phrase(str):
         return phrase
 
 
-def fault_of(error: Exception) -> str:
+def problem_of(error: Exception) -> str:
     """Returns the text of an error: the `Phrase` itself, if it was raised with one."""
     return next((each for each in error.args if isinstance(each, Phrase)), str(error))
 

@@ -109,8 +109,8 @@ class Summary(Projection):
     def value(self) -> Figures:
         return self._now
 
-    def _change(self, event: m.ElectionEvent, **figures: Any) -> None:
-        self._now = replace(self._now, version=event.version, **figures)
+    def _change(self, event: m.ElectionEvent, **changes: Any) -> None:
+        self._now = replace(self._now, version=event.version, **changes)
 
     action_requested = action_declined = request_added = ballot_replaced = _change
     links_downloaded = backup_made = _change

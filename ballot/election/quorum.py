@@ -38,7 +38,7 @@ def without_words(rule: str) -> str:
     return rule
 
 
-def words_fault(rules: Rules, *, can_warn: bool = True) -> str | None:
+def words_problem(rules: Rules, *, can_warn: bool = True) -> str | None:
     """Returns why the words of a new rule are refused, or None.
 
     The count ignores the words after a number, so they must not ask for another rule. A caller that
@@ -101,8 +101,8 @@ def quorum_number(quorum: int | str, eligible: int | None) -> int | None:
     try:
         part, whole = share(quorum)
     except ValueError:
-        fault = later('{text} is not a quorum such as 45, "1/3", "25%" or "3*sqrt(eligible)/2"')
-        raise ValueError(Phrase(fault, text=repr(quorum))) from None
+        problem = later('{text} is not a quorum such as 45, "1/3", "25%" or "3*sqrt(eligible)/2"')
+        raise ValueError(Phrase(problem, text=repr(quorum))) from None
     return None if eligible is None else -(-part * eligible // whole)
 
 

@@ -33,26 +33,26 @@ from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES
 from ballot.election.codes import code_hash
 from ballot.election.combinations import rule_against
-from ballot.election.counting.ties import decision_fault
+from ballot.election.counting.ties import decision_problem
 from ballot.election.envelopes import INFORMAL, choice_of, voter_hash
 from ballot.election.officers import (
     MAILINGS_MAX,
     REQUESTS_MAX,
     SCHEDULE,
-    mail_fault,
+    mail_problem,
     needs_second,
     officer_refusal,
-    officers_fault,
+    officers_problem,
     request_of,
 )
 from ballot.election.opening import EventHeader
 from ballot.election.state import Election, Status
 from ballot.election.validation import (
     NAME_CHARS_MAX,
-    Fault,
-    choice_fault,
-    definition_fault,
-    name_fault,
+    Problem,
+    choice_problem,
+    definition_problem,
+    name_problem,
 )
 from ballot.election.waiting import waiting_after
 
@@ -97,8 +97,8 @@ def decide(
     `absent_ms` is for `SkipCommunity`. `voter` is the hash of the code in a `CastBallot`, for the
     audit, which has no codes. No command can set it, so a hash never votes.
     """
-    if fault := _common_fault(state, command):
-        return _refuse(command, fault)
+    if problem := _common_problem(state, command):
+        return _refuse(command, problem)
     actor = recorded_actor(state, command) if voter is None else voter.hex()
     header = (state.version + 1, at, command.command_id, actor, payload_hash)
     outcome = _carry_out(state, command, header, absent_ms)
@@ -115,7 +115,7 @@ def decide(
 
 def _carry_out(
     state: Election, command: m.Command, header: EventHeader, absent_ms: int
-) -> m.Event | Fault:
+) -> m.Event | Problem:
     """Returns the event of a command, as if its sender needed nobody else."""
     match command:
         case m.CastBallot() | m.CastEnvelope():
@@ -133,15 +133,15 @@ def _carry_out(
         case m.ValidateBallot() | m.InvalidateBallot():
             return _judge(state, command, header)
         case m.ChangeOfficers():
-            if fault := officers_fault(command.officers):
-                return "bad_command", fault
+            if problem := officers_problem(command.officers):
+                return "bad_command", problem
             return m.OfficersChanged(*header, command.officers)
         case m.ReportDownload():
             kind = m.BackupMade if command.locked else m.LinksDownloaded
             return kind(*header, command.members)
         case m.SendMails():
-            if fault := mail_fault(command):
-                return "bad_command", fault
+            if problem := mail_problem(command):
+                return "bad_command", problem
             return m.MailsSent(
                 *header, command.mail, command.members, command.subject, command.text
             )
@@ -187,21 +187,21 @@ def recorded_actor(state: Election, command: m.Command) -> str:
     return command.actor
 
 
-def _refuse(command: m.Command, fault: Fault) -> m.Refused:
-    reason, text = fault
+def _refuse(command: m.Command, problem: Problem) -> m.Refused:
+    reason, text = problem
     return m.Refused(reason, f"{command.key[:NAME_CHARS_MAX]}: {text}")
 
 
-def _common_fault(state: Election, command: m.Command) -> Fault | None:
+def _common_problem(state: Election, command: m.Command) -> Problem | None:
     """Checks the fields of `ElectionCommand`, which all commands have."""
     if len(command.command_id) != m.COMMAND_ID_BYTES:
         text = f"command_id has {len(command.command_id)} bytes, not {m.COMMAND_ID_BYTES}"
         return "bad_command", text
-    fault = name_fault("actor", command.actor)
-    if fault is None and command.key != state.key:
-        fault = _key_fault(command.key)
-    if fault is not None:
-        return "bad_command", fault
+    problem = name_problem("actor", command.actor)
+    if problem is None and command.key != state.key:
+        problem = _key_problem(command.key)
+    if problem is not None:
+        return "bad_command", problem
     if state.definition is None and not isinstance(command, m.CreateElection):
         return "no_such_election", "no such election; create it first"
     if state.definition is not None and command.key != state.key:
@@ -212,52 +212,52 @@ def _common_fault(state: Election, command: m.Command) -> Fault | None:
     return officer_refusal(state, command)
 
 
-def _key_fault(key: str) -> str | None:
+def _key_problem(key: str) -> str | None:
     facility, _, name = key.partition("/")
     if not facility or not name or "/" in name:
         return f"the key {key[:NAME_CHARS_MAX]!r} is not of the form facility/id"
-    return name_fault("key", key)
+    return name_problem("key", key)
 
 
-def _create(state: Election, command: m.CreateElection, header: EventHeader) -> m.Event | Fault:
+def _create(state: Election, command: m.CreateElection, header: EventHeader) -> m.Event | Problem:
     if state.definition is not None:
         return "election_exists", f"it already exists and is {state.status}"
     definition = command.definition
-    fault = definition_fault(definition)
-    if fault is None and definition.closes and definition.closes <= header[1]:
-        fault = f"the closing time {_utc(definition.closes)} is in the past"
-    if fault is None and definition.officers:
-        fault = officers_fault(definition.officers)
+    problem = definition_problem(definition)
+    if problem is None and definition.closes and definition.closes <= header[1]:
+        problem = f"the closing time {_utc(definition.closes)} is in the past"
+    if problem is None and definition.officers:
+        problem = officers_problem(definition.officers)
         if not definition.paper:
-            fault = "officers need the number and the hash of all codes: `paper`"
-    elif fault is None:
-        fault = rule_against(definition, "no officers")
-    if fault is not None:
-        return "bad_definition", fault
+            problem = "officers need the number and the hash of all codes: `paper`"
+    elif problem is None:
+        problem = rule_against(definition, "no officers")
+    if problem is not None:
+        return "bad_definition", problem
     if definition.officers and command.actor not in {each.name for each in definition.officers}:
         return "not_authorized", "one of the officers must seal the election"
     return m.ElectionCreated(*header, command.key, definition, m.definition_hash(definition))
 
 
-def _add_voters(state: Election, command: m.AddVoters, header: EventHeader) -> m.Event | Fault:
+def _add_voters(state: Election, command: m.AddVoters, header: EventHeader) -> m.Event | Problem:
     if state.definition is None or state.definition.roll not in WITH_ROLL:
         return "bad_state", "the roll is open: every credential may vote"
     if state.status not in ("sealed", "open") and (state.status != "voided" or has_codes(state)):
         return "bad_state", f"the election is {state.status}"
     if any(len(credential) != m.CREDENTIAL_HASH_BYTES for credential in command.credentials):
-        return "bad_command", _HASH_FAULT
+        return "bad_command", _HASH_PROBLEM
     known = (state.roll, state.removed)
     given = dict.fromkeys(command.credentials)
     new = tuple(c for c in given if not any(c in codes for codes in known))
     if not by_share(state):
         return m.VotersAdded(*header, new)
-    if fault := _shares_fault(command.shares, command.credentials):
-        return "bad_command", fault
+    if problem := _shares_problem(command.shares, command.credentials):
+        return "bad_command", problem
     shares = dict(zip(command.credentials, command.shares or (), strict=True))
     return m.SharesAdded(*header, new, tuple(shares[code] for code in new))
 
 
-def _shares_fault(shares: Sequence[int] | UnsetType, codes: Sequence[bytes]) -> str | None:
+def _shares_problem(shares: Sequence[int] | UnsetType, codes: Sequence[bytes]) -> str | None:
     if len(given := shares or ()) != len(codes):
         return f"{len(given)} shares for {len(codes)} codes"
     if any(not 0 < share <= m.SHARE_MAX for share in given):
@@ -265,12 +265,12 @@ def _shares_fault(shares: Sequence[int] | UnsetType, codes: Sequence[bytes]) -> 
     return None
 
 
-_HASH_FAULT = f"the hash of a credential must be {m.CREDENTIAL_HASH_BYTES} bytes"
+_HASH_PROBLEM = f"the hash of a credential must be {m.CREDENTIAL_HASH_BYTES} bytes"
 
 
 def _remove_voters(
     state: Election, command: m.RemoveVoters, header: EventHeader
-) -> m.Event | Fault:
+) -> m.Event | Problem:
     """Removes codes. Those that are unknown are removed, too: then nobody can add them later.
 
     A repetition changes nothing: the old codes are not valid any more, and the new ones are.
@@ -282,18 +282,18 @@ def _remove_voters(
         return "bad_state", f"the election is {state.status}"
     if _is_incomplete(state):
         return "bad_state", INCOMPLETE
-    if state.slips.counted_at:
+    if state.paper_ballots.counted_at:
         return "bad_state", "the paper ballots have already been counted"
     if any(len(credential) != m.CREDENTIAL_HASH_BYTES for credential in (*old, *new)):
-        return "bad_command", _HASH_FAULT
+        return "bad_command", _HASH_PROBLEM
     if new and len(new) != len(old):
         return "bad_command", f"{len(new)} new codes for {len(old)} old ones"
     if len({*old, *new}) < len(old) + len(new):
         return "bad_command", "a code is listed twice"
-    if state.officers and (unseen := _seen_ballots_fault(state, command)):
+    if state.officers and (unseen := _seen_ballots_problem(state, command)):
         return unseen
-    if command.shares and (fault := _shares_fault(command.shares, new)):
-        return "bad_command", fault
+    if command.shares and (problem := _shares_problem(command.shares, new)):
+        return "bad_command", problem
     known = (state.roll, state.removed)
     replaced = {
         b: a
@@ -311,7 +311,7 @@ def _remove_voters(
     return m.VotersRemoved(*header, removed, added, ballots)
 
 
-def _seen_ballots_fault(state: Election, command: m.RemoveVoters) -> Fault | None:
+def _seen_ballots_problem(state: Election, command: m.RemoveVoters) -> Problem | None:
     """Keeps each ballot of which the officers did not know: its voter was told that it counts."""
     seen = command.ballots or ()
     if len(seen) != len(command.credentials):
@@ -322,7 +322,9 @@ def _seen_ballots_fault(state: Election, command: m.RemoveVoters) -> Fault | Non
     return None
 
 
-def _change_status(state: Election, command: StatusCommand, header: EventHeader) -> m.Event | Fault:
+def _change_status(
+    state: Election, command: StatusCommand, header: EventHeader
+) -> m.Event | Problem:
     kind = type(command)
     allowed = ACTION_RULES[kind].possible_in if has_codes(state) else ALLOWED_FROM[kind]
     if state.status not in allowed:
@@ -334,7 +336,7 @@ def _change_status(state: Election, command: StatusCommand, header: EventHeader)
                 return "bad_state", reason
             return m.ElectionOpened(*header, state.round + 1)
         case m.CloseElection():
-            if paper_ballots.are_missing(state.slips):
+            if paper_ballots.are_missing(state.paper_ballots):
                 return "bad_state", PAPER_BALLOTS_MISSING
             return m.ElectionClosed(*header)
         case m.ValidateElection():
@@ -364,7 +366,7 @@ def _not_ready(state: Election) -> str:
     return ""
 
 
-def _extend(state: Election, command: m.ExtendElection, header: EventHeader) -> m.Event | Fault:
+def _extend(state: Election, command: m.ExtendElection, header: EventHeader) -> m.Event | Problem:
     if not has_codes(state):
         return "bad_state", "only an election with codes has a closing time"
     if state.status not in ("sealed", "open"):
@@ -376,19 +378,19 @@ def _extend(state: Election, command: m.ExtendElection, header: EventHeader) -> 
 
 def _change_candidate(
     state: Election, command: m.WithdrawCandidate | m.CorrectName, header: EventHeader
-) -> m.Event | Fault:
+) -> m.Event | Problem:
     if state.definition is None or not has_codes(state):
         return "bad_state", "only an election with codes can change candidates"
     if state.status not in ("sealed", "open"):
         return "bad_state", f"the election is {state.status}"
     sealed, changes, id = state.definition, state.candidates, command.candidate
     if isinstance(command, m.CorrectName):
-        if fault := candidates.new_name_fault(sealed, changes, id, command.name):
-            return fault
+        if problem := candidates.new_name_problem(sealed, changes, id, command.name):
+            return problem
         return m.NameCorrected(*header, id, command.name)
     if is_secret(state) and state.status == "open":
         return "bad_state", CANNOT_WITHDRAW
-    return candidates.withdrawal_fault(sealed, changes, id) or m.CandidateWithdrawn(*header, id)
+    return candidates.withdrawal_problem(sealed, changes, id) or m.CandidateWithdrawn(*header, id)
 
 
 CANNOT_WITHDRAW = (
@@ -399,7 +401,7 @@ CANNOT_WITHDRAW = (
 
 def _on_paper(
     state: Election, command: m.GiveSlips | m.CountSlips, header: EventHeader
-) -> m.Event | Fault:
+) -> m.Event | Problem:
     if state.definition is None or not has_codes(state):
         return "bad_state", "only members with codes can vote on paper"
     if rule := rule_against(state.definition, "paper ballots"):
@@ -407,15 +409,15 @@ def _on_paper(
     if _is_incomplete(state):
         return "bad_state", INCOMPLETE
     if isinstance(command, m.GiveSlips):
-        if fault := paper_ballots.give_fault(state, command):
-            return fault
+        if problem := paper_ballots.give_problem(state, command):
+            return problem
         return m.SlipsGiven(*header, command.credentials)
-    if fault := paper_ballots.count_fault(state, command):
-        return fault
-    return m.SlipsCounted(*header, command.ballots, state.slips.out)
+    if problem := paper_ballots.count_problem(state, command):
+        return problem
+    return m.SlipsCounted(*header, command.ballots, state.paper_ballots.out)
 
 
-def _decide_tie(state: Election, command: m.DecideTie, header: EventHeader) -> m.Event | Fault:
+def _decide_tie(state: Election, command: m.DecideTie, header: EventHeader) -> m.Event | Problem:
     """Counts the ballots, so that nobody decides about others than those who are tied."""
     from ballot.election.counting.tally import count  # no other command needs all methods
 
@@ -423,8 +425,8 @@ def _decide_tie(state: Election, command: m.DecideTie, header: EventHeader) -> m
         return "bad_state", f"the election is {state.status}, not closed"
     undecided = replace(count_inputs(state), decisions=())
     result = count(state.definition, ballots_counted(state), undecided)
-    if fault := decision_fault(result, command.decision):
-        return "bad_command", fault
+    if problem := decision_problem(result, command.decision):
+        return "bad_command", problem
     return m.TieDecided(*header, command.decision)
 
 
@@ -446,7 +448,7 @@ _NOT_OPEN: dict[Status, str] = {
 
 def _cast(
     state: Election, command: m.CastBallot | m.CastEnvelope, header: EventHeader
-) -> m.Event | Fault:
+) -> m.Event | Problem:
     if state.status != "open":
         text = f"the election {_NOT_OPEN[state.status]} and accepts no votes"
         if state.status in ("opening", "closed") and 0 < state.closes <= header[1]:
@@ -457,8 +459,8 @@ def _cast(
             "only envelopes, which its ballot page creates" if is_secret(state) else "no envelopes"
         )
         return "bad_ballot", f"this election accepts {needs}"
-    if has_codes(state) and (fault := paper_ballots.cast_fault(state, header[3], header[1])):
-        return fault
+    if has_codes(state) and (problem := paper_ballots.cast_problem(state, header[3], header[1])):
+        return problem
     if isinstance(command, m.CastEnvelope):
         if bytes.fromhex(header[3]) not in state.roll:
             return "not_authorized", WRONG_CODE
@@ -469,22 +471,24 @@ def _cast(
     listed = definition is not None and definition.roll == "listed"
     if listed and m.credential_hash(credential) not in state.roll:
         return "not_authorized", "this credential is not on the roll"
-    if fault := _ballot_fault(state, command.ballot):
-        return fault
+    if problem := _ballot_problem(state, command.ballot):
+        return problem
     if command.ballot.credential in state.cast:
         which = f" in round {state.round}" if state.round > 1 else ""
         return "already_voted", f"credential {command.ballot.credential!r} has already voted{which}"
     return m.BallotCasted(*header, command.ballot)
 
 
-def _cast_with_code(state: Election, command: m.CastBallot, header: EventHeader) -> m.Event | Fault:
+def _cast_with_code(
+    state: Election, command: m.CastBallot, header: EventHeader
+) -> m.Event | Problem:
     """The log gets the hash of the code. No text contains the code, since people see errors."""
     hashed, cast = header[3], command.ballot  # `recorded_actor` has hashed the code
     if not hashed or bytes.fromhex(hashed) not in state.roll:
         return "not_authorized", WRONG_CODE
     ballot = m.Ballot(hashed, cast.choice, cast.precinct)
-    if fault := _ballot_fault(state, ballot):
-        return fault
+    if problem := _ballot_problem(state, ballot):
+        return problem
     replaces = command.replaces or b""
     if replaces != state.present.get(ballot.credential, b""):
         return "other_ballot", "a different ballot from this voter now counts"
@@ -496,22 +500,22 @@ def _cast_with_code(state: Election, command: m.CastBallot, header: EventHeader)
 WRONG_CODE = "this code is not entitled to vote here"
 
 
-def _ballot_fault(state: Election, ballot: m.Ballot) -> Fault | None:
-    fault = name_fault("credential", ballot.credential)
-    if fault is None and ballot.precinct is not None:
-        fault = name_fault("precinct", ballot.precinct)
-    if fault is not None:
-        return "bad_ballot", fault
+def _ballot_problem(state: Election, ballot: m.Ballot) -> Problem | None:
+    problem = name_problem("credential", ballot.credential)
+    if problem is None and ballot.precinct is not None:
+        problem = name_problem("precinct", ballot.precinct)
+    if problem is not None:
+        return "bad_ballot", problem
     if (gone := state.candidates.withdrawn) and any(
         id in gone for cell in ballot.choice.marks for id in cell
     ):
         return "unknown_candidate", "a candidate on this ballot has withdrawn; choose again"
     if ballot.choice in state.choices or state.definition is None:
         return None  # an equal choice was checked before
-    return choice_fault(state.definition.contest, ballot.choice)
+    return choice_problem(state.definition.contest, ballot.choice)
 
 
-def _judge(state: Election, command: JudgeCommand, header: EventHeader) -> m.Event | Fault:
+def _judge(state: Election, command: JudgeCommand, header: EventHeader) -> m.Event | Problem:
     credential = command.credential
     if is_secret(state):
         return "bad_state", "nobody knows which ballot is whose"
@@ -553,7 +557,7 @@ def evolve(state: Election, event: m.Event) -> Election:
             state.present.update(
                 dict.fromkeys(map(bytes.hex, event.credentials), paper_ballots.ON_PAPER)
             )
-            state.slips.given += len(event.credentials)
+            state.paper_ballots.given += len(event.credentials)
             return state
         case (
             m.KeyAsked()
@@ -602,7 +606,9 @@ def evolve(state: Election, event: m.Event) -> Election:
             state.heads = []
         case m.ElectionClosed():
             state.status = "closed"
-            if state.opening is not None and (state.from_browsers or not state.slips.counted):
+            if state.opening is not None and (
+                state.from_browsers or not state.paper_ballots.counted
+            ):
                 state.status = "opening"
                 opening.follow(state.opening, event)
         case m.ElectionExtended():
@@ -612,8 +618,8 @@ def evolve(state: Election, event: m.Event) -> Election:
         case m.SlipsCounted():
             for number, choice in event.ballots:
                 _add_choice(state, choice, number)
-                state.slips.counted += number
-            state.slips.counted_at = event.at
+                state.paper_ballots.counted += number
+            state.paper_ballots.counted_at = event.at
         case m.TieDecided():
             state.ties = (*state.ties, event.decision)
         case m.ElectionValidated():
@@ -674,7 +680,7 @@ def _uncount(state: Election, credential: str, number: int) -> None:
 
 def _remove_ballot(state: Election, credential: str) -> None:
     if state.present.pop(credential, None) == paper_ballots.ON_PAPER:
-        state.slips.returned += 1
+        state.paper_ballots.returned += 1
     if (number := state.cast.pop(credential, None)) is not None:
         _uncount(state, credential, number)
 
@@ -690,7 +696,7 @@ def _evolve_opening(state: Election, event: m.Event) -> None:
         _add_choice(state, choice_of(state.definition.contest, marks))
     if event.complete:
         report = opening.agreed(state.opening, "outer")
-        opened = sum(state.counts) - state.slips.counted
+        opened = sum(state.counts) - state.paper_ballots.counted
         unopened = report.envelopes - opened if report is not None else 0
         if unopened > 0:
             _add_choice(state, INFORMAL, unopened)
@@ -722,9 +728,9 @@ def next_change(state: Election, now: int) -> int | None:
     if not has_codes(state) or state.definition is None or _not_ready(state):
         return None
     if state.status == "open":
-        if paper_ballots.are_missing(state.slips):
+        if paper_ballots.are_missing(state.paper_ballots):
             return None  # officers must count them first
-        return state.slips.counted_at or state.closes or None
+        return state.paper_ballots.counted_at or state.closes or None
     if state.status != "sealed" or 0 < state.closes <= now:
         return None
     return state.definition.opens or None
@@ -756,7 +762,7 @@ def count_inputs(state: Election, lot: str = "") -> CountInputs:
         lot=lot,
         changes=state.candidates,
         decisions=state.ties,
-        slips=state.slips.counted,
+        slips=state.paper_ballots.counted,
         shares=shares,
     )
 

@@ -67,7 +67,7 @@ class Opening(msgspec.Struct):
         return self.holders[:2] if step == "outer" else self.holders[2:]
 
 
-class Slips(msgspec.Struct):
+class PaperBallots(msgspec.Struct):
     """Ballots on paper: see `ballot.election.paper_ballots`.
 
     - given: how many members ever got one
@@ -133,11 +133,11 @@ class Election(msgspec.Struct):
     """With secret ballots only."""
     candidates: m.CandidateChanges = m.UNCHANGED
     """What has changed about the candidates since the sealing."""
-    slips: Slips = msgspec.field(default_factory=Slips)
+    paper_ballots: PaperBallots = msgspec.field(default_factory=PaperBallots)
     ties: tuple[m.TieDecision, ...] = ()
     """The decisions of officers, the oldest first."""
 
     @property
     def from_browsers(self) -> int:
         """How many ballots of members with codes were not on paper."""
-        return len(self.present) - self.slips.out
+        return len(self.present) - self.paper_ballots.out

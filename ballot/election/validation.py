@@ -12,7 +12,7 @@ from typing import Any, Final
 from ballot.election import majorities
 from ballot.election import messages as m
 from ballot.election.combinations import rule_against
-from ballot.election.phrases import fault_of
+from ballot.election.phrases import problem_of
 from ballot.election.quorum import quorum_number, ratio, share
 from ballot.election.scores import scores_to_choice
 
@@ -86,7 +86,7 @@ SCORES_MAX = 100
 RANKS_MAX = 1_000
 """The limit if the definition has none. More ranks than candidates make no sense."""
 
-Fault = tuple[m.RefusalReason, str]
+Problem = tuple[m.RefusalReason, str]
 """Why the rules refuse something: for programs, and for people."""
 
 
@@ -111,7 +111,7 @@ def needs_casting_vote(method: str, rules: Mapping[str, Any]) -> bool:
     return method == "motion" and rules.get("tie") == "officers" and has_lists
 
 
-def name_fault(what: str, name: str) -> str | None:
+def name_problem(what: str, name: str) -> str | None:
     """Checks the length of a name; `what` describes it in the text."""
     if not name:
         return f"the {what} is empty"
@@ -125,23 +125,23 @@ def folded(name: str) -> str:
     return " ".join(name.split()).casefold()
 
 
-def definition_fault(definition: m.Definition) -> str | None:
+def definition_problem(definition: m.Definition) -> str | None:
     """Checks the definition of a new election."""
     contest = definition.contest
     return (
-        name_fault("title", definition.title)
-        or name_fault("contest id", contest.id)
-        or _method_fault(contest)
-        or _candidates_fault(contest)
-        or _limits_fault(contest)
-        or _rules_fault(contest)
-        or _codes_fault(definition)
-        or _secrecy_fault(definition)
+        name_problem("title", definition.title)
+        or name_problem("contest id", contest.id)
+        or _method_problem(contest)
+        or _candidates_problem(contest)
+        or _limits_problem(contest)
+        or _rules_problem(contest)
+        or _codes_problem(definition)
+        or _secrecy_problem(definition)
         or rule_against(definition)
     )
 
 
-def _codes_fault(definition: m.Definition) -> str | None:
+def _codes_problem(definition: m.Definition) -> str | None:
     """Checks the fields for elections with codes."""
     about = (definition.about, *(each.about for each in definition.contest.candidates))
     if any(text and len(text) > ABOUT_CHARS_MAX for text in about):
@@ -157,7 +157,7 @@ def _codes_fault(definition: m.Definition) -> str | None:
     return None
 
 
-def _secrecy_fault(definition: m.Definition) -> str | None:
+def _secrecy_problem(definition: m.Definition) -> str | None:
     """Checks what secret ballots need."""
     holders = definition.holders or ()
     if definition.secrecy == "named":
@@ -171,35 +171,37 @@ def _secrecy_fault(definition: m.Definition) -> str | None:
     if len({each.name for each in holders}) != len(holders) or len(holders) not in (1, HOLDERS):
         return f"secret ballots need {HOLDERS} communities that open them, or a single server"
     for holder in holders:
-        if fault := name_fault("name of a community", holder.name):
-            return fault
+        if problem := name_problem("name of a community", holder.name):
+            return problem
     if len({each.key for each in holders if len(each.key) == PUBLIC_KEY_BYTES}) != len(holders):
         return "each community that opens envelopes needs a key of its own"
     return None
 
 
-def _method_fault(contest: m.Contest) -> str | None:
+def _method_problem(contest: m.Contest) -> str | None:
     if contest.method in KIND_OF_METHOD:
         return None
     known = ", ".join(KIND_OF_METHOD)
     return f"method {contest.method[:NAME_CHARS_MAX]!r} is not supported; choose from {known}"
 
 
-def _candidates_fault(contest: m.Contest) -> str | None:
+def _candidates_problem(contest: m.Contest) -> str | None:
     count = len(contest.candidates)
     if not 1 <= count <= CANDIDATES_MAX:
         return f"there are {count} candidates, expected 1 to {CANDIDATES_MAX}"
     seen = {m.UNKNOWN_CANDIDATE}
     for candidate in contest.candidates:
-        if fault := name_fault("candidate id", candidate.id) or name_fault("name", candidate.name):
-            return fault
+        if problem := name_problem("candidate id", candidate.id) or name_problem(
+            "name", candidate.name
+        ):
+            return problem
         if candidate.id in seen:
             return f"candidate id {candidate.id!r} is used twice, or reserved"
         seen.add(candidate.id)
     return None
 
 
-def _limits_fault(contest: m.Contest) -> str | None:
+def _limits_problem(contest: m.Contest) -> str | None:
     limits = {
         "seats": (contest.seats, CANDIDATES_MAX),
         "max_ranks": (contest.max_ranks, RANKS_MAX),
@@ -212,7 +214,7 @@ def _limits_fault(contest: m.Contest) -> str | None:
     return None
 
 
-def _rules_fault(contest: m.Contest) -> str | None:
+def _rules_problem(contest: m.Contest) -> str | None:
     rules, method = contest.rules, contest.method
     if rules.max_skipped_ranks is not None and rules.max_skipped_ranks < 0:
         return f"max_skipped_ranks is {rules.max_skipped_ranks}, expected 0 or more"
@@ -238,16 +240,16 @@ def _rules_fault(contest: m.Contest) -> str | None:
         return f"default_option {rules.default_option[:NAME_CHARS_MAX]!r} is not a candidate"
     if method == "motion" and len(motion_answers(contest)) < len(contest.candidates):
         return "the candidates of a motion are yes, no and, optionally, abstain"
-    return _numbers_fault(contest)
+    return _numbers_problem(contest)
 
 
-def _numbers_fault(contest: m.Contest) -> str | None:
+def _numbers_problem(contest: m.Contest) -> str | None:
     """Checks the rules that are numbers in a text."""
     rules = contest.rules
     if rules.majorities or rules.quorums:
         if contest.method != "motion" or rules.quorum or rules.threshold:
             return "majorities and quorums are for motions, in place of threshold and quorum"
-        return majorities.fault(rules.majorities or (), rules.quorums or ())
+        return majorities.problem(rules.majorities or (), rules.quorums or ())
     try:
         if rules.quorum:
             quorum_number(rules.quorum, None)
@@ -256,7 +258,7 @@ def _numbers_fault(contest: m.Contest) -> str | None:
         if rules.threshold:
             share(rules.threshold)
     except ValueError as error:
-        return fault_of(error)
+        return problem_of(error)
     return None
 
 
@@ -295,22 +297,22 @@ def numbers_to_choice(contest: m.Contest, numbers: Mapping[str, int]) -> m.Choic
     return m.Choice(kind, (tuple(given),))
 
 
-def choice_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
+def choice_problem(contest: m.Contest, choice: m.Choice) -> Problem | None:
     """Checks the marks of a ballot. Returns (reason, text) if the contest does not accept them."""
     wanted = KIND_OF_METHOD.get(contest.method)
     if choice.kind not in (wanted, "x"):
         has, need = KIND_NAMES[choice.kind], KIND_NAMES[wanted or "x"]
         return "bad_ballot", f"the ballot is of kind {has}, the contest takes {need} ballots"
-    return _CHOICE_FAULTS[choice.kind](contest, choice)
+    return _CHOICE_PROBLEMS[choice.kind](contest, choice)
 
 
-def _not_tallied_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
+def _not_tallied_problem(contest: m.Contest, choice: m.Choice) -> Problem | None:
     if len(choice.marks) == 1 and len(choice.marks[0]) == 1 and choice.marks[0][0] in NOT_TALLIED:
         return None
     return "bad_ballot", f"a ballot of kind x needs one mark, one of {', '.join(NOT_TALLIED)}"
 
 
-def _ranked_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
+def _ranked_problem(contest: m.Contest, choice: m.Choice) -> Problem | None:
     most = contest.max_ranks or RANKS_MAX
     if len(choice.marks) > most:
         return "bad_ballot", f"{len(choice.marks)} ranks, at most {most} allowed"
@@ -319,12 +321,12 @@ def _ranked_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
         if len(cell) > len(ids) + 1:
             return "bad_ballot", f"rank {rank} has {len(cell)} marks for {len(ids)} candidates"
         known = ids | {m.UNKNOWN_CANDIDATE} if len(cell) > 1 else ids
-        if fault := _unknown_candidate(known, cell, f" at rank {rank}"):
-            return fault
+        if problem := _unknown_candidate(known, cell, f" at rank {rank}"):
+            return problem
     return None
 
 
-def _set_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
+def _set_problem(contest: m.Contest, choice: m.Choice) -> Problem | None:
     if len(choice.marks) != 1:
         return "bad_ballot", f"{len(choice.marks)} lists of candidates, expected one"
     chosen = choice.marks[0]
@@ -337,7 +339,7 @@ def _set_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
     return _unknown_candidate(ids, chosen, "")
 
 
-def _score_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
+def _score_problem(contest: m.Contest, choice: m.Choice) -> Problem | None:
     best = contest.rules.max_score or m.SCORE_MAX
     if len(choice.marks) > best:
         return "bad_ballot", f"{len(choice.marks)} different scores, at most {best} allowed"
@@ -347,17 +349,17 @@ def _score_fault(contest: m.Contest, choice: m.Choice) -> Fault | None:
     return _unknown_candidate({candidate.id for candidate in contest.candidates}, scored, "")
 
 
-def _unknown_candidate(ids: set[str], marks: tuple[str, ...], where: str) -> Fault | None:
+def _unknown_candidate(ids: set[str], marks: tuple[str, ...], where: str) -> Problem | None:
     for mark in marks:
         if mark not in ids:
             return "unknown_candidate", f"unknown candidate {mark[:NAME_CHARS_MAX]!r}{where}"
     return None
 
 
-_CHOICE_FAULTS: dict[m.BallotKind, Callable[[m.Contest, m.Choice], Fault | None]] = {
-    "r": _ranked_fault,
-    "a": _set_fault,
-    "v": _set_fault,
-    "s": _score_fault,
-    "x": _not_tallied_fault,
+_CHOICE_PROBLEMS: dict[m.BallotKind, Callable[[m.Contest, m.Choice], Problem | None]] = {
+    "r": _ranked_problem,
+    "a": _set_problem,
+    "v": _set_problem,
+    "s": _score_problem,
+    "x": _not_tallied_problem,
 }

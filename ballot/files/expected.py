@@ -135,9 +135,9 @@ def _compare_tallies(
     ]
 
 
-def _ascending(figures: Round, ids: tuple[str, ...]) -> tuple[str, ...]:
+def _ascending(round_: Round, ids: tuple[str, ...]) -> tuple[str, ...]:
     """Sorts by votes, then by id, since equal votes have no order."""
-    return tuple(sorted(ids, key=lambda c: (figures.tally.get(c, 0), c)))
+    return tuple(sorted(ids, key=lambda c: (round_.tally.get(c, 0), c)))
 
 
 def _ids(ids: tuple[str, ...]) -> str:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ballot.election.candidates import with_names, withdrawal_fault
+from ballot.election.candidates import with_names, withdrawal_problem
 from ballot.election.validation import NAME_CHARS_MAX
 from ballot.files.dataset import Dataset
 from ballot.files.reading import FileError
@@ -40,8 +40,8 @@ def with_withdrawals(data: Dataset, withdrawn: Sequence[str]) -> Dataset:
     for id in withdrawn_ids(data.path, names, withdrawn):
         if id in changes.withdrawn:
             continue
-        if fault := withdrawal_fault(data.definition, changes, id):
-            raise FileError(data.path, None, f"{names[id]!r} cannot withdraw: {fault[1]}")
+        if problem := withdrawal_problem(data.definition, changes, id):
+            raise FileError(data.path, None, f"{names[id]!r} cannot withdraw: {problem[1]}")
         changes = replace(changes, withdrawn=(*changes.withdrawn, id))
     if changes == data.inputs.changes:
         return data

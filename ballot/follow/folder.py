@@ -18,7 +18,7 @@ from ballot.report.minutes import minutes, question
 from ballot.report.names import question_titles
 from ballot.report.result_page import ResultPage, render
 from ballot.report.sentences import result_status
-from ballot.report.shares import has_public_figures
+from ballot.report.shares import has_public_totals
 from ballot.web.base.api_types import ElectionDetails, ElectionHistory, ElectionResult
 
 RESULTS = ("result", *(f"result-{number}" for number in range(1, QUESTIONS_MAX + 1)))
@@ -40,7 +40,7 @@ def write_folder(folder: Path, sites: SiteClient) -> str:
         if each.election.status in ("closed", "certified")
     }
     _withdraw(folder, {*names.values()})
-    with_table = {each.election.key for each in details if has_public_figures(each.definition)}
+    with_table = {each.election.key for each in details if has_public_totals(each.definition)}
     results = dict[str, ElectionResult]()
     for key, name in names.items():
         results[key] = sites.result(key)

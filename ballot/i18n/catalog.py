@@ -45,13 +45,13 @@ class LanguageFile(NamedTuple):
     - compiled: its sentences, for `gettext.GNUTranslations`
     - name: that of the language, or nothing
     - is_checked: whether a person has read it
-    - faults: one line for each sentence that is not used, since it would mislead its readers
+    - problems: one line for each sentence that is not used, since it would mislead its readers
     """
 
     compiled: bytes
     name: str
     is_checked: bool
-    faults: list[str]
+    problems: list[str]
 
 
 def load_language(locale: Locale, file: Path) -> LanguageFile:
@@ -87,16 +87,16 @@ def read_language(locale: Locale, content: bytes) -> LanguageFile:
     lines = _lines(content)
     catalog = _catalog(locale, lines)
     _check_plural_rule(catalog, lines)
-    faults = []
+    problems = []
     for message in [each for each in catalog if each.id]:
-        if fault := _fault(message):
-            faults.append(f"line {message.lineno}: {fault}")
+        if problem := _problem(message):
+            problems.append(f"line {message.lineno}: {problem}")
             catalog.delete(message.id, message.context)
     catalog.charset = "utf-8"  # whatever its head says: it was read so
     compiled = io.BytesIO()
     write_mo(compiled, catalog)
     name, checked_by = _field(NAME, content), _field(_CHECKED, content)
-    return LanguageFile(compiled.getvalue(), name, bool(checked_by), faults)
+    return LanguageFile(compiled.getvalue(), name, bool(checked_by), problems)
 
 
 def _field(name: str, content: bytes) -> str:
@@ -170,7 +170,7 @@ def _line_with(text: str, lines: list[str]) -> int:
     return next((number for number, line in enumerate(lines, start=1) if text in line), 1)
 
 
-def _fault(message: Message) -> str:
+def _problem(message: Message) -> str:
     """Returns why nobody should read a translation, or nothing."""
     english, forms = _forms(message.id), _forms(message.string or "")
     if not any(forms):  # nobody has translated it yet

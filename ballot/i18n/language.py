@@ -299,8 +299,8 @@ def _language(code: str) -> Language | None:
     except (UnknownLocaleError, ValueError, OSError) as error:
         print(f"{FOLDER}/{file.name}: {error}; it is left out", file=sys.stderr, flush=True)
         return None
-    for fault in found.faults:
-        print(f"{FOLDER}/{file.name}: {fault}; it stays in English", file=sys.stderr, flush=True)
+    for problem in found.problems:
+        print(f"{FOLDER}/{file.name}: {problem}; it stays in English", file=sys.stderr, flush=True)
     return Translated(locale, found)
 
 

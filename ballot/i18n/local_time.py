@@ -19,8 +19,8 @@ def zone_of(name: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
     except (ValueError, OSError, KeyError):  # ZoneInfoNotFoundError is a KeyError
-        fault = later("unknown time zone {name}; expected one like Europe/Berlin")
-        raise BadTime(Phrase(fault, name=repr(name[:80]))) from None
+        problem = later("unknown time zone {name}; expected one like Europe/Berlin")
+        raise BadTime(Phrase(problem, name=repr(name[:80]))) from None
 
 
 def time_ms(text: str, time_zone: str, *, only_once: bool = False) -> int:
@@ -35,8 +35,8 @@ def time_ms(text: str, time_zone: str, *, only_once: bool = False) -> int:
         at, again = local.timestamp(), local.replace(fold=1).timestamp()
         exists = datetime.fromtimestamp(at, zone) == local
     except (ValueError, OverflowError):
-        fault = later("{text} is not a time; expected one like 2027-01-31 18:00")
-        raise BadTime(Phrase(fault, text=repr(text[:80]))) from None
+        problem = later("{text} is not a time; expected one like 2027-01-31 18:00")
+        raise BadTime(Phrase(problem, text=repr(text[:80]))) from None
     if not exists:
         where = f"{local:{MINUTE}} does not exist in {time_zone}: the clocks change at that time"
         raise BadTime(f"{where}. {_other_times(local, int(again), int(at), zone)}")

@@ -122,7 +122,7 @@ class VoteState(msgspec.Struct, frozen=True):
     @property
     def members_on_paper(self) -> int:
         """How many members vote on paper, in the question that knows of most."""
-        return max(each.slips.out for each in self.questions.values())
+        return max(each.paper_ballots.out for each in self.questions.values())
 
     @property
     def seen(self) -> str:
@@ -236,7 +236,7 @@ class VoteState(msgspec.Struct, frozen=True):
     def awaits_paper_ballots(self, now: int) -> bool:
         """Returns whether voting is over at a time in ms, but ballots on paper are missing."""
         return any(
-            each.status == "open" and are_missing(each.slips) and 0 < each.closes <= now
+            each.status == "open" and are_missing(each.paper_ballots) and 0 < each.closes <= now
             for each in self.questions.values()
         )
 
@@ -256,7 +256,7 @@ class OfficerActions:
     ) -> None:
         self._elections, self._vote, self._can_read = elections, vote, can_read
 
-    async def look(self, members: Sequence[Member] = ()) -> VoteState:
+    async def read_state(self, members: Sequence[Member] = ()) -> VoteState:
         """Asks all writers, also for the ballots of these members. Raises OfficeError.
 
         It raises `Missing` only if all questions that exist have accepted the token.
@@ -303,7 +303,7 @@ class OfficerActions:
         `waiting`, only questions where exactly one of these requests still waits get the command.
         `only` has the keys of the questions that get it.
         """
-        view = await self.look()
+        view = await self.read_state()
         versions = [whole_number(each) for each in seen.split()]
         if len(versions) != len(view.questions) or None in versions:
             raise OfficeError(say(LOOK_AGAIN))

@@ -51,18 +51,18 @@ class VoteWatcher:
         """One look at a vote at a time, so that no older answer is saved over a newer one."""
         self._versions: dict[str, Sequence[int]] = {}
 
-    async def look_at_all(self, elections: Elections, now: int) -> dict[str, str]:
+    async def poll_all(self, elections: Elections, now: int) -> dict[str, str]:
         """Looks at all votes once. Returns why that was not possible, by key.
 
         `elections` has the token of the cluster.
         """
 
-        async def look(key: str) -> str:
+        async def poll(key: str) -> str:
             async with self._turns[key]:
-                return await self._look(elections, key, now)
+                return await self._poll(elections, key, now)
 
         keys = [v.key for v in self._store.votes() if v.sealed and (not v.ended_at or v.mailings)]
-        problems = await asyncio.gather(*map(look, keys))
+        problems = await asyncio.gather(*map(poll, keys))
         return {key: text for key, text in zip(keys, problems, strict=True) if text}
 
     async def catch_up(self, elections: Elections, key: str, versions: Sequence[int]) -> None:
@@ -70,17 +70,17 @@ class VoteWatcher:
         if self._versions.get(key) != versions:
             async with self._turns[key]:
                 is_new = self._versions.get(key) != versions  # after the wait, too
-                if is_new and not await self._look(elections, key, now_ms()):
+                if is_new and not await self._poll(elections, key, now_ms()):
                     self._versions[key] = versions
 
-    async def _look(self, elections: Elections, key: str, now: int) -> str:
+    async def _poll(self, elections: Elections, key: str, now: int) -> str:
         """Looks at one vote. Returns why that was not possible, or nothing."""
         store, name = self._store, f"Vote {key}"
         try:
             if (vote := store.vote(key)) is None:
                 return ""
             members = () if vote.ended_at else store.members(key)
-            view = await OfficerActions(elections, vote).look(members)
+            view = await OfficerActions(elections, vote).read_state(members)
             with store.change():
                 if vote.ended_at:  # only a mail is left that an officer has asked for
                     write_recorded(store, key, view, now)
@@ -119,7 +119,7 @@ async def run_office(
         nonlocal problems
         if (client := connect()) is not None:
             async with client as elections:
-                found = await watcher.look_at_all(elections, now)
+                found = await watcher.poll_all(elections, now)
             for key, text in found.items() - problems.items():
                 _report(f"{key}: cannot see who has voted: {text}")
             problems = found
@@ -214,12 +214,12 @@ def _save(store: OfficeStore, key: str, view: VoteState, now: int) -> None:
     for kind, members in told.items():
         store.add_mails(new_mails(kind, after, members, now))
     if store.has_mail(key, "invitation"):
-        _tell_members(store, vote, after, now)
+        _notify_members(store, vote, after, now)
         if reminds:
             store.add_mails(new_mails("reminder", after, store.members(key), now))
 
 
-def _tell_members(store: OfficeStore, before: StoredVote, after: StoredVote, now: int) -> None:
+def _notify_members(store: OfficeStore, before: StoredVote, after: StoredVote, now: int) -> None:
     """Writes mails if the vote is void, or its closing time or candidates are not as members know.
 
     All members get them: only those who have chosen a candidate would be known by that.

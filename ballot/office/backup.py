@@ -162,7 +162,7 @@ def _smaller(backup: Backup) -> Backup:
     return replace(backup, members=tuple(members))
 
 
-def passphrase_fault(passphrase: str) -> str | None:
+def passphrase_problem(passphrase: str) -> str | None:
     """Returns what is wrong with a passphrase, or None."""
     if len(passphrase) < PASSPHRASE_CHARS_MIN:
         return say("The passphrase needs at least 10 characters.")
@@ -187,8 +187,8 @@ def locked(backup: Backup, passphrase: str) -> bytes:
     """Returns the content of the file. Raises OfficeError, such as for a weak passphrase."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    if fault := passphrase_fault(passphrase):
-        raise OfficeError(fault)
+    if problem := passphrase_problem(passphrase):
+        raise OfficeError(problem)
     salt, nonce = os.urandom(SALT_BYTES), os.urandom(NONCE_BYTES)
     content = msgspec.json.encode(backup)
     if len(content) > CONTENT_BYTES_MAX:

@@ -22,7 +22,7 @@ from ballot.i18n.language import later, say
 from ballot.office.actions import OfficerActions, VoteState, mark, settled
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, NewOwner, OfficeError, OfficeStore, StoredVote
-from ballot.office.draft.form import length_fault
+from ballot.office.draft.form import length_problem
 from ballot.office.mail.mail_texts import new_mails
 from ballot.office.mail.mailings import write_recorded
 from ballot.office.members.member_list import mail_address
@@ -99,10 +99,10 @@ class MemberChanges:
     def __init__(self, store: OfficeStore, actions: OfficerActions, vote: StoredVote) -> None:
         self._store, self._actions, self._vote = store, actions, vote
 
-    async def look(self) -> tuple[VoteState, Sequence[Member]]:
+    async def read_state(self) -> tuple[VoteState, Sequence[Member]]:
         """Returns what the writers say, and the members after what has become of requests."""
         before = self._store.members(self._vote.key)
-        view = await self._actions.look(before)
+        view = await self._actions.read_state(before)
         members = settle(self._store, self._vote, view, before)
         lost = [
             member
@@ -113,7 +113,7 @@ class MemberChanges:
         if lost:  # after `ballot recover`
             with suppress(OfficeError):  # such as no answer: the next look repeats it
                 await self._give(new_id().hex(), view, lost)
-            view = await self._actions.look(members)
+            view = await self._actions.read_state(members)
         return view, members
 
     async def _chosen(self, click: Click) -> tuple[VoteState, list[Member]]:
@@ -121,7 +121,7 @@ class MemberChanges:
 
         If somebody has voted since the page was shown, nothing happens. Raises OfficeError.
         """
-        view, members = await self.look()
+        view, members = await self.read_state()
         found = [member for member in members if member.number in click.marks]
         if not found:
             raise OfficeError(say("Select at least one member."))
@@ -141,7 +141,7 @@ class MemberChanges:
         Raises OfficeError, also if only some questions accept it: then nobody gets a ballot. Who
         tries again with the same click learns whether it was done.
         """
-        view, members = await self.look()
+        view, members = await self.read_state()
         again = [one for one in members if one.number in click.marks and one.request == click.id]
         if again and all(view.is_on_paper(member.code) for member in again):
             return again
@@ -163,7 +163,7 @@ class MemberChanges:
         found = [replace(member, request=click.id) for member in found]
         self._store.save_members(self._vote.key, found)
         await self._give(click.id, view, found)
-        view, members = await self.look()
+        view, members = await self.read_state()
         marked = [member for member in members if member.number in click.marks]
         if not all(view.is_on_paper(member.code) for member in marked):
             raise OfficeError(say("Something has just changed. Check the page and try again."))
@@ -196,8 +196,8 @@ class MemberChanges:
         So do a name and a share, such as after a flat was sold: see `owner`. Who has read the mails
         of these members also had the links with which they vote for others, so these get new codes.
         """
-        if fault := length_fault(owner.name):
-            raise OfficeError(fault)
+        if problem := length_problem(owner.name):
+            raise OfficeError(problem)
         view, found = await self._chosen(click)
         if owner != SAME and len(found) > 1:
             raise OfficeError(say("To change a name or share, select exactly one member."))
@@ -268,11 +268,11 @@ class MemberChanges:
             shares=shares,
             reason=click.reason,
         )
-        await self.look()
+        await self.read_state()
 
     async def add(self, click: Click, new: Sequence[Member]) -> set[int]:
         """Adds members who were not on the sealed list. Returns their places in the list."""
-        view, _ = await self.look()
+        view, _ = await self.read_state()
         with self._store.change():
             added = self._additions(view, new)
             added = [replace(member, request=click.id) for member in added]
@@ -287,7 +287,7 @@ class MemberChanges:
             reason=click.reason,
             shares=shares if self._vote.paper.shares else UNSET,
         )
-        await self.look()
+        await self.read_state()
         return {member.number for member in added}
 
     def _additions(self, view: VoteState, new: Sequence[Member]) -> list[Member]:

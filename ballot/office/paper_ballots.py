@@ -15,7 +15,7 @@ import msgspec
 
 from ballot.election.messages import Choice, Contest, Definition
 from ballot.election.paper_ballots import box_number
-from ballot.election.validation import KIND_OF_METHOD, choice_fault
+from ballot.election.validation import KIND_OF_METHOD, choice_problem
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import whole_number
 from ballot.office.database import OfficeError
@@ -67,8 +67,8 @@ def number_of(text: str, what: str) -> int:
     if not text:
         return 0
     if (number := whole_number(text, NUMBER_CHARS_MAX)) is None:
-        fault = later("{field}: “{text}” is not a valid number of ballots.")
-        raise OfficeError(say(fault, field=what, text=text[:20]))
+        problem = later("{field}: “{text}” is not a valid number of ballots.")
+        raise OfficeError(say(problem, field=what, text=text[:20]))
     return number
 
 
@@ -96,8 +96,8 @@ def check_box(sealed: Mapping[str, Definition], box: int, ballots: Mapping[str, 
     for key, found in ballots.items():
         title = sealed[key].title
         for _, choice in found:
-            if fault := choice_fault(sealed[key].contest, choice):
-                raise OfficeError(say("“{title}”: {reason}.", title=title, reason=fault[1]))
+            if problem := choice_problem(sealed[key].contest, choice):
+                raise OfficeError(say("“{title}”: {reason}.", title=title, reason=problem[1]))
         if (total := sum(number for number, _ in found)) != box:
             differs = say_count(
                 box,

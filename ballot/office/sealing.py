@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ballot.client import CommandTimeout, Elections
 from ballot.election import messages as m
 from ballot.election.codes import CODE_BYTES, new_code
-from ballot.election.validation import SECRET_BALLOTS_MIN, definition_fault
+from ballot.election.validation import SECRET_BALLOTS_MIN, definition_problem
 from ballot.i18n.language import later, say, translated
 from ballot.office.actions import NO_ANSWER, SECONDS_MAX
 from ballot.office.database import OfficeError, OfficeStore, StoredVote
@@ -87,8 +87,8 @@ def freeze(
         if vote.secrecy == "secret":
             fields |= {"secrecy": "secret", "holders": holders}
         sealed = {each: replace(question, **fields) for each, question in questions.items()}
-        if fault := next(filter(None, map(definition_fault, sealed.values())), None):
-            raise OfficeError(say("Nothing was sealed: {reason}.", reason=translated(fault)))
+        if problem := next(filter(None, map(definition_problem, sealed.values())), None):
+            raise OfficeError(say("Nothing was sealed: {reason}.", reason=translated(problem)))
         store.save_members(key, members)
         return store.edit(key, revision, sealed=sealed, sealed_by=officer)
 

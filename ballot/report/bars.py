@@ -100,7 +100,7 @@ def bars(definition: Definition, result: Result, names: Mapping[str, Name]) -> B
     if need is None:
         return Bars(title, tuple(rows), None, say(NOTES.get(result.method, MOST)))
     note = _needed(need)
-    if is_stv and any(figures.transfers for figures in result.rounds):
+    if is_stv and any(round_.transfers for round_ in result.rounds):
         moved = say("The bars show first choices, before any votes were transferred.")
         note = f"{moved} {note}"
     if any(last_tally(result).get(id, need.votes) < need.votes for id in result.winners):  # STV

@@ -16,7 +16,7 @@ from ballot.report.names import candidate_names, with_usual_answers
 from ballot.report.notes import note_texts
 from ballot.report.reason import correction, headline_with_reason
 from ballot.report.rounds import continuing
-from ballot.report.shares import has_no_figures, in_votes, members_sentence
+from ballot.report.shares import hides_totals, in_votes, members_sentence
 from ballot.report.tables import Table, pairwise_table, round_tables, tally_table
 
 
@@ -58,7 +58,7 @@ def question(
         correction=correction(definition, signed, status, eligible),
         outcome=sentences.outcome(definition, result),
         ballots=members_sentence(result.ballots, eligible)
-        if has_no_figures(definition, result)
+        if hides_totals(definition, result)
         else sentences.ballots_sentence(result, eligible),
         tables=(*round_tables(result, names), *filter(None, others)),
         ties=sentences.tie_sentences(definition, result),

@@ -20,7 +20,7 @@ ONLY_VOID = later(
 )
 
 
-class News(msgspec.Struct, frozen=True):
+class OpeningStatus(msgspec.Struct, frozen=True):
     """News about the opening.
 
     - missing: communities without which officers can go on
@@ -40,12 +40,12 @@ def holder_name(community: str) -> str:
     return installation.name if installation.alone and installation.name else community
 
 
-def lost_key_news() -> str:
+def lost_key_notice() -> str:
     """Returns why a vote whose only key is lost has no result, and what officers can do."""
     return _no_result(say(KEY_IS_LOST)).text
 
 
-def key_news(community: str) -> str:
+def missing_key_notice(community: str) -> str:
     """Returns whose key a sealed vote waits for."""
     name = holder_name(community)
     return say(
@@ -53,7 +53,7 @@ def key_news(community: str) -> str:
     )
 
 
-def opening_news(opening: Opening, ballots: int) -> News:
+def opening_status(opening: Opening, ballots: int) -> OpeningStatus:
     """Returns why a vote that has closed has no result yet. `ballots` are all that were cast."""
     if ballots < SECRET_BALLOTS_MIN:
         return _no_result(
@@ -81,23 +81,23 @@ def opening_news(opening: Opening, ballots: int) -> News:
             )
             return _no_result(say(text, names=listing(pair)))
     if (present := present_step(opening)) is None:
-        return News(say("The envelopes are open, and the ballots are being counted."))
+        return OpeningStatus(say("The envelopes are open, and the ballots are being counted."))
     missing = tuple(
         name
         for name in opening.pair(present)
         if name not in opening.step(present).reports and name not in opening.skipped
     )
     if not missing or opening.alone:
-        return News(say("The list of ballots is being recorded."))
+        return OpeningStatus(say("The list of ballots is being recorded."))
     text = say_count(
         len(missing),
         "The site of {names} must now open its envelopes.",
         "The sites of {names} must now open their envelopes.",
         names=listing(missing),
     )
-    return News(text, missing)
+    return OpeningStatus(text, missing)
 
 
-def _no_result(why: str) -> News:
+def _no_result(why: str) -> OpeningStatus:
     """Returns the news that officers can only declare the vote void."""
-    return News(f"{why} {say(ONLY_VOID)}", only_void=True)
+    return OpeningStatus(f"{why} {say(ONLY_VOID)}", only_void=True)

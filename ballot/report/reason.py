@@ -13,7 +13,7 @@ from ballot.report.conditions import part_text
 from ballot.report.names import candidate_names
 from ballot.report.notes import missed_rules
 from ballot.report.sentences import Status, headline, motion_threshold, people
-from ballot.report.shares import has_no_figures
+from ballot.report.shares import hides_totals
 
 DECIDED_BY: dict[TieRuleUsed, str] = {
     "lot": later("lots were drawn between {names}"),
@@ -57,7 +57,7 @@ def correction(definition: Definition, result: Result, status: Status, eligible:
 
 def _headline(definition: Definition, result: Result, status: Status, eligible: int | None) -> str:
     text = headline(definition, result.winners, status)
-    if has_no_figures(definition, result):
+    if hides_totals(definition, result):
         return text
     if result.undecided:
         tie = _undecided(definition, result.undecided, status)

@@ -24,7 +24,7 @@ from ballot.report.notes import note_texts
 from ballot.report.reason import correction, headline_with_reason
 from ballot.report.rounds import continuing
 from ballot.report.sankey import NARROW, WIDE, diagram, sankey
-from ballot.report.shares import ONLY_OFFICERS, has_no_figures, in_votes, members_sentence
+from ballot.report.shares import ONLY_OFFICERS, hides_totals, in_votes, members_sentence
 from ballot.report.stages import STAGES
 from ballot.report.tables import (
     pairwise_table,
@@ -168,7 +168,7 @@ def _document(
     frame: str = "base.html",
     links: Markup | None = None,
 ) -> str:
-    paper, is_hidden = page.definition.paper, has_no_figures(page.definition, page.result)
+    paper, is_hidden = page.definition.paper, hides_totals(page.definition, page.result)
     question, status = visible(page.definition.title), say(sentences.STATUS_WORDS[page.status])
     zone = page.definition.time_zone or ""
     return templates.fill(
@@ -189,23 +189,23 @@ def _document(
         downloads=page.downloads,
         history=history,
         definition=page.result.definition,
-        **(_without_figures if is_hidden else _with_figures)(page, question, status),
+        **(_without_totals if is_hidden else _with_totals)(page, question, status),
     )
 
 
-def _with_figures(page: ResultPage, question: str, status: str) -> dict[str, Any]:
+def _with_totals(page: ResultPage, question: str, status: str) -> dict[str, Any]:
     """Returns the texts, charts and tables of a result."""
     definition = with_usual_answers(page.definition)
     signed = continuing(in_votes(definition, page.result))
     result = corrected(definition, signed) or signed
     names = candidate_names(definition.contest)
-    drawn = any(figures.transfers for figures in result.rounds)
+    drawn = any(round_.transfers for round_ in result.rounds)
     left_out = diagram(result).left_out if drawn else ()
     headline = headline_with_reason(definition, signed, page.status, page.eligible)
     outcome = sentences.outcome(definition, result)
     day = current().day(page.closed, definition.time_zone or "") if page.closed else ""
     trial = page.trial
-    cells = sum(len(figures.tally) for figures in result.rounds)
+    cells = sum(len(round_.tally) for round_ in result.rounds)
     is_long = cells > CELLS_MAX and bool(page.downloads)
     tables = () if is_long else round_tables(result, names)
     votes = tally_table(result, names)
@@ -236,7 +236,7 @@ def _with_figures(page: ResultPage, question: str, status: str) -> dict[str, Any
     )
 
 
-def _without_figures(page: ResultPage, question: str, status: str) -> dict[str, Any]:
+def _without_totals(page: ResultPage, question: str, status: str) -> dict[str, Any]:
     """Returns what everybody may see of a vote by share."""
     definition, result = page.definition, page.result
     headline = headline_with_reason(definition, result, page.status, page.eligible)
@@ -260,11 +260,11 @@ def _steps(definition: Definition, result: Result, left_out: tuple[int, ...]) ->
     pairs = zip(result.rounds, texts, strict=True)
     for folded, run in groupby(pairs, key=lambda pair: pair[0].round in left_out):
         rounds = list(run)
-        lines = tuple((figures.round, text) for figures, text in rounds)
+        lines = tuple((round_.round, text) for round_, text in rounds)
         if not folded or len(lines) < FOLDED_MIN:
             steps += [Step((line,)) for line in lines]
             continue
-        out = sum(len(figures.eliminated) for figures, _ in rounds)
+        out = sum(len(round_.eliminated) for round_, _ in rounds)
         summary = say_count(
             out,
             "Eliminated: {n} candidate with few votes",

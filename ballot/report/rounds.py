@@ -22,10 +22,10 @@ def continuing(result: Result) -> Result:
     """
     out: set[str] = set()
     rounds = []
-    for figures in result.rounds:
-        tally = {id: votes for id, votes in figures.tally.items() if id not in out}
-        rounds.append(msgspec.structs.replace(figures, tally=tally))
-        out.update(figures.eliminated)
+    for round_ in result.rounds:
+        tally = {id: votes for id, votes in round_.tally.items() if id not in out}
+        rounds.append(msgspec.structs.replace(round_, tally=tally))
+        out.update(round_.eliminated)
     return msgspec.structs.replace(result, rounds=tuple(rounds))
 
 
@@ -37,9 +37,9 @@ def last_tally(result: Result) -> Mapping[str, Votes]:
 def standing(result: Result) -> list[str]:
     """Returns all candidates in the order of their success: winners, then the last one out."""
     last: dict[str, tuple[int, Votes]] = {}
-    for figures in result.rounds:
-        for id, votes in figures.tally.items():
-            last[id] = figures.round, votes
+    for round_ in result.rounds:
+        for id, votes in round_.tally.items():
+            last[id] = round_.round, votes
     for id, votes in (result.tally or {}).items():
         last[id] = 1, votes
     rest = sorted((id for id in last if id not in result.winners), key=lambda id: last[id])

@@ -94,8 +94,8 @@ def diagram(result: Result) -> Diagram:
     """Chooses the candidates and the rounds that are worth a bar and a column."""
     order = standing(result)
     peak: dict[str, Votes] = dict.fromkeys(order, 0)
-    for figures in result.rounds:
-        for id, votes in figures.tally.items():
+    for round_ in result.rounds:
+        for id, votes in round_.tally.items():
             peak[id] = max(peak[id], votes)
     large = [id for id in order if peak[id] * SMALL >= result.votes]
     named = min(len(large), NAMED_MAX)
@@ -123,17 +123,15 @@ def _columns(rounds: Sequence[Round], groups: Mapping[str, Sequence[str]]) -> tu
     """Returns the first and last round, and those around each transfer of a named candidate."""
     small = set(groups.get(OTHERS, ()))
     columns = {0, len(rounds) - 1}
-    for i, figures in enumerate(rounds):
-        if any(t.source not in small for t in figures.transfers):
+    for i, round_ in enumerate(rounds):
+        if any(t.source not in small for t in round_.transfers):
             columns |= {i, i + 1}
     return tuple(sorted(columns))
 
 
-def _bars(figures: Round, groups: Mapping[str, Sequence[str]]) -> dict[str, Votes]:
-    bars = {group: sum(figures.tally.get(id, 0) for id in ids) for group, ids in groups.items()}
-    return {
-        group: votes for group, votes in {**bars, EXHAUSTED: figures.exhausted}.items() if votes
-    }
+def _bars(round_: Round, groups: Mapping[str, Sequence[str]]) -> dict[str, Votes]:
+    bars = {group: sum(round_.tally.get(id, 0) for id in ids) for group, ids in groups.items()}
+    return {group: votes for group, votes in {**bars, EXHAUSTED: round_.exhausted}.items() if votes}
 
 
 def _flows(rounds: Sequence[Round], member: Mapping[str, str]) -> dict[tuple[str, str], Votes]:
@@ -142,8 +140,8 @@ def _flows(rounds: Sequence[Round], member: Mapping[str, str]) -> dict[tuple[str
     The sum is exact: either it is one round, or all sources are in the same group.
     """
     flows: dict[tuple[str, str], Votes] = defaultdict(int)
-    for figures in rounds:
-        for t in figures.transfers:
+    for round_ in rounds:
+        for t in round_.transfers:
             source, target = member[t.source], EXHAUSTED if t.target is None else member[t.target]
             if source != target and t.votes:
                 flows[source, target] += t.votes
@@ -177,8 +175,8 @@ class _Drawing:
         last = len(shown.bars) - 1
         self.left, self.right = self._room(0), self._room(last)
         between = layout.width - self.left - self.right - BAR_WIDTH
-        figures = max(len(number(n)) for bars in shown.bars for n in bars.values())
-        least = BAR_WIDTH + LABEL_GAP + figures * layout.char
+        digits = max(len(number(n)) for bars in shown.bars for n in bars.values())
+        least = BAR_WIDTH + LABEL_GAP + digits * layout.char
         self.pitch = max(least, between / max(1, last))
         self.width = self.left + last * self.pitch + BAR_WIDTH + self.right
 
@@ -219,8 +217,8 @@ class _Drawing:
         needed = [text_width(round_name(10)) * layout.char]
         for group, votes in self.shown.bars[column].items():
             name = text_width(self._name(group)) * layout.char
-            figures = len(self._votes(column, group, votes)) * layout.digit
-            needed.append(max(name, figures) if layout.stacked else name + layout.char + figures)
+            digits = len(self._votes(column, group, votes)) * layout.digit
+            needed.append(max(name, digits) if layout.stacked else name + layout.char + digits)
         return min(layout.labels, max(needed)) + LABEL_GAP
 
     def _x(self, column: int) -> float:
@@ -279,10 +277,10 @@ class _Drawing:
                 yield self._label(column, group, votes, y + self._slot(votes) / 2)
 
     def _heading(self, column: int, x: float) -> str:
-        figures = self.result.rounds[self.shown.columns[column]]
+        round_ = self.result.rounds[self.shown.columns[column]]
         first, last = column == 0, column == len(self.shown.bars) - 1
         fits = self.pitch > self.layout.char * (text_width(round_name(10)) + 1)
-        text = escape(round_name(figures.round)) if first or last or fits else f"{figures.round}"
+        text = escape(round_name(round_.round)) if first or last or fits else f"{round_.round}"
         anchor = "end" if first else "start" if last else "middle"
         x += BAR_WIDTH if first else 0 if last else BAR_WIDTH / 2
         return f'<text class="head {anchor}" x="{x:.0f}" y="16">{text}</text>'
@@ -309,11 +307,11 @@ class _Drawing:
 
     def _votes(self, column: int, group: str, votes: Votes) -> str:
         """Returns the votes and what happened to the candidate in this round."""
-        figures = self.result.rounds[self.shown.columns[column]]
+        round_ = self.result.rounds[self.shown.columns[column]]
         last = column == len(self.shown.bars) - 1
-        if group in figures.elected or (last and group in self.result.winners):
+        if group in round_.elected or (last and group in self.result.winners):
             return f"{number(votes)} ✓"
-        out = group in figures.eliminated
+        out = group in round_.eliminated
         return escape(say("{votes} out", votes=number(votes))) if out else number(votes)
 
     def _name(self, group: str) -> str:

@@ -21,7 +21,7 @@ from ballot.i18n.numbers import exact, listing, number, percent
 from ballot.report.conditions import conditions, part_text, rules_without_effect
 from ballot.report.names import Name, candidate_names, visible
 from ballot.report.rounds import continuing, last_tally
-from ballot.report.shares import has_no_figures, members_sentence
+from ballot.report.shares import hides_totals, members_sentence
 
 Status = Literal["closed", "certified", "counted"]
 """`counted` is a count of files: nobody has to certify it."""
@@ -94,7 +94,7 @@ def answer(question: str, headline: str) -> str:
 
 def outcome(definition: Definition, result: Result) -> str:
     """Returns who won in one or two sentences with numbers."""
-    if has_no_figures(definition, result):
+    if hides_totals(definition, result):
         return ""
     names = candidate_names(definition.contest)
     if definition.contest.method == "motion":
@@ -209,13 +209,13 @@ def _won_seats(result: Result, names: Names) -> str:
     enough = say(
         "{quota} of {votes} votes were enough for a seat.", quota=result.quota, votes=result.votes
     )
-    for figures in result.rounds:
-        if first in figures.elected and figures.tally[first] >= result.quota:
+    for round_ in result.rounds:
+        if first in round_.elected and round_.tally[first] >= result.quota:
             had = say(
                 "{name} reached that number in round {round}, with {votes}.",
                 name=names[first].short,
-                votes=figures.tally[first],
-                round=figures.round,
+                votes=round_.tally[first],
+                round=round_.round,
             )
             return f"{enough} {had}"
     return enough
@@ -337,39 +337,39 @@ def round_sentences(definition: Definition, result: Result) -> tuple[str, ...]:
     return tuple(_round_text(r, names) for r in result.rounds)
 
 
-def _round_text(figures: Round, names: Names) -> str:
+def _round_text(round_: Round, names: Names) -> str:
     moved: dict[str, list[Transfer]] = defaultdict(list)
-    for transfer in figures.transfers:
+    for transfer in round_.transfers:
         moved[transfer.source].append(transfer)
     said = []
-    if figures.elected:
-        said.append(say("Elected: {names}.", names=_with_votes(figures.elected, figures, names)))
-    sources = tuple(id for id in moved if id not in figures.eliminated)
+    if round_.elected:
+        said.append(say("Elected: {names}.", names=_with_votes(round_.elected, round_, names)))
+    sources = tuple(id for id in moved if id not in round_.eliminated)
     if surplus := [t for id in sources for t in moved[id]]:
         text = later("Surplus transferred: {votes}.")
-        if sources != figures.elected:
+        if sources != round_.elected:
             text = later("Surplus transferred from {names}: {votes}.")
         said.append(say(text, names=people(sources, names), votes=_targets(surplus, names)))
-    if figures.eliminated:
+    if round_.eliminated:
         said.append(
-            say("Eliminated: {names}.", names=_with_votes(figures.eliminated, figures, names))
+            say("Eliminated: {names}.", names=_with_votes(round_.eliminated, round_, names))
         )
-        if freed := [t for id in figures.eliminated for t in moved[id]]:
+        if freed := [t for id in round_.eliminated for t in moved[id]]:
             said.append(say("Votes transferred: {votes}.", votes=_targets(freed, names)))
     if said:
         return " ".join(said)
-    if any(figures.tally.values()):  # Scotland fills the last seats in a round of their own
+    if any(round_.tally.values()):  # Scotland fills the last seats in a round of their own
         return say(
             "The number of candidates left equals the number of seats, so no votes are transferred."
         )
     return say("No candidate has any votes.")
 
 
-def _with_votes(ids: Sequence[str], figures: Round, names: Names) -> str:
+def _with_votes(ids: Sequence[str], round_: Round, names: Names) -> str:
     """Returns "Ann (766) and Bo (1,332)", or "12 candidates (85)"."""
     if len(ids) > NAMES_MAX:
-        return f"{people(ids, names)} ({number(sum(figures.tally[id] for id in ids))})"
-    return listing(f"{names[id].short} ({number(figures.tally[id])})" for id in ids)
+        return f"{people(ids, names)} ({number(sum(round_.tally[id] for id in ids))})"
+    return listing(f"{names[id].short} ({number(round_.tally[id])})" for id in ids)
 
 
 def left_out_sentence(rounds: Sequence[int]) -> str:

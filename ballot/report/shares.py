@@ -1,7 +1,7 @@
 """Results of votes by share: their figures as votes, and what everybody may see of them.
 
 Neighbours know the shares. In a small house, the exact votes for "yes" can reveal what each of them
-has chosen. So only officers get figures. `has_public_figures` decides this, and `public_result`
+has chosen. So only officers get figures. `has_public_totals` decides this, and `public_result`
 makes the only kind of result that public pages and the API get.
 """
 
@@ -42,12 +42,12 @@ def in_votes(definition: Definition, result: Result) -> Result:
     def moved(transfer: Transfer) -> Transfer:
         return replace(transfer, votes=votes(transfer.votes))
 
-    def round_of(figures: Round) -> Round:
+    def round_of(round_: Round) -> Round:
         return replace(
-            figures,
-            tally=each(figures.tally),
-            exhausted=votes(figures.exhausted),
-            transfers=tuple(map(moved, figures.transfers)),
+            round_,
+            tally=each(round_.tally),
+            exhausted=votes(round_.exhausted),
+            transfers=tuple(map(moved, round_.transfers)),
         )
 
     numbers = ("ballots", "votes", "blank", "overvoted", "informal")
@@ -66,7 +66,7 @@ class PublicResult(Result, frozen=True):
     """The part of a result that everybody may see. `public_result` makes it."""
 
 
-def has_public_figures(definition: Definition) -> bool:
+def has_public_totals(definition: Definition) -> bool:
     """Returns whether everybody may see the exact figures and the ballots of an election."""
     return not definition.by_share
 
@@ -77,7 +77,7 @@ def public_result(definition: Definition, result: Result) -> PublicResult:
     Without public figures, `ballots` and `votes` are the members who have voted. Winners are in the
     order of the ballot paper: that of their votes is a figure, too.
     """
-    if has_public_figures(definition):
+    if has_public_totals(definition):
         return PublicResult(**asdict(result))
     members = result.members.ballots if result.members else 0
     order = [each.id for each in definition.contest.candidates]
@@ -95,9 +95,9 @@ def public_result(definition: Definition, result: Result) -> PublicResult:
     )
 
 
-def has_no_figures(definition: Definition, result: Result) -> bool:
+def hides_totals(definition: Definition, result: Result) -> bool:
     """Returns whether this is a public result whose figures were left out."""
-    return not has_public_figures(definition) and result.members is UNSET
+    return not has_public_totals(definition) and result.members is UNSET
 
 
 def members_sentence(voted: int, eligible: int | None) -> str:

@@ -89,8 +89,8 @@ def summary_table(result: Result, names: Mapping[str, Name]) -> Table:
     It is for many rounds, whose votes do not fit into one table.
     """
     last: dict[str, Round] = {}
-    for figures in result.rounds:
-        last |= dict.fromkeys(figures.tally, figures)
+    for round_ in result.rounds:
+        last |= dict.fromkeys(round_.tally, round_)
     rows = []
     for id in standing(result):
         first, final = result.rounds[0].tally.get(id, 0), last[id]
@@ -128,13 +128,13 @@ def _round_table(
 
 
 def _cells(id: str, rounds: Sequence[Round]) -> Iterator[Cell]:
-    for figures in rounds:
-        votes = figures.tally.get(id)
+    for round_ in rounds:
+        votes = round_.tally.get(id)
         if votes is None:
             yield NOTHING
-        elif id in figures.eliminated:
+        elif id in round_.eliminated:
             yield _out(votes)
-        elif id in figures.elected:
+        elif id in round_.elected:
             yield Cell(f"{exact(votes)} ✓", "won")
         else:
             yield Cell(exact(votes))

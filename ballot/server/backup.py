@@ -19,7 +19,7 @@ from typing import BinaryIO, Final
 from ballot.cluster.node import SERVER_FILE, ClusterError, NodeFile, load_node
 from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import count
-from ballot.office.backup import note_server_backup, passphrase_fault
+from ballot.office.backup import note_server_backup, passphrase_problem
 from ballot.office.clock import now_ms
 from ballot.office.database import OfficeError
 from ballot.server.backup_file import BEGINNING, BackupHead, read_lock, read_parts, write_parts
@@ -42,7 +42,7 @@ def ask_passphrase(*, is_new: bool) -> str:
     try:
         if sys.stdin is not None and sys.stdin.isatty():
             typed = getpass.getpass("Backup passphrase: ").strip()
-            is_good = is_new and not passphrase_fault(typed)
+            is_good = is_new and not passphrase_problem(typed)
             if is_good and getpass.getpass("Repeat the passphrase: ").strip() != typed:
                 raise ClusterError("the passphrases do not match; try again")
         else:
@@ -59,8 +59,8 @@ def ask_passphrase(*, is_new: bool) -> str:
         raise ClusterError(
             "no passphrase was given: type it in a terminal, or add `< FILE` to read it from a file"
         )
-    if is_new and (fault := passphrase_fault(typed)):
-        raise ClusterError(fault)
+    if is_new and (problem := passphrase_problem(typed)):
+        raise ClusterError(problem)
     return typed
 
 

@@ -26,7 +26,7 @@ from ballot.election.state import FINISHED, Status
 from ballot.office.backup import note_server_backup
 from ballot.office.database import OfficeStore, StoredVote
 from ballot.report.stages import ABOUT_BALLOTS
-from ballot.requests import WORDING
+from ballot.requests import ERROR_MESSAGES
 from ballot.server.backup_file import (
     BackupHead,
     Entries,
@@ -136,7 +136,7 @@ def _write_private(path: Path, content: bytes) -> None:
 
 
 def _open(node: NodeFile, key: str) -> closing[Store]:
-    return closing(Store(log_folder(node, key), key=key, wording=WORDING))
+    return closing(Store(log_folder(node, key), key=key, wording=ERROR_MESSAGES))
 
 
 def _append(node: NodeFile, key: str, encoded: list[bytes], log: _Progress) -> None:

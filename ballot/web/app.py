@@ -142,7 +142,9 @@ def _error(request: Request[Any, Any, Any], error: Exception) -> Response[Any]:
             return Redirect("/office", status_code=303)
         case NotAdmitted():
             visit = Visit(request.app.state.access, error.officer, error.vote)
-            return visit.trouble(error.reason, 403 if isinstance(error.reason, NoOfficer) else 503)
+            return visit.error_page(
+                error.reason, 403 if isinstance(error.reason, NoOfficer) else 503
+            )
         case HTTPException():
             status, text = error.status_code, error.detail
         case OfficeError():  # its text explains it, such as a full disk

@@ -20,7 +20,7 @@ from ballot.office.database import OfficeError, OfficeStore, office_file
 from ballot.office.mail.smtp import mail_server
 from ballot.web.app import OFFICE_ROUTES, pages
 from ballot.web.base.cluster_reader import ClusterReader
-from ballot.web.base.dormant_cache import sleepers_file
+from ballot.web.base.dormant_cache import dormant_cache_path
 from ballot.web.base.office_socket import (
     SOCKET,
     Asked,
@@ -35,7 +35,7 @@ from ballot.web.base.site_node import NODE
 from ballot.web.office.context import Office
 from otp.web.hosting import Application, Message, Receive, Send
 
-NEWS_SECONDS = 1.0
+SEND_KEYS_SECONDS = 1.0
 """How often the site learns which votes there are."""
 
 
@@ -61,11 +61,11 @@ def office_of(settings: Settings, reader: ClusterReader) -> Office:
 
 async def serve(settings: Settings, socket: str) -> NoReturn:
     """Answers requests until a part of this process has failed. Then raises `otp.Stop`."""
-    sleepers = sleepers_file(Path(settings.disk_dir), settings.community)
+    dormant_cache = dormant_cache_path(Path(settings.disk_dir), settings.community)
     reader = ClusterReader(
         settings.community,
         Path(settings.sockets),
-        sleepers=sleepers,
+        dormant_cache=dormant_cache,
         installation=settings.installation,
     )
     office = office_of(settings, reader)
@@ -75,14 +75,14 @@ async def serve(settings: Settings, socket: str) -> NoReturn:
     application = cast(Application, site)
 
     async def handle(stream: Stream) -> None:
-        async def tell_keys(now: int = 0) -> float:
+        async def send_keys(now: int = 0) -> float:
             await stream.write(VoteKeys(_known(office)))
-            return NEWS_SECONDS
+            return SEND_KEYS_SECONDS
 
         async def with_keys(scope: Message, receive: Receive, send: Send) -> None:
             async def send_after_keys(message: Message) -> None:
                 if message["type"] == "http.response.start" and scope["method"] == "POST":
-                    await tell_keys()  # so the next ballot page knows a restored vote
+                    await send_keys()  # so the next ballot page knows a restored vote
                 await send(message)
 
             await application(scope, receive, send_after_keys)
@@ -93,7 +93,7 @@ async def serve(settings: Settings, socket: str) -> NoReturn:
             case Asked(links):
                 office.link_requests.send(links)
             case VoteKeys():
-                await reader.loops.start(tell_keys)
+                await reader.loops.start(send_keys)
 
     async with site.lifespan():
         tasks = (site.state.reading, site.state.office)

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ballot.requests import copy_address, key_fault, slug
+from ballot.requests import copy_address, key_problem, slug
 
 PARTS = st.from_regex(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", fullmatch=True)
 KEYS = st.builds("{}/{}".format, PARTS, PARTS)
@@ -14,7 +14,7 @@ KEYS = st.builds("{}/{}".format, PARTS, PARTS)
     "key", ["lake/1", "demo/lake-fair-site", "a/b", "A.b_c-9/0", "x" * 64 + "/y"]
 )
 def test_keys_as_they_should_be(key: str) -> None:
-    assert key_fault(key) is None
+    assert key_problem(key) is None
 
 
 @pytest.mark.parametrize(
@@ -42,21 +42,21 @@ def test_keys_as_they_should_be(key: str) -> None:
     ],
 )
 def test_keys_that_cannot_be_say_what_one_looks_like(key: str) -> None:
-    fault = key_fault(key)
+    fault = key_problem(key)
     assert fault is not None
     assert "FACILITY/ID" in fault
     assert len(fault) < 500
 
 
 def test_a_key_that_is_far_too_long_is_quoted_in_part() -> None:
-    fault = key_fault("x" * 10_000)
+    fault = key_problem("x" * 10_000)
     assert fault is not None and len(fault) < 200
 
 
 @pytest.mark.long
 @given(KEYS)
 def test_a_key_is_one_part_of_a_path_and_can_be_had_back(key: str) -> None:
-    assert key_fault(key) is None
+    assert key_problem(key) is None
     assert "/" not in slug(key)
     assert slug(key).replace("~", "/") == key
     assert not slug(key).startswith(".")

@@ -63,7 +63,7 @@ async def audit_election(
         if isinstance(each.request, CastBallot) and isinstance(each.answer, Recorded)
     }
     audits = [auditor.audit(receipts) for auditor in auditors]
-    faults = [f"{key}: {fault}" for audit in audits for fault in audit.faults]
+    faults = [f"{key}: {fault}" for audit in audits for fault in audit.problems]
     if len({audit.head for audit in audits}) > 1:
         ends = ", ".join(f"{n}: {a.last}" for n, a in zip(clients, auditors, strict=True))
         faults.append(f"{key}: the copies are not equal: {ends}")

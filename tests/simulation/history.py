@@ -100,7 +100,7 @@ class History(LogHistory):
         self.events.append(event)
         evolve(self.election, event)
         self.projections.apply([event])
-        self.figures.append(self.projections.figures())
+        self.figures.append(self.projections.stats())
 
     # --- answers -------------------------------------------------------------------------------
 

@@ -34,7 +34,7 @@ def run(
     """Runs one seed. An election has five copies that are never trimmed."""
     short = Change(sleep_scheduler, "PAUSE_SECONDS_MIN", 0.05), Change(runs, "FAULTS_SECONDS", 8.0)
     # A repeated request to sleep can undo a wake, which the manager retries only after this time.
-    retry = Change(dormant_elections, "CARE_SECONDS_MAX", 20.0)
+    retry = Change(dormant_elections, "TASK_SECONDS_MAX", 20.0)
     with runs.changed(*short, retry, *changes):
         world = SleepWorld(seed, tracing=tracing)
         return runs.result_of(seed, world, partial(live, world))

@@ -1,6 +1,6 @@
 """The world of an election that sleeps whenever it is void or certified.
 
-Copies, `Bedtime`, `Sleepers` and `Directory` are those of the product. In addition to the
+Copies, `SleepScheduler`, `Sleepers` and `Directory` are those of the product. In addition to the
 guarantees in `history`:
 
 S1  While the record says that the log sleeps, it ends with that entry.
@@ -18,7 +18,7 @@ from functools import partial
 from typing import Any, cast
 
 from ballot import waking
-from ballot.actors.sleep_scheduler import Bedtime
+from ballot.actors.sleep_scheduler import SleepScheduler
 from ballot.cluster.dormant_elections import Sleepers
 from ballot.cluster.versions import LEVEL
 from ballot.requests import IsInJournal, MaySleep, Outcome
@@ -45,7 +45,7 @@ class SleepHost(Host):
     def __init__(self, world: SleepWorld, node: str, store: MemoryStore, number: int) -> None:
         super().__init__(world, node, store, number)
         world.marks.pop(store, None)
-        self.bedtime = Bedtime(cast(Any, self), self.copy, 0.0, IDLE_SECONDS)
+        self.bedtime = SleepScheduler(cast(Any, self), self.copy, 0.0, IDLE_SECONDS)
         self.stays_until = world.now + world.rng.choice(READER_SECONDS)
 
     def clock_ms(self) -> int:
@@ -98,7 +98,7 @@ class SleepHost(Host):
     def may_wake(self, record: Record, then: Callable[[bool], None]) -> None:
         waking.may_wake(cast(Any, self), KEY, record, then)
 
-    # --- for `Bedtime` and `waking` --------------------------------------------------------------
+    # --- for `SleepScheduler` and `waking` --------------------------------------------------------
 
     def send_after(self, seconds: float, message: object) -> None:
         self.later(seconds, self.bedtime.attempt)

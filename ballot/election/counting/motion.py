@@ -76,11 +76,11 @@ def _missed(
         short.append(str(rules.quorum))
     lost = []
     for text, rule in _majorities(rules):
-        figures = members if rule.of_members else votes
-        base = figures.everybody if rule.of_all else figures.yes + figures.no
+        totals = members if rule.of_members else votes
+        base = totals.everybody if rule.of_all else totals.yes + totals.no
         if base is None:
             raise LookupError(text)
-        if not rule.has(figures.yes, base):
+        if not rule.has(totals.yes, base):
             lost.append(text)
     return short, lost
 

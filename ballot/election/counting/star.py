@@ -87,12 +87,12 @@ class _StarCount:
 
     def preferences(self, candidates: Sequence[str]) -> dict[str, int]:
         """Returns how many ballots prefer a candidate to another one, for all pairs together."""
-        figures = dict.fromkeys(candidates, 0)
+        totals = dict.fromkeys(candidates, 0)
         for scores, n in self._ballots:
             own = [scores.get(c, 0) for c in candidates]
             for c, score in zip(candidates, own, strict=True):
-                figures[c] += n * sum(score > other for other in own)
-        return figures
+                totals[c] += n * sum(score > other for other in own)
+        return totals
 
     def _best_scores(self, candidates: Sequence[str]) -> dict[str, int]:
         return {
@@ -190,8 +190,8 @@ class _StarCount:
         tied, first = list(candidates), rules[0][0]
         all_tied: list[str] = []
         by: TieRuleUsed = "lot"
-        for rule, figures in rules:
-            of = figures(tied)
+        for rule, totals in rules:
+            of = totals(tied)
             last = sorted(of.values(), reverse=True)[places - len(chosen) - 1]
             chosen += [c for c in tied if of[c] > last]
             tied = [c for c in tied if of[c] == last]

@@ -89,7 +89,7 @@ NO_INPUTS: Final = CountInputs()
 
 def count(definition: m.Definition, ballots: Ballots, inputs: CountInputs = NO_INPUTS) -> Result:
     """Counts ballots by the method of the definition. Raises LookupError for an unknown method."""
-    sealed, changes, slips = definition, inputs.changes, inputs.slips
+    sealed, changes, on_paper = definition, inputs.changes, inputs.slips
     members = inputs.shares.members if inputs.shares else None
     if changes != m.UNCHANGED:
         definition = present(sealed, changes)
@@ -102,9 +102,9 @@ def count(definition: m.Definition, ballots: Ballots, inputs: CountInputs = NO_I
             definition=m.definition_hash(sealed).hex(),
             changes=changes,
         )
-    if slips:
+    if on_paper:
         one, many = later("{number} ballot was on paper."), later("{number} ballots were on paper.")
-        result = with_notes(result, Phrase(one if slips == 1 else many, number=slips))
+        result = with_notes(result, Phrase(one if on_paper == 1 else many, number=on_paper))
     return with_decision(result, inputs.decisions)
 
 

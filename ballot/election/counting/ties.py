@@ -35,7 +35,7 @@ def draw_lots(seed: LotSeed, where: str, candidates: Iterable[str]) -> list[str]
     )
 
 
-def decision_fault(result: Result, decision: TieDecision) -> str | None:
+def decision_problem(result: Result, decision: TieDecision) -> str | None:
     """Returns why officers cannot decide so, or None. `result` is without any decision."""
     undecided, winners = result.undecided, {*decision.winners}
     if not undecided or {*decision.tied} != {*undecided.candidates}:
@@ -51,7 +51,7 @@ def decision_fault(result: Result, decision: TieDecision) -> str | None:
 
 def with_decision(result: Result, decisions: Iterable[TieDecision]) -> Result:
     """Returns a result with the last decision about those who are tied now, if there is any."""
-    fitting = [each for each in decisions if decision_fault(result, each) is None]
+    fitting = [each for each in decisions if decision_problem(result, each) is None]
     if not fitting or not result.undecided:
         return result
     tied, last = result.undecided.candidates, fitting[-1]

@@ -10,7 +10,7 @@ import msgspec
 
 from ballot.election.messages import Choice, Contest, Marks
 from ballot.election.scores import choice_to_scores, scores_to_choice
-from ballot.election.validation import KIND_OF_METHOD, choice_fault, name_fault
+from ballot.election.validation import KIND_OF_METHOD, choice_problem, name_problem
 from ballot.files.dataset import OVERVOTED, BallotGroup
 from ballot.files.reading import Problems, read_blocks
 
@@ -102,12 +102,12 @@ class BallotLines:
             line = self._decoder.decode(text)
             choice = self._choice(line)
             if choice not in self._choices:
-                if fault := choice_fault(self._contest, choice):
+                if fault := choice_problem(self._contest, choice):
                     raise ValueError(fault[1])
                 self._choices[choice] = len(self._choices)
             if line.n < 1:
                 raise ValueError(f"n is {line.n}; it must be at least 1")
-            if line.p is not None and (problem := name_fault("precinct p", line.p)):
+            if line.p is not None and (problem := name_problem("precinct p", line.p)):
                 raise ValueError(problem)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             self._problems.add(number, f"not a ballot: {error}; expected {self._example}")

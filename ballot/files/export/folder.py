@@ -18,14 +18,14 @@ import msgspec
 from msgspec.structs import replace
 
 from ballot.election import messages as m
-from ballot.election.candidates import changes_fault
+from ballot.election.candidates import changes_problem
 from ballot.election.counting.tally import NO_INPUTS, CountInputs, Shares
 from ballot.election.opening import only_holder
 from ballot.election.validation import (
     KIND_NAMES,
     KIND_OF_METHOD,
-    definition_fault,
-    name_fault,
+    definition_problem,
+    name_problem,
     new_rules,
 )
 from ballot.files.dataset import Dataset, added_up
@@ -286,9 +286,9 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
         more["secrecy"] = "secret" if election.codes.holders else "named"
         more["roll"] = "shares" if election.shares else "codes"
         definition = replace(definition, **more)
-    if fault := name_fault("id", election.id) or definition_fault(definition):
+    if fault := name_problem("id", election.id) or definition_problem(definition):
         raise FileError(file, None, f"contest: {fault}")
-    if election.changes != m.UNCHANGED and (fault := changes_fault(definition, election.changes)):
+    if election.changes != m.UNCHANGED and (fault := changes_problem(definition, election.changes)):
         raise FileError(file, None, f"changes: {fault}")
     return definition, notes
 

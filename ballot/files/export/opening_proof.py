@@ -72,7 +72,7 @@ def opening_proof(box: BallotBox) -> OpeningProof:
 def check_proof(proof: OpeningProof, key: str, data: Dataset, voters: Sequence[VoterLine]) -> None:
     """Raises ProofError unless the ballots of election `key` come from these voters.
 
-    `voters_fault` must have found nothing in them.
+    `voters_problem` must have found nothing in them.
     """
     _check_roll(proof, data.definition, voters)
     cast = sum(bool(line.ballot) for line in voters)

@@ -44,7 +44,7 @@ def voter_lines(box: BallotBox) -> list[VoterLine]:
     return lines
 
 
-def voters_fault(key: str, lines: Sequence[VoterLine], ballots: int) -> str:
+def voters_problem(key: str, lines: Sequence[VoterLine], ballots: int) -> str:
     """Returns what is wrong with the lines of election `key`.
 
     It has so many ballots from browsers.

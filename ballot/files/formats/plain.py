@@ -9,7 +9,7 @@ import msgspec
 
 from ballot.election.counting.choices import Choices
 from ballot.election.messages import SCORE_MAX, Candidate, Choice, Contest, Definition, Rules
-from ballot.election.validation import KIND_OF_METHOD, definition_fault, new_rules
+from ballot.election.validation import KIND_OF_METHOD, definition_problem, new_rules
 from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.reading import FileError
 
@@ -21,8 +21,8 @@ def plain_contest(
     given = {"ties_allowed": True} if method == "schulze" else {}
     rules = msgspec.convert(new_rules(method, given), Rules)
     contest = Contest("question", method, tuple(candidates), rules, seats=seats)
-    if fault := definition_fault(Definition("title", contest)):
-        raise FileError(file, line, fault)
+    if problem := definition_problem(Definition("title", contest)):
+        raise FileError(file, line, problem)
     return contest
 
 

@@ -19,7 +19,7 @@ import msgspec
 from ballot.election.counting.choices import Choices
 from ballot.election.messages import Candidate, Choice, Contest, Definition, Marks
 from ballot.election.scores import Scores, scores_to_choice
-from ballot.election.validation import KIND_OF_METHOD, NAME_CHARS_MAX, RANKS_MAX, definition_fault
+from ballot.election.validation import KIND_OF_METHOD, NAME_CHARS_MAX, RANKS_MAX, definition_problem
 from ballot.files.dataset import Dataset
 from ballot.files.formats.plain import (
     plain_contest,
@@ -101,21 +101,21 @@ def ranked_dataset(
             problem = f"the ballots rank candidates, but {method} needs scores"
             raise FileError(file, None, f"{problem}; choose another --method")
         contest = with_best_score(contest, given.best_score)
-        if fault := definition_fault(Definition("title", contest)):
+        if fault := definition_problem(Definition("title", contest)):
             raise FileError(file, None, f"{fault}; use smaller scores")
     place = lru_cache(CELLS_MAX)(lambda cell: _place(cell, ids, given.names))
     choices = Choices()
-    faults: dict[str, str] = {}
+    problems: dict[str, str] = {}
     for text, times in given.lines.items():
         try:
             read = given.read(text)
             if read.n:
                 choices.add(_choice(read, place, contest), read.n * times)
         except ValueError as error:
-            faults[text] = str(error)
-            if len(faults) == PROBLEMS_MAX:
+            problems[text] = str(error)
+            if len(problems) == PROBLEMS_MAX:
                 break
-    check_lines(file, faults, given.expected)
+    check_lines(file, problems, given.expected)
     notes += [f"{name} has withdrawn." for key, name in given.names.items() if key not in ids]
     notes += [f"{id!r} is an option: if it wins, nobody is elected." for id in sorted(nobody)]
     return plain_dataset(file, given.title or file.stem, contest, choices, notes=notes)

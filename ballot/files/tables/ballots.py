@@ -23,7 +23,7 @@ from ballot.election.validation import (
     KIND_OF_METHOD,
     NAME_CHARS_MAX,
     RANKS_MAX,
-    definition_fault,
+    definition_problem,
 )
 from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.formats.plain import (
@@ -95,7 +95,7 @@ class TableBallots:
         self._ids: dict[str, None] = {}
         self._no_names: set[str] = set()
         """Cells that are known to name nobody, such as ranks."""
-        self._faults: dict[str, str] = {}
+        self._problems: dict[str, str] = {}
         """The faults of lines, by their text."""
         self._unit = 1
         """By share, numbers of ballots are votes, in parts of `VOTE`."""
@@ -153,9 +153,9 @@ class TableBallots:
                 if self._kind == "r" and max(map(len, choice.marks), default=0) > 1:
                     tied += n * times
             except ValueError as error:
-                self._add_fault(text, f"{error}; expected {EXPECTED[self._kind]}")
+                self._add_problem(text, f"{error}; expected {EXPECTED[self._kind]}")
             read += times
-        if not is_trial or len(self._faults) > max(1, FEW * read):
+        if not is_trial or len(self._problems) > max(1, FEW * read):
             self._check()
         if self._method == "motion":
             if others := [name for name in self._ids if key(name) not in ANSWERS]:
@@ -197,7 +197,7 @@ class TableBallots:
         if self._unit == 1:
             return msgspec.structs.replace(data, read=self._description(data.count, read))
         definition = msgspec.structs.replace(data.definition, roll="shares")
-        if fault := definition_fault(definition):
+        if fault := definition_problem(definition):
             raise FileError(self._file, line, fault)
         heads = plain_dataset(self._file, "", contest, members).choices
         return msgspec.structs.replace(
@@ -216,21 +216,21 @@ class TableBallots:
             raise FileError(self._file, None, f"{problem}{self._hint(unknown[0])}")
         return {candidate for candidate in gone.values() if candidate}
 
-    def _add_fault(self, text: str, problem: str) -> None:
-        self._faults[text] = problem
-        if len(self._faults) >= PROBLEMS_MAX and not self._is_trial:
+    def _add_problem(self, text: str, problem: str) -> None:
+        self._problems[text] = problem
+        if len(self._problems) >= PROBLEMS_MAX and not self._is_trial:
             self._check()
 
-    def faults(self) -> Iterator[tuple[int, str]]:
+    def problems(self) -> Iterator[tuple[int, str]]:
         """Yields the wrong lines that `dataset` has found, each with its problem."""
-        for line, text in self._sheet.find(self._faults) if self._faults else ():
+        for line, text in self._sheet.find(self._problems) if self._problems else ():
             if line >= self._reading.start and line not in self._reading.out:
-                yield line, self._faults[text]
+                yield line, self._problems[text]
 
     def _check(self) -> None:
         """Raises FileError with all wrong lines, if there are any."""
         problems = Problems(self._file)
-        for line, problem in self.faults():
+        for line, problem in self.problems():
             problems.add(line, problem)
         problems.check()
 
@@ -258,7 +258,7 @@ class TableBallots:
         for text, row, times in sheet.added_up(reading.start, sheet.end, skipped):
             if stray := next((row[j] for j in reading.stray if j < len(row) and row[j]), ""):
                 problem = f"{stray[:80]!r} is in a column without a heading; expected {wanted}"
-                self._add_fault(text, problem)
+                self._add_problem(text, problem)
             elif n := self._number_of_ballots(text, row):
                 missing = width - len(row)
                 cells = [*row, *[""] * missing] if missing > 0 else row
@@ -273,13 +273,13 @@ class TableBallots:
         if isinstance(n, int):
             return n
         heading = self._reading.label(column)
-        fault = n or "expected a number of ballots"
+        problem = n or "expected a number of ballots"
         if self._reading.shape == "tally" and not re.search(r"\d", cell):
-            fault += (
+            problem += (
                 "; --read no-ballots=5-9 leaves out lines, for example those that belong to "
                 "another contest"
             )
-        self._add_fault(text, f"{heading!r} is {cell[:80]!r}; {fault}")
+        self._add_problem(text, f"{heading!r} is {cell[:80]!r}; {problem}")
         return 0
 
     def _places(self) -> Iterator[_Line]:
@@ -290,7 +290,7 @@ class TableBallots:
                 if j < len(row) and (n := whole(row[j])):
                     yield text, (name,), n, times
                 elif j < len(row) and kind_of(row[j]) not in ("blank", "number"):
-                    self._add_fault(
+                    self._add_problem(
                         text, f"{name!r} is {row[j][:80]!r}; expected a number of votes"
                     )
 
@@ -312,7 +312,7 @@ class TableBallots:
             if reading.numbers != "ranks" or 1 <= (number(cell) or 0) <= RANKS_MAX:
                 cells += name, cell
             elif cell:
-                self._add_fault(text, f"the rank is {cell[:80]!r}; expected 1, 2, 3 ...")
+                self._add_problem(text, f"the rank is {cell[:80]!r}; expected 1, 2, 3 ...")
         for text, cells, n in found.values():
             yield text, tuple(cells), n, 1
 

@@ -225,7 +225,7 @@ class _TableFile:
         ballots = self._ballots(reading, told)
         if reading.sheet.end <= ROWS_MAX:  # else the question would take long
             ballots.dataset((), is_trial=True)
-        return ",".join(f"{line}" for line, _ in ballots.faults())
+        return ",".join(f"{line}" for line, _ in ballots.problems())
 
     def _with(self, method: str) -> _TableFile:
         """Returns the same file for the method of an answer, if it has one."""

@@ -11,8 +11,8 @@ import yaml
 from msgspec import UNSET, UnsetType
 
 from ballot.election import messages as m
-from ballot.election.quorum import quorum_number, words_fault, words_warnings
-from ballot.election.validation import KIND_OF_METHOD, definition_fault, new_rules
+from ballot.election.quorum import quorum_number, words_problem, words_warnings
+from ballot.election.validation import KIND_OF_METHOD, definition_problem, new_rules
 from ballot.files.lists.people import People
 from ballot.files.lists.voters import read_credentials
 from ballot.files.reading import FileError, read_text
@@ -20,7 +20,7 @@ from ballot.i18n.language import later, say
 from ballot.i18n.local_time import BadTime, time_ms, zone_of
 from ballot.i18n.machine_zone import machine_zone
 from ballot.office.ballot_size import CANDIDATES_THAT_FIT, fits
-from ballot.requests import key_fault, question_key
+from ballot.requests import key_problem, question_key
 
 METHODS = textwrap.fill(f"methods: {', '.join(KIND_OF_METHOD)}", 98, subsequent_indent="  ")
 
@@ -74,9 +74,9 @@ class BadFile(ValueError):
 class BadQuestion(BadFile):
     """One of several questions is wrong."""
 
-    def __init__(self, number: int, fault: str) -> None:
-        super().__init__(f"question {number}: {fault}")
-        self.number, self.fault = number, fault
+    def __init__(self, number: int, problem: str) -> None:
+        super().__init__(f"question {number}: {problem}")
+        self.number, self.problem = number, problem
 
 
 class TooLarge(BadFile):
@@ -161,8 +161,12 @@ class ElectionFile(FileQuestion, kw_only=True):
         """Returns the definition. Raises BadFile if it is not valid."""
         roll = "open" if self.voters is None else "listed"
         definition = m.Definition(self.title, self.contest(), roll=roll)  # type: ignore[arg-type]
-        if fault := key_fault(self.key) or definition_fault(definition) or words_fault(self.rules):
-            raise BadFile(fault)
+        if (
+            problem := key_problem(self.key)
+            or definition_problem(definition)
+            or words_problem(self.rules)
+        ):
+            raise BadFile(problem)
         quorum = self.rules.quorum
         if not self.voters and isinstance(quorum, str) and quorum_number(quorum, None) is None:
             raise BadFile(f"the quorum {quorum} needs a list of voters: add `voters:`")
@@ -205,10 +209,10 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     def definitions(self, *, can_warn: bool = True) -> dict[str, m.Definition]:
         """Returns the definition of each question by its key, without its `paper`.
 
-        Raises BadFile if one is not valid. `can_warn`: see `words_fault`.
+        Raises BadFile if one is not valid. `can_warn`: see `words_problem`.
         """
-        if fault := key_fault(self.key) or key_fault(question_key(self.key, QUESTIONS_MAX)):
-            raise BadFile(fault)
+        if problem := key_problem(self.key) or key_problem(question_key(self.key, QUESTIONS_MAX)):
+            raise BadFile(problem)
         if not 1 <= len(self.questions) <= QUESTIONS_MAX:
             raise BadFile(f"{len(self.questions)} questions; expected 1 to {QUESTIONS_MAX}")
         zone = zone_of(self.time_zone or machine_zone()).key
@@ -225,9 +229,11 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
                 closes=time_ms(self.closes, zone) if self.closes else UNSET,
                 time_zone=zone,
             )
-            fault = definition_fault(definition) or words_fault(question.rules, can_warn=can_warn)
-            if fault:
-                raise BadQuestion(number, fault) if several else BadFile(fault)
+            problem = definition_problem(definition) or words_problem(
+                question.rules, can_warn=can_warn
+            )
+            if problem:
+                raise BadQuestion(number, problem) if several else BadFile(problem)
             found[question_key(self.key, number) if several else self.key] = definition
         if not fits(found.values()):
             text = later(

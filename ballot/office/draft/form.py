@@ -15,7 +15,7 @@ from ballot.election import majorities
 from ballot.election.combinations import conflict
 from ballot.election.counting.result import Result, Undecided
 from ballot.election.messages import Definition, Rules
-from ballot.election.phrases import fault_of
+from ballot.election.phrases import problem_of
 from ballot.election.validation import (
     ABOUT_CHARS_MAX,
     CANDIDATES_MAX,
@@ -23,7 +23,7 @@ from ballot.election.validation import (
     OFFICERS_DECIDE_TIES,
     ONE_SEAT,
     SECRET_CANDIDATES_MAX,
-    definition_fault,
+    definition_problem,
     new_rules,
 )
 from ballot.election.vote import Vote
@@ -55,8 +55,8 @@ METHODS = {
     "star": later("Scores from 0 to 5"),
 }
 """What officers can choose, in words. The command line has more."""
-SEATS_FAULT = later("The number of seats must be a whole number, 1 or more, not “{text}”.")
-CHOICES_FAULT = later("The number of choices must be a whole number, 1 or more, not “{text}”.")
+SEATS_PROBLEM = later("The number of seats must be a whole number, 1 or more, not “{text}”.")
+CHOICES_PROBLEM = later("The number of choices must be a whole number, 1 or more, not “{text}”.")
 WITH_QUORUM = ("motion", "schulze")
 
 DRAFT_CHARS_MAX = 200_000
@@ -155,12 +155,12 @@ def check_size(form: DraftForm) -> None:
         raise BadDraft(say(text, n=size, most=DRAFT_CHARS_MAX))
 
 
-def length_fault(text: str, most: int = NAME_CHARS_MAX) -> str | None:
+def length_problem(text: str, most: int = NAME_CHARS_MAX) -> str | None:
     """Returns what to say about a text that is too long, or None."""
     if len(text) <= most:
         return None
-    fault = later("“{text}…” has {n} characters, but the limit is {most}. Shorten it.")
-    return say(fault, text=" ".join(text[:30].split()), n=len(text), most=most)
+    problem = later("“{text}…” has {n} characters, but the limit is {most}. Shorten it.")
+    return say(problem, text=" ".join(text[:30].split()), n=len(text), most=most)
 
 
 def _texts(part: DraftForm | QuestionForm) -> dict[str, str]:
@@ -172,8 +172,8 @@ def _check_lengths(part: DraftForm | QuestionForm) -> None:
     """Raises BadDraft for a field that is too long. Each field has a limit, also a new one."""
     limits = {"about": ABOUT_CHARS_MAX, "candidates": DRAFT_CHARS_MAX}
     for name, text in _texts(part).items():
-        if fault := length_fault(text, limits.get(name, NAME_CHARS_MAX)):
-            raise BadDraft(fault)
+        if problem := length_problem(text, limits.get(name, NAME_CHARS_MAX)):
+            raise BadDraft(problem)
 
 
 def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
@@ -232,8 +232,8 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
         found = file.definitions(can_warn=False)
         if form.shares:
             found = {key: replace(each, roll="shares") for key, each in found.items()}
-            if fault := next(filter(None, map(definition_fault, found.values())), None):
-                raise BadFile(fault)
+            if problem := next(filter(None, map(definition_problem, found.values())), None):
+                raise BadFile(problem)
         return found
     except TooLarge as error:
         raise BadDraft(str(error)) from None
@@ -243,9 +243,9 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
 
 def _impossible(error: Exception) -> BadDraft:
     """Returns the error for what the rules of elections or of times refuse."""
-    reason = translated(fault_of(error))
+    reason = translated(problem_of(error))
     if isinstance(error, BadQuestion):
-        reason = say("Question {n}: {text}", n=error.number, text=translated(error.fault))
+        reason = say("Question {n}: {text}", n=error.number, text=translated(error.problem))
     return BadDraft(say("This is not possible: {reason}.", reason=reason))
 
 
@@ -387,8 +387,8 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
         title=form.title or title,
         method=form.method,
         candidates=dict[str, str | Person](candidates),
-        seats=1 if one_seat else _number(form.seats or "1", SEATS_FAULT),
-        choices=_number(form.choices, CHOICES_FAULT) if form.choices else None,
+        seats=1 if one_seat else _number(form.seats or "1", SEATS_PROBLEM),
+        choices=_number(form.choices, CHOICES_PROBLEM) if form.choices else None,
         about=form.about or msgspec.UNSET,
         rules=msgspec.convert(new_rules(form.method, given), Rules),
     )
@@ -422,8 +422,8 @@ def _majorities(form: QuestionForm, *, by_share: bool) -> dict[str, Any]:
         return {}
     needed = [each if " of " in each else f"{_with_more(each)} of votes" for each in needed]
     quorums = [_whole_quorum(each, by_share=by_share) for each in quorums]
-    if fault := majorities.fault(needed, quorums):
-        raise _impossible(BadFile(fault))
+    if problem := majorities.problem(needed, quorums):
+        raise _impossible(BadFile(problem))
     return {"majorities": tuple(needed) or None, "quorums": tuple(quorums) or None}
 
 
@@ -446,9 +446,9 @@ def _whole_quorum(clause: str, *, by_share: bool) -> str:
     return f"{clause} {'' if row.part.isdecimal() else 'of all '}members"
 
 
-def _number(text: str, fault: str) -> int:
+def _number(text: str, problem: str) -> int:
     if not (number := whole_number(text, 4)):
-        raise BadDraft(say(fault, text=text[:20]))
+        raise BadDraft(say(problem, text=text[:20]))
     return number
 
 
@@ -476,8 +476,8 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
         name, link = _name_and_link(line)
         if not name:
             raise BadDraft(say("The link {link} needs a name in front of it.", link=line[:80]))
-        if fault := length_fault(name) or length_fault(link, ABOUT_CHARS_MAX):
-            raise BadDraft(fault)
+        if problem := length_problem(name) or length_problem(link, ABOUT_CHARS_MAX):
+            raise BadDraft(problem)
         if name.casefold() in names:
             text = later("“{name}” appears twice. Add something that tells the two apart.")
             raise BadDraft(say(text, name=name))

@@ -23,8 +23,8 @@ def hours_of(text: str) -> list[int]:
         raise ValueError(say("you can set at most {most}", most=TIMES_MAX))
     for word in words:
         if not 0 < (whole_number(word, 4) or 0) <= HOURS_MAX:
-            fault = later("“{text}” is not a number of hours from 1 to {most}")
-            raise ValueError(say(fault, text=word[:20], most=HOURS_MAX))
+            problem = later("“{text}” is not a number of hours from 1 to {most}")
+            raise ValueError(say(problem, text=word[:20], most=HOURS_MAX))
     return [int(word) for word in words]
 
 

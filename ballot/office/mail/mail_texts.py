@@ -286,7 +286,7 @@ def placeholders() -> str:
     return listing(f"{{{name}}}" for name in _offered(PLACEHOLDERS))
 
 
-def template_fault(kind: MailKind, template: Template) -> str | None:
+def template_problem(kind: MailKind, template: Template) -> str | None:
     """Returns in one sentence what is wrong with a text of an officer, or None."""
     subject, text = template.subject, template.text
     in_subject, in_text = (set(PLACEHOLDER.findall(part)) for part in (subject, text))
@@ -304,10 +304,10 @@ def template_fault(kind: MailKind, template: Template) -> str | None:
     if kind in WITH_LINKS and "link" not in in_text:
         return say("The text must contain {link}. Without it, members cannot vote.")
     if joined := _JOINED.search(text):  # such as https://other.example/?{code}
-        fault = later(
+        problem = later(
             "Put a space before and after {word}, or it will run into the text next to it."
         )
-        return say(fault, word=joined[0])
+        return say(problem, word=joined[0])
     if not subject.strip() or not text.strip():
         return say("An email needs both a subject and some text.")
     if len(subject) > SUBJECT_CHARS_MAX:

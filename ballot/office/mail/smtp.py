@@ -44,7 +44,13 @@ from ballot.office.mail.mail_texts import (
     stage_of_vote,
 )
 from ballot.office.mail.rate_limit import Pace
-from ballot.office.mail.smtp_replies import Fault, common_words, fault_of, is_certain, names_address
+from ballot.office.mail.smtp_replies import (
+    Culprit,
+    common_words,
+    culprit_of,
+    is_certain,
+    names_address,
+)
 from ballot.office.members.member_list import ascii_domain, mail_address
 from ballot.report.stages import WITH_LINKS
 
@@ -79,7 +85,7 @@ IDLE_MS_MAX = 30_000
 """How long a connection stays open without a mail. Servers close it after some minutes."""
 ANSWER_CHARS_MAX = 500
 
-TRIES_OF: dict[Fault, int] = {
+TRIES_OF: dict[Culprit, int] = {
     "sender": TRIES_MAX,
     "later": TRIES_MAX,
     "mail": TEXT_TRIES_MAX,
@@ -257,27 +263,27 @@ class MailSender:
 
     async def _failed(self, mail: Mail, tried: Mail, error: Exception) -> float:
         """Saves the outcome of a try that has failed. Returns how long all mails wait."""
-        store, fault = self._store, _fault(error)
-        if is_about_sender := fault == "sender":  # only the pause of this mail grows
+        store, culprit = self._store, _culprit(error)
+        if is_about_sender := culprit == "sender":  # only the pause of this mail grows
             tried = replace(tried, tries=mail.tries)
         # If the server has taken others since the last try, it means this one. But words that name
         # no cause can be those of a limit, which was reached again.
         is_sure = mail.tries > 0 and self._accepted_at > mail.at and names_address(tried.answer)
-        is_refused = fault in ("address", "mail") and not is_sure
+        is_refused = culprit in ("address", "mail") and not is_sure
         if is_refused and (again := self._alike.add(tried, error)):
-            fault = "sender"
+            culprit = "sender"
             for each in again:
                 if each.tries < TRIES_MAX:
                     store.update_mail(each)
-        if fault == "server":  # this was no try
+        if culprit == "server":  # this was no try
             store.update_mail(replace(mail, answer=tried.answer))
         else:
-            is_last = tried.tries >= TRIES_OF[fault] and not is_about_sender
+            is_last = tried.tries >= TRIES_OF[culprit] and not is_about_sender
             store.update_mail(replace(tried, state="refused" if is_last else "waiting"))
-        if fault not in ("server", "sender"):
+        if culprit not in ("server", "sender"):
             return 0
         await self.aclose()
-        longest = SENDER_SECONDS_MAX if fault == "sender" else SERVER_SECONDS_MAX
+        longest = SENDER_SECONDS_MAX if culprit == "sender" else SERVER_SECONDS_MAX
         pause: float = min(SERVER_SECONDS_FIRST * 2**self._failures, longest)
         self._failures = min(self._failures + 1, 10)
         self._paused_until = tried.at + int(1000 * pause)
@@ -367,15 +373,15 @@ def _message(
     return message
 
 
-def _fault(error: Exception) -> Fault:
+def _culprit(error: Exception) -> Culprit:
     """Returns who has the fault if a mail has not left."""
     if isinstance(error, aiosmtplib.SMTPRecipientsRefused):
         (error,) = error.recipients
     match error:
         case aiosmtplib.SMTPRecipientRefused():
-            return fault_of("RCPT", error.code, error.message)
+            return culprit_of("RCPT", error.code, error.message)
         case aiosmtplib.SMTPDataError():
-            return fault_of("DATA", error.code, error.message)
+            return culprit_of("DATA", error.code, error.message)
         case NoAnswer():
             return "later"
         case aiosmtplib.SMTPNotSupported() | ValueError():

@@ -11,7 +11,7 @@ from typing import Literal
 
 Command = Literal["RCPT", "DATA"]
 """The command that the server refused. DATA is also the whole message."""
-Fault = Literal["server", "sender", "address", "mail", "later"]
+Culprit = Literal["server", "sender", "address", "mail", "later"]
 """Who has the fault.
 
 - server: it takes no mails now, whatever they are
@@ -23,7 +23,7 @@ Fault = Literal["server", "sender", "address", "mail", "later"]
 """
 
 _CODE = re.compile(r"\s*[45]\.(\d{1,3}\.\d{1,3})\b")
-_CODES: dict[str, Fault] = {
+_CODES: dict[str, Culprit] = {
     "1.7": "sender",
     "1.8": "sender",
     "1.90": "sender",  # the daily limit at Exchange
@@ -38,7 +38,7 @@ _CODES: dict[str, Fault] = {
     "5.": "sender",
     "6.": "mail",
 }
-"""The first one with which an enhanced code begins. Those with 7 are in `fault_of`."""
+"""The first one with which an enhanced code begins. Those with 7 are in `culprit_of`."""
 
 _NO_WORDS = re.compile(r"(?<!\S)\S*(?:@|://)\S*")
 """Addresses and links. An answer about login@club.example says nothing about a login."""
@@ -64,7 +64,7 @@ _UNKNOWN = re.compile(
 )
 
 
-def fault_of(command: Command, code: int, text: str) -> Fault:
+def culprit_of(command: Command, code: int, text: str) -> Culprit:
     """Returns who has the fault if a server refuses a command with this answer.
 
     Words about the sender come before codes: providers use those of addresses for their limits.
@@ -80,7 +80,7 @@ def fault_of(command: Command, code: int, text: str) -> Fault:
         return "sender"
     if code < 500:
         return "later"
-    if by_code := _fault_of_code(detail):
+    if by_code := _culprit_of_code(detail):
         return by_code
     if _FULL.search(words):
         return "later"
@@ -94,7 +94,7 @@ def fault_of(command: Command, code: int, text: str) -> Fault:
 def is_certain(text: str) -> bool:
     """Returns whether an answer names the address as the fault, with an enhanced code."""
     detail = _detail(text)
-    return detail.startswith("1.") and _fault_of_code(detail) == "address"
+    return detail.startswith("1.") and _culprit_of_code(detail) == "address"
 
 
 def names_address(text: str) -> bool:
@@ -102,10 +102,10 @@ def names_address(text: str) -> bool:
     return _UNKNOWN.search(_words(text)) is not None
 
 
-def _fault_of_code(detail: str) -> Fault | None:
-    for start, fault in _CODES.items():
+def _culprit_of_code(detail: str) -> Culprit | None:
+    for start, problem in _CODES.items():
         if detail == start or (start.endswith(".") and detail.startswith(start)):
-            return fault
+            return problem
     return None
 
 

@@ -12,7 +12,7 @@ from ballot.files.sheets.cells import key
 from ballot.i18n.language import Language, language_of, languages, later, say
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member
-from ballot.office.members.member_list import check_faults
+from ballot.office.members.member_list import check_problems
 
 HEADING = "language"
 _HEADING = re.compile(
@@ -63,7 +63,7 @@ def with_languages(people: People, members: Sequence[Member]) -> list[Member]:
 
     `members` are those of the lines, in the same order.
     """
-    check_faults([*unknown(people)])
+    check_problems([*unknown(people)])
     return [
         replace(member, language=language.code if language else "")
         for member, language in zip(members, spoken(people), strict=True)

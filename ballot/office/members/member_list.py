@@ -13,7 +13,7 @@ from ballot.files.reading import PROBLEMS_SHOWN
 from ballot.files.sheets.cells import key
 from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError
-from ballot.office.draft.form import length_fault
+from ballot.office.draft.form import length_problem
 
 _NAME = re.compile(
     r"(full|member|first|given|last|family|sur|fore|middle)?[ _-]*names?|first|last"
@@ -62,7 +62,7 @@ There, `NUMBER` counts the lines.
 MEMBER_ID_CHARS_MAX = 80
 
 
-def check_faults(wrong: Sequence[tuple[int, str]]) -> None:
+def check_problems(wrong: Sequence[tuple[int, str]]) -> None:
     """Raises OfficeError with the faults of a list, so that officers see all of them at once.
 
     `wrong` has each line with what is wrong with it, in whole sentences.
@@ -94,7 +94,7 @@ def members_of(people: People, notes: list[str], *, repeats: bool = False) -> li
         name = " ".join(" ".join(cells[heading] for heading in names).split())
         filled = [cell for cell in cells.values() if cell]
         said = filled[0] if len(filled) == 1 else f"{name} {cells[email] if email else ''}".strip()
-        if _is_total(said) and not length_fault(said):
+        if _is_total(said) and not length_problem(said):
             members.append(Member(number=len(members) + 1, name=said))
             continue
         address = mail_address(cells[email]) if email and cells[email] else ""
@@ -105,7 +105,7 @@ def members_of(people: People, notes: list[str], *, repeats: bool = False) -> li
             wrong.append((line, f"{problem}{more}"))
             continue
         name = name.replace(f"<{address}>", "").strip()
-        if fault := length_fault(name):
+        if fault := length_problem(name):
             wrong.append((line, fault))
             continue
         if not (address or any(map(str.isalnum, name))):
@@ -122,7 +122,7 @@ def members_of(people: People, notes: list[str], *, repeats: bool = False) -> li
         members.append(
             Member(number=len(members) + 1, name=name or address, email=address, member_id=id)
         )
-    check_faults(wrong)
+    check_problems(wrong)
     notes += _surprises(members)
     return members
 

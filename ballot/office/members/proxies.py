@@ -18,7 +18,7 @@ from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError, Proxy
 from ballot.office.members.member_list import (
     address_column,
-    check_faults,
+    check_problems,
     has_only_marks,
     name_columns,
     number_columns,
@@ -112,24 +112,24 @@ def with_proxies(
         if not cell:
             found.append(member)
             continue
-        if fault := _fault(member, cell, named[key(cell)], represented):
-            wrong.append((line, fault))
+        if problem := _problem(member, cell, named[key(cell)], represented):
+            wrong.append((line, problem))
             continue
         (other,) = named[key(cell)]
         if not repeats or (other.number, person_of(member)) not in counted:
             votes[other.number] += 1
         counted.add((other.number, person_of(member)))
         if 0 < most < votes[other.number]:
-            fault = say_count(
+            problem = say_count(
                 most,
                 "{name} can vote for at most {n} other member.",
                 "{name} can vote for at most {n} other members.",
                 name=other.name,
             )
-            wrong.append((line, fault))
+            wrong.append((line, problem))
         proxy = Proxy(other.number, other.name, other.email, other.language)
         found.append(replace(member, proxy=proxy))
-    check_faults(wrong)
+    check_problems(wrong)
     return found
 
 
@@ -138,7 +138,7 @@ def with_number(name: str, number: object) -> str:
     return f"{name} ({number})"
 
 
-def _fault(member: Member, cell: str, others: Sequence[Member], represented: set[int]) -> str:
+def _problem(member: Member, cell: str, others: Sequence[Member], represented: set[int]) -> str:
     """Returns why this cell names nobody who can vote for a member, or nothing."""
     if not others:
         text = later("“{proxy}” is named as the proxy for {name}, but is not on this list.")

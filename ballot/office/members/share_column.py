@@ -13,7 +13,7 @@ from ballot.files.sheets.decimals import AmbiguousNumber, decimal_sign, parts_of
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member, OfficeError
-from ballot.office.members.member_list import check_faults, totals
+from ballot.office.members.member_list import check_problems, totals
 from ballot.report.shares import votes
 
 HEADING: Final = "share"
@@ -49,7 +49,7 @@ def with_shares(
             wrong.append((person.line, say(text, name=member.name, share=cell[:40], reason=share)))
         else:
             shares[member.number] = share
-    check_faults(wrong)
+    check_problems(wrong)
     return [replace(member, share=shares.get(member.number, 0)) for member in members]
 
 

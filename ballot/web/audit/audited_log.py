@@ -13,7 +13,7 @@ from ballot.actors.commands import ABSENT_MS
 from ballot.actors.counting import CountedLog
 from ballot.actors.ledger import UnknownEvent
 from ballot.client import RETRYABLE, Elections
-from ballot.election.audit import Auditor, BrokenRule, time_fault
+from ballot.election.audit import Auditor, BrokenRule, time_problem
 from ballot.election.counting.tally import CountInputs
 from ballot.election.messages import BackupRestored, Definition, EpochStarted, Event, LogEvent
 from ballot.election.opening import BallotBox
@@ -91,7 +91,7 @@ class AuditedLog(CountedLog):
             self._epoch, self._writer = entry.epoch, next(writers, "")
         for each in epochs:  # the history has those of recoveries
             backup_at = each.backup_at if isinstance(each, BackupRestored) else None
-            if rule := time_fault(each.at) or time_fault(backup_at or 0):
+            if rule := time_problem(each.at) or time_problem(backup_at or 0):
                 raise self._broken(each, rule)
             if each.recovered and self.election.status not in ("absent", "certified"):
                 self.restores.append(RestoreEvent(each.at, backup_at))

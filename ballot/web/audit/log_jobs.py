@@ -80,7 +80,7 @@ async def run_nearest(
     if known.broken is not None and time.monotonic() - known.audited_at < BROKEN_SECONDS:
         raise LogIsBroken(known.broken)
     text = "no copy held by this community is responding" if only_own else "no node is responding"
-    version, is_silent = known.figures.version, True
+    version, is_silent = known.stats.version, True
     anything: tuple[Any, ...] = arguments  # for mypy, which cannot pass their types on
     for node in reader.nearest(known.record) if reader.folders else ():
         own = is_own(node, reader.community)
@@ -137,13 +137,13 @@ class Audits:
 
     async def broken(self, known: KnownElection) -> Broken | None:
         """Returns the rule that the own copy of a log breaks, None if the site knows of none."""
-        figures, now = known.figures, time.monotonic()
-        state = known.key, figures.version, now // AGAIN_SECONDS
+        stats, now = known.stats, time.monotonic()
+        state = known.key, stats.version, now // AGAIN_SECONDS
         is_readable = known.has_result or (
-            bool(known.sealed.holders) and figures.status in ("sealed", "opening")
+            bool(known.sealed.holders) and stats.status in ("sealed", "opening")
         )
         is_quiet = now - known.version_at >= QUIET_SECONDS
-        is_new = known.audited_version < figures.version
+        is_new = known.audited_version < stats.version
         if is_readable and is_quiet and is_new:
             with suppress(CountError, TimeoutError):
                 await self._done.get(state, lambda: self._audit(known), PAGE_SECONDS_MAX)

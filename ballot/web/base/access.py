@@ -3,8 +3,8 @@
 `check_access` runs before every route of the site. Below `/office`, it lets only officers through,
 and to the path of a vote only the officers of this vote. So a new route needs no check of its own.
 It gets the dependency `officer`, and with the path of a vote also `visit`. A route that everybody
-may open says so with the option `needs_officer=False`. With `looks=True`, the check also asks for
-the ballots of the members, and `visit.look` returns this answer instead of asking again.
+may open says so with the option `needs_officer=False`. With `reads_state=True`, the check also asks for
+the ballots of the members, and `visit.read_state` returns this answer instead of asking again.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class NotAdmitted(OfficeError):
         self.officer, self.vote, self.reason = officer, vote, reason
 
 
-Look: TypeAlias = tuple[VoteState, Sequence[Member]]
+VoteSnapshot: TypeAlias = tuple[VoteState, Sequence[Member]]
 """What the writers say of a vote, and its members as they are now."""
 
 
@@ -130,7 +130,7 @@ class OfficeAccess:
         if not self.reader.folders:  # no node runs on this machine
             raise OfficeError(say(NO_ANSWER))
         async with self.elections(officer.token) as elections:
-            return await OfficerActions(elections, vote).look()
+            return await OfficerActions(elections, vote).read_state()
 
     async def can_read(self, kind: str) -> bool:
         """Returns whether all nodes and sites that answer know a kind of event."""
@@ -141,31 +141,31 @@ class OfficeAccess:
                 return False
         return True
 
-    async def look(self, officer: SignedInOfficer, vote: StoredVote) -> Look:
+    async def read_state(self, officer: SignedInOfficer, vote: StoredVote) -> VoteSnapshot:
         """Like `ask`, with the members and their ballots."""
         async with self.elections(officer.token) as elections:
             actions = OfficerActions(elections, vote, self.can_read)
-            return await MemberChanges(self.store, actions, vote).look()
+            return await MemberChanges(self.store, actions, vote).read_state()
 
     async def catch_up(self, vote: StoredVote) -> None:
         """Brings the store up to date before an officer gets a sealed vote."""
 
     async def admitted(
-        self, officer: SignedInOfficer, key: str, *, looks: bool = False
-    ) -> tuple[StoredVote, Look | None]:
+        self, officer: SignedInOfficer, key: str, *, reads_state: bool = False
+    ) -> tuple[StoredVote, VoteSnapshot | None]:
         """Returns a vote if this is one of its officers now. No route gets a vote in another way.
 
-        Each question of a sealed vote is asked; with `looks`, by `look`, whose answer is returned.
+        Each question of a sealed vote is asked; with `reads_state`, the snapshot is returned, too.
         Raises NotFoundException, and NotAdmitted, also if a question does not answer.
         """
-        vote, look = self.vote(key), None
+        vote, snapshot = self.vote(key), None
         if not officer.sees(vote):
             raise NotFoundException(say("You are a guest on this site for a different vote."))
         if not vote.sealed:
             return vote, None
         try:
-            if looks and self.reader.folders:
-                look = await self.look(officer, vote)
+            if reads_state and self.reader.folders:
+                snapshot = await self.read_state(officer, vote)
             else:
                 await self.ask(officer, vote)
         except Missing:
@@ -174,7 +174,7 @@ class OfficeAccess:
         except OfficeError as error:
             raise NotAdmitted(officer, vote, error) from None
         await self.catch_up(vote)
-        return self.vote(key), look  # as it is after the wait
+        return self.vote(key), snapshot  # as it is after the wait
 
 
 async def check_access(request: Request[Any, Any, Any]) -> None:
@@ -190,7 +190,7 @@ async def check_access(request: Request[Any, Any, Any]) -> None:
     request.scope["user"] = officer = await signed_in(request, office)
     if "facility" in (parts := request.path_params):
         key = f"{parts['facility']}/{parts['id']}"
-        request.scope["auth"] = await office.admitted(officer, key, looks=opt.get("looks", False))
+        request.scope["auth"] = await office.admitted(officer, key, reads_state=opt.get("reads_state", False))
 
 
 async def checked_officer(request: Request[SignedInOfficer, Any, Any]) -> SignedInOfficer:
@@ -220,7 +220,7 @@ async def officer_of(office: OfficeAccess, token: str) -> SignedInOfficer | None
 
     async def name_in(vote: StoredVote) -> str | OfficeError | None:
         try:
-            view = await OfficerActions(cluster, vote).look()
+            view = await OfficerActions(cluster, vote).read_state()
         except OfficeError as error:
             return error
         return next((each.name for each in view.officer_list if each.token == hashed), None)

@@ -28,7 +28,7 @@ import otp
 from ballot.client import RETRYABLE, WAKE_SECONDS_MAX, Elections
 from ballot.cluster.records import CoordinationError
 from ballot.cluster.topology import parse_node
-from ballot.election.audit import time_fault
+from ballot.election.audit import time_problem
 from ballot.election.candidates import present
 from ballot.election.history import HISTORY, TURNOUT_STEP, Change
 from ballot.election.messages import Definition, Paper
@@ -41,11 +41,11 @@ from ballot.installation import COMMUNITIES, Installation
 from ballot.office.clock import now_ms
 from ballot.office.loops import Loops
 from ballot.report.names import visible
-from ballot.report.shares import ONLY_OFFICERS, has_public_figures
+from ballot.report.shares import ONLY_OFFICERS, has_public_totals
 from ballot.report.stages import STAGES, Stage, stage_of
 from ballot.requests import HOST, Outcome, Projected, question_key
 from ballot.web.base.api_types import Broken, CopyInfo, ElectionInfo, Turnout
-from ballot.web.base.dormant_cache import Sleeper, SleeperFile
+from ballot.web.base.dormant_cache import DormantCache, DormantElection
 from ballot.web.base.streams import Feed, Streams
 from otp.copies.copy_requests import CopyStatus
 from otp.replication.messages import EntryId, Record
@@ -56,9 +56,9 @@ READS_AT_ONCE = 32
 FINAL_POLL_SECONDS = 30.0
 """For an election whose status cannot change any more. Its own pages still read it each time."""
 WAKES_PER_SECOND = 4
-"""Sleepers that are read for the lists, if the site does not know them. Each starts a process."""
+"""Dormant elections that are read for the lists, if the site does not know them. Each starts a process."""
 OWN_COPY_SECONDS = 600.0
-"""How often the own copy of a sleeper is tried, if only another community has described it."""
+"""How often the own copy of a dormant election is tried, if only another community has described it."""
 READ_SECONDS_MAX = 1.0
 """How long one copy may take to answer."""
 COPIES_ASKED_MAX = 3
@@ -94,7 +94,7 @@ class KnownElection(msgspec.Struct):
     key: str
     record: Record
     definition: Definition | None = None
-    figures: Figures = Figures()
+    stats: Figures = Figures()
     turnout: Turnout | None = None
     node: str = ""
     read_at: float = LONG_AGO
@@ -102,13 +102,13 @@ class KnownElection(msgspec.Struct):
     """When the reader asks a copy again by itself."""
     position: int = 0
     epoch: int = 0
-    """The last entry that `figures` include, and the epoch of the record when they were read."""
+    """The last entry that `stats` include, and the epoch of the record when they were read."""
     slept: EntryId | None = None
     """The end of the sleeping log that the site has read."""
     changes: list[Change] = []
     """The history of a finished election up to `position`, once somebody has asked for it."""
     winners: bytes = b""
-    """What lists show of the final result, encoded by `Counts`. It is kept with a sleeper."""
+    """What lists show of the final result, encoded by `Counts`. It is kept with a dormant election."""
     noted_at: float = LONG_AGO
     """When it can last have changed through this site."""
     silent_at: float = LONG_AGO
@@ -132,7 +132,7 @@ class KnownElection(msgspec.Struct):
     """The version of the election before that audit, and its time."""
     reading: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
     comparing: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
-    """One task at a time reads its figures, and one compares its copies."""
+    """One task at a time reads its stats, and one compares its copies."""
 
     @property
     def is_unread(self) -> bool:
@@ -142,12 +142,12 @@ class KnownElection(msgspec.Struct):
     @property
     def closed(self) -> bool:
         """Whether the log and the result are public."""
-        return self.figures.status in ("closed", "certified", "voided")
+        return self.stats.status in ("closed", "certified", "voided")
 
     @property
     def is_finished(self) -> bool:
         """Whether it is certified or void."""
-        return self.figures.status in FINISHED
+        return self.stats.status in FINISHED
 
     @property
     def is_at_rest(self) -> bool:
@@ -172,35 +172,35 @@ class KnownElection(msgspec.Struct):
     @property
     def present(self) -> Definition:
         """The definition with the candidates as they are now."""
-        return present(self.sealed, self.figures.candidates)
+        return present(self.sealed, self.stats.candidates)
 
     @property
     def has_result(self) -> bool:
         """Whether its ballots count."""
-        return self.closed and self.figures.status != "voided"
+        return self.closed and self.stats.status != "voided"
 
-    def check_figures(self) -> None:
+    def check_totals_public(self) -> None:
         """Raises PermissionDeniedException unless everybody may see its figures and ballots."""
-        if not has_public_figures(self.sealed):
+        if not has_public_totals(self.sealed):
             raise PermissionDeniedException(ONLY_OFFICERS)
 
     def stage(self, *, is_counted: bool = True) -> Stage:
         """Returns what pages say of it. `is_counted`: whether the site has its result."""
-        if self.broken is not None and (self.has_result or self.figures.status == "opening"):
+        if self.broken is not None and (self.has_result or self.stats.status == "opening"):
             return STAGES["broken"]
         planned = self.sealed.closes or 0
         return stage_of(
-            self.figures.status,
-            closes=self.figures.closes,
+            self.stats.status,
+            closes=self.stats.closes,
             planned=planned,
             is_counted=is_counted,
-            awaits_paper_ballots=self.figures.awaits_paper_ballots(now_ms()),
+            awaits_paper_ballots=self.stats.awaits_paper_ballots(now_ms()),
         )
 
     def info(self) -> ElectionInfo:
         """Returns what is public of it."""
         title = self.definition.title if self.definition else self.key
-        return ElectionInfo(self.key, title, self.figures.status, self.turnout)
+        return ElectionInfo(self.key, title, self.stats.status, self.turnout)
 
 
 class Contested(ServiceUnavailableException):
@@ -226,7 +226,7 @@ class ClusterReader:
     """Knows all elections of a cluster, and publishes their changes in `feed`.
 
     `sockets` is the folder with the sockets of the nodes on this machine. With `live`, turnout is
-    exact at once: only for demonstrations. `sleepers` is the file for what it knows of sleepers.
+    exact at once: only for demonstrations. `dormant_cache` is the file of its `DormantCache`.
     """
 
     def __init__(
@@ -235,11 +235,11 @@ class ClusterReader:
         sockets: Path,
         *,
         live: bool = False,
-        sleepers: Path | None = None,
+        dormant_cache: Path | None = None,
         installation: Installation = COMMUNITIES,
     ) -> None:
         self.community, self.live, self.installation = community, live, installation
-        self._sleepers, self._woke_at = SleeperFile(sleepers), LONG_AGO
+        self._dormant_cache, self._woke_at = DormantCache(dormant_cache), LONG_AGO
         self.streams = Streams()
         self.feed = Feed(self.streams)
         self.loops = Loops()
@@ -391,7 +391,7 @@ class ClusterReader:
 
     async def run(self) -> None:
         """Reads changes until it is cancelled."""
-        loops = self.loops.start(self.step), self.loops.start(self.read_sleepers)
+        loops = self.loops.start(self.step), self.loops.start(self.read_dormant)
         try:
             await asyncio.gather(*loops)
         finally:
@@ -419,8 +419,8 @@ class ClusterReader:
         )
         return POLL_SECONDS
 
-    async def read_sleepers(self, now: int) -> float:
-        """Reads a few sleepers that the site has not read to their end, apart from `step`."""
+    async def read_dormant(self, now: int) -> float:
+        """Reads a few dormant elections that the site has not read to their end, apart from `step`."""
         began = time.monotonic()
         if began < self._woke_at + POLL_SECONDS:
             return self._woke_at + POLL_SECONDS - began
@@ -466,7 +466,7 @@ class ClusterReader:
         version = await self._writer_version(known, end)
         known.silent_at = time.monotonic() if version is None else LONG_AGO
         await self._read(known, time.monotonic(), wake=True)
-        while known.figures.version < (version or 0) and time.monotonic() < end:
+        while known.stats.version < (version or 0) and time.monotonic() < end:
             await asyncio.sleep(CATCH_UP_PAUSE_SECONDS)
             await self._writer_version(known, end)
             await self._read(known, time.monotonic(), wake=True)
@@ -565,7 +565,7 @@ class ClusterReader:
     def _rest(self, known: KnownElection, *, is_new: bool = False) -> None:
         """Stops asking for an election if it sleeps, and the site has read its whole log.
 
-        `is_new`: a copy has just answered. Earlier figures count only if the log has not been
+        `is_new`: a copy has just answered. Earlier stats count only if the log has not been
         another one meanwhile: after `ballot recover`, the same position can have other entries.
         """
         end = known.record.asleep
@@ -579,42 +579,42 @@ class ClusterReader:
             self.remember(known)
 
     def remember(self, known: KnownElection) -> None:
-        """Keeps a sleeper for the next start of the site, if the own copy has described it."""
+        """Keeps a dormant election for the next start of the site, if the own copy has described it."""
         if known.slept is not None and known.is_at_rest and self._has_own(known):
-            sleeper = Sleeper(known.node, known.sealed, known.figures, known.winners)
-            self._sleepers.save(known.key, known.slept, sleeper)
+            dormant = DormantElection(known.node, known.sealed, known.stats, known.winners)
+            self._dormant_cache.save(known.key, known.slept, dormant)
 
     def _recall(self, elections: Sequence[KnownElection]) -> None:
         """Takes those elections from the file that sleep, and that the site has not read."""
         logs = {k.key: k.record.asleep for k in elections if k.record.asleep and not k.is_at_rest}
-        for key, sleeper in self._sleepers.load(logs).items():
+        for key, dormant in self._dormant_cache.load(logs).items():
             known, end = self._known[key], logs[key]
-            known.definition, known.node, known.unreadable = sleeper.definition, sleeper.node, ""
-            self._update(known, sleeper.figures)
+            known.definition, known.node, known.unreadable = dormant.definition, dormant.node, ""
+            self._update(known, dormant.stats)
             known.slept, known.position, known.epoch = end, end.position, end.epoch
-            known.winners, known.due_at = sleeper.winners or known.winners, inf
+            known.winners, known.due_at = dormant.winners or known.winners, inf
 
     async def _read_from(self, known: KnownElection, node: str, wake: bool) -> bool:
         """Reads the status of an election from one copy. Returns whether it has answered."""
         epoch = known.record.epoch
         summary = await self._project(known.key, SUMMARY, node, wake=wake)
-        if summary is None or (figures := _converted(known, summary, Figures)) is None:
+        if summary is None or (stats := _converted(known, summary, Figures)) is None:
             return False
         is_nearer = is_own(node, self.community) and not is_own(known.node, self.community)
         is_recent = time.monotonic() - known.version_at < READ_SECONDS_MAX
         if known.definition is None or is_nearer:  # another community could have changed it
             answer = await self._project(known.key, "definition", node, wake=wake)
             if (definition := _converted(known, answer, Definition)) is None:
-                known.absent = figures.status == "absent"
+                known.absent = stats.status == "absent"
                 return False
             known.definition = definition
-        elif figures.version < known.figures.version and node != known.node and is_recent:
+        elif stats.version < known.stats.version and node != known.node and is_recent:
             return True  # this copy is a moment behind the last one: pages must not go back
         if (node, summary.position, epoch) != (known.node, known.position, known.epoch):
             known.changes = []
         known.node, known.unreadable = node, ""
         known.position, known.epoch = summary.position, epoch
-        self._update(known, figures)
+        self._update(known, stats)
         return True
 
     async def project(
@@ -622,10 +622,10 @@ class ClusterReader:
     ) -> Projected | None:
         """Returns a projection of the nearest copy that answers, or None.
 
-        For that of a plug-in, it raises what `KnownElection.check_figures` raises.
+        For that of a plug-in, it raises what `KnownElection.check_totals_public` raises.
         """
         if name not in ("", ENVELOPES):
-            known.check_figures()
+            known.check_totals_public()
         for node in self.nearest(known.record)[:COPIES_ASKED_MAX]:
             if only_own and not is_own(node, self.community):
                 break
@@ -640,13 +640,13 @@ class ClusterReader:
             key, node, lambda each: each.read_copy(key, node, name, bytes_max, wake=wake)
         )
 
-    def _update(self, known: KnownElection, figures: Figures) -> None:
+    def _update(self, known: KnownElection, stats: Figures) -> None:
         before = known.info()
-        if known.figures.version != figures.version:
+        if known.stats.version != stats.version:
             known.version_at, known.winners, known.changes = time.monotonic(), b"", []
-            if not figures.status == known.figures.status == "open":
+            if not stats.status == known.stats.status == "open":
                 self.loops.wake()
-        known.figures = figures
+        known.stats = stats
         known.turnout = self._turnout(known)
         if known.info() != before:
             paper = known.definition.paper if known.definition else None
@@ -655,11 +655,11 @@ class ClusterReader:
 
     def _turnout(self, known: KnownElection) -> Turnout | None:
         """Returns what is public of the turnout now."""
-        ballots, now = known.figures.casted_ballots, self.loops.clock() // 1000
+        ballots, now = known.stats.casted_ballots, self.loops.clock() // 1000
         minute = now // TURNOUT_SECONDS
-        if known.figures.status != "open" or self.live:
+        if known.stats.status != "open" or self.live:
             known.minute = minute
-        if known.figures.status in ("absent", "sealed"):
+        if known.stats.status in ("absent", "sealed"):
             return None
         if known.closed or self.live:
             if known.turnout and known.turnout.exact and known.turnout.ballots == ballots:
@@ -710,12 +710,12 @@ def _converted(known: KnownElection, answer: Projected | None, type: type[T]) ->
 
 def _can_repeat(known: KnownElection) -> bool:
     """Returns whether a void election can open again."""
-    return known.figures.status == "voided" and not known.sealed.has_codes
+    return known.stats.status == "voided" and not known.sealed.has_codes
 
 
 def _has_dates(change: Change) -> bool:
     """Returns whether a page can show the times of a change. The writer could record any."""
-    return not any(map(time_fault, (change.at, change.closes, change.backup_at)))
+    return not any(map(time_problem, (change.at, change.closes, change.backup_at)))
 
 
 def _may_read_turnout(seconds: float) -> bool:

@@ -1,7 +1,7 @@
 """The file in which a site keeps what its lists show of elections that sleep.
 
 With it, a site that starts wakes none of them. The file only saves work: without it, the site reads
-each sleeper once more. So a problem with the file is reported once, and stops nothing.
+each dormant election once more. So a problem with the file is reported once, and stops nothing.
 """
 
 from __future__ import annotations
@@ -32,47 +32,47 @@ SAVE = """insert into sleepers values (?, ?, ?, ?) on conflict (election) do upd
 LOAD = "select content, winners from sleepers where election = ? and stamp = ?"
 
 
-class Sleeper(msgspec.Struct, frozen=True):
+class DormantElection(msgspec.Struct, frozen=True):
     """An election as the copy on `node` has described it. `winners`: see `KnownElection`."""
 
     node: str
     definition: Definition
-    figures: Figures
+    stats: Figures = msgspec.field(name="figures")
     winners: bytes = b""
 
 
-def sleepers_file(disk_dir: Path, community: str) -> Path:
+def dormant_cache_path(disk_dir: Path, community: str) -> Path:
     """Returns the file of a community. Sites of `ballot cluster` share the folder."""
     return disk_dir / f"sleepers-{community}.sqlite"
 
 
-class SleeperFile:
+class DormantCache:
     """Each entry is valid for one log, which the id of its last entry names, and one version.
 
-    Without a `file`, nothing is kept. The file appears with the first sleeper.
+    Without a `file`, nothing is kept. The file appears with the first dormant election.
     """
 
     def __init__(self, file: Path | None = None) -> None:
         self._file, self._problem = file, ""
 
-    def load(self, logs: dict[str, EntryId]) -> dict[str, Sleeper]:
+    def load(self, logs: dict[str, EntryId]) -> dict[str, DormantElection]:
         """Returns what is kept of the elections with these logs, by key."""
         found = {}
         answers = self._run(LOAD, [(key, _stamp(log)) for key, log in logs.items()])
         for key, row in zip(logs, answers, strict=False):
             if row is not None:
                 try:
-                    sleeper = msgspec.msgpack.decode(row[0], type=Sleeper)
+                    dormant = msgspec.msgpack.decode(row[0], type=DormantElection)
                 except msgspec.DecodeError as error:
                     self._report(error)
                 else:
-                    found[key] = msgspec.structs.replace(sleeper, winners=row[1])
+                    found[key] = msgspec.structs.replace(dormant, winners=row[1])
         return found
 
-    def save(self, key: str, log: EntryId, sleeper: Sleeper) -> None:
+    def save(self, key: str, log: EntryId, dormant: DormantElection) -> None:
         """Keeps an election that was read at the end of this log."""
-        content = msgspec.msgpack.encode(msgspec.structs.replace(sleeper, winners=b""))
-        self._run(SAVE, [(key, _stamp(log), content, sleeper.winners)])
+        content = msgspec.msgpack.encode(msgspec.structs.replace(dormant, winners=b""))
+        self._run(SAVE, [(key, _stamp(log), content, dormant.winners)])
 
     def _run(self, statement: str, rows: list[tuple[str | bytes, ...]]) -> list[Any]:
         """Runs a statement with each row. Returns the first result of each; none after an error."""
@@ -100,5 +100,5 @@ class SleeperFile:
 
 
 def _stamp(log: EntryId) -> bytes:
-    """Another version may have other figures, or other words for a result."""
+    """Another version may have other stats, or other words for a result."""
     return log.hash + f"{otp.__version__} {LEVEL}".encode()

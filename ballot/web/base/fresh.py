@@ -105,13 +105,13 @@ class FreshReads:
             questions, _ = reader.questions(key) if key else ([], True)
         since = self._noted() if also_noted else {}
         since |= {known.key: now for known in questions}
-        await self._wait_for_sleepers(since, questions)
+        await self._wait_for_dormant(since, questions)
         _deadline.set(asyncio.get_running_loop().time() + WAIT_SECONDS_MAX)
         with suppress(TimeoutError):
             async with page_timeout():
                 await asyncio.gather(*(self._catch_up(k).after(at) for k, at in since.items()))
 
-    async def _wait_for_sleepers(
+    async def _wait_for_dormant(
         self, since: dict[str, float], questions: list[KnownElection]
     ) -> None:
         """Learns whether these elections still sleep, and starts a copy of unread questions."""

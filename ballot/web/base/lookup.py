@@ -60,4 +60,4 @@ def check_map(reader: ClusterReader) -> None:
 async def details_of(reader: ClusterReader, known: KnownElection) -> ElectionDetails:
     """Returns what is public of an election."""
     copy = await reader.copy_info(known)
-    return ElectionDetails(known.info(), known.sealed, copy, known.figures.candidates)
+    return ElectionDetails(known.info(), known.sealed, copy, known.stats.candidates)

@@ -123,8 +123,8 @@ class OfficeProcess:
         """Learns which votes the process knows, until it ends."""
         with suppress(OSError), closing(await self._open(FOLLOW_SECONDS)) as stream:
             await stream.write(VoteKeys())
-            while isinstance(news := await stream.read(), VoteKeys):
-                self._votes = news.keys
+            while isinstance(message := await stream.read(), VoteKeys):
+                self._votes = message.keys
 
     async def _open(self, seconds: float) -> Stream:
         """Returns a new stream to a process that starts within this time. Raises OSError."""

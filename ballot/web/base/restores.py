@@ -9,7 +9,7 @@ from ballot.report.history import sentence
 from ballot.web.base.cluster_reader import ClusterReader
 
 
-async def restore_news(reader: ClusterReader, keys: Iterable[str]) -> str:
+async def restore_notice(reader: ClusterReader, keys: Iterable[str]) -> str:
     """Returns the sentence of the history about the last restore.
 
     A restore marks all unfinished questions, so one of them is enough.

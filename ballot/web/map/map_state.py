@@ -156,7 +156,7 @@ def _changes(old: MapState, new: MapState) -> Iterator[tuple[Kind, Callable[[], 
     if killed := [node.name for node in were_up if node.state == "killed"]:
         yield "killed", partial(_killed, killed, old)
     if away := [node.name for node in were_up if node.state == "away"]:
-        yield "away", partial(_away, away, old)
+        yield "away", partial(_unreachable, away, old)
     if new.writer and new.writer != old.writer:
         if old.pause is not None:
             yield "taken over", partial(_took_over, old, old.pause, new)
@@ -183,7 +183,7 @@ def _killed(names: list[str], old: MapState) -> str:
     return f"{text}; no copy was affected"
 
 
-def _away(names: list[str], old: MapState) -> str:
+def _unreachable(names: list[str], old: MapState) -> str:
     copies = [name for name in names if name in old.members]
     if old.writer in names:
         return say_count(

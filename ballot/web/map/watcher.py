@@ -41,7 +41,7 @@ ATTEMPTS_MAX = 3
 DOWN_SECONDS_MIN = 0.5
 """How long a killed node is shown as such: its neighbours need a moment to see it."""
 
-AWAY_SECONDS_MIN = 1.0
+UNREACHABLE_SECONDS_MIN = 1.0
 """How long a node must be silent: others need a moment to connect to one that has restarted."""
 
 WATCHED_MAX = 5
@@ -57,7 +57,7 @@ class Seen(msgspec.Struct, frozen=True):
 
     phase: str
     epoch: int
-    figures: Figures | None
+    stats: Figures | None
 
 
 class MapWatcher:
@@ -65,7 +65,7 @@ class MapWatcher:
 
     `folders` have the sockets of the nodes on this machine. With `exact`, the numbers of ballots
     are there while voting is open; `counts` returns how many ballots are acknowledged, and how many
-    wait, if the caller knows it better than the copies. `known` has the figures of an election that
+    wait, if the caller knows it better than the copies. `known` has the stats of an election that
     sleeps, so that the map starts no copy.
     """
 
@@ -97,7 +97,7 @@ class MapWatcher:
 
     async def step(self, now: int) -> float:
         """Looks once. The next look comes sooner while no copy writes."""
-        state = await self.look()
+        state = await self.poll()
         waits = state is not None and not (state.writer or state.asleep)
         return PAUSE_POLL_SECONDS if waits else self._poll_seconds
 
@@ -121,7 +121,7 @@ class MapWatcher:
             writer = "" if self.state.writer in names else self.state.writer
             self._advance(replace(self.state, at=now_ms(), nodes=down, writer=writer))
 
-    async def look(self) -> MapState | None:
+    async def poll(self) -> MapState | None:
         """Asks all copies once, and returns the new state; None if no node answers."""
         began = time.monotonic()
         try:
@@ -164,7 +164,7 @@ class MapWatcher:
     async def _copies(self, record: Record) -> dict[str, Seen | None]:
         """Returns the answers of all copies. A sleeping copy counts if its node runs."""
         if self._known is not None and self._sleeps:
-            seen = Seen("asleep", record.epoch, self._known.figures)
+            seen = Seen("asleep", record.epoch, self._known.stats)
             return {node: seen if node in self._running else None for node in record.members}
         answers = await asyncio.gather(*map(self._ask, record.members))
         return dict(zip(record.members, answers, strict=True))
@@ -182,19 +182,19 @@ class MapWatcher:
         try:
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
                 copy = await self._through_any(lambda: elections.copy(key, node, wake=False))
-                figures = await self._through_any(lambda: elections.figures(key, node, wake=False))
+                stats = await self._through_any(lambda: elections.figures(key, node, wake=False))
         except (*RETRYABLE, TimeoutError):
             return None
-        return Seen(copy.phase, copy.epoch, figures)
+        return Seen(copy.phase, copy.epoch, stats)
 
     # ------------------------------------------------------------ the state
 
     def _state(self, copies: dict[str, Seen | None]) -> MapState:
-        answers = {name: seen for name, seen in copies.items() if seen and seen.figures}
+        answers = {name: seen for name, seen in copies.items() if seen and seen.stats}
         serving = [name for name, seen in answers.items() if seen.phase == "serve"]
         writer = max(serving, key=lambda name: answers[name].epoch, default="")
-        figures = [seen.figures for seen in answers.values() if seen.figures]
-        latest = max(figures, key=lambda each: each.version, default=None)
+        stats = [seen.stats for seen in answers.values() if seen.stats]
+        latest = max(stats, key=lambda each: each.version, default=None)
         status = latest.status if latest else self.state.status if self.state else "absent"
         public = self._exact or status not in ("sealed", "open")
         if not public:
@@ -227,9 +227,9 @@ class MapWatcher:
         now = time.monotonic()
         if up:
             self._answered[name] = now
-        up = now - self._answered.get(name, float("-inf")) < AWAY_SECONDS_MIN
-        figures = seen.figures if seen and public else None
-        return MapNode(name, "up" if up else "away", figures.casted_ballots if figures else None)
+        up = now - self._answered.get(name, float("-inf")) < UNREACHABLE_SECONDS_MIN
+        stats = seen.stats if seen and public else None
+        return MapNode(name, "up" if up else "away", stats.casted_ballots if stats else None)
 
     def _advance(self, seen: MapState) -> None:
         """Replaces the state, and publishes it if anything but the time has changed."""
@@ -267,13 +267,13 @@ class Maps:
         loops = self._reader.loops
         if watched := self._watched.get(known.key):
             watched.asked_at = loops.clock()
-            if watched.map.state is None or watched.map.state.status != known.figures.status:
-                await watched.map.look()
+            if watched.map.state is None or watched.map.state.status != known.stats.status:
+                await watched.map.poll()
             return watched.map
         exact, title = self._reader.live, known.sealed.title
         folders, feed = self._reader.folders, self._reader.feed
         map = MapWatcher(folders, known.key, title, feed, exact=exact, known=known)
-        await map.look()
+        await map.poll()
         if known.key not in self._watched and len(self._watched) < WATCHED_MAX:
             task = loops.start(partial(self._step, map))
             task.add_done_callback(lambda _: self._watched.pop(map.key).map.close())

@@ -169,7 +169,7 @@ async def _link_first(request: Request[Any, Any, Any]) -> tuple[str, Request[Any
 async def _is_officer(office: Office, token: str) -> bool:
     """Returns whether somebody with this token runs an election."""
     hashed = credential_hash(token)
-    elections = sorted(office.reader.elections(), key=lambda known: -known.figures.closes)
+    elections = sorted(office.reader.elections(), key=lambda known: -known.stats.closes)
     with_officers = [known for known in elections if token and known.sealed.officers]
     if any(hashed == each.token for known in with_officers for each in known.sealed.officers or ()):
         return True  # the vote in the backup is asked again
@@ -200,7 +200,7 @@ async def _restore(office: Office, saved: Saved, token: str) -> None:
         is_home=key.partition("/")[0].casefold() == office.community.casefold(),
     )
     async with office.elections(token) as elections:
-        view = await OfficerActions(elections, vote).look(saved.members)
+        view = await OfficerActions(elections, vote).read_state(saved.members)
     officers = view.officer_list
     if credential_hash(token) not in {officer.token for officer in officers}:
         raise OfficeError(say("This link does not belong to an officer of this vote."))

@@ -14,7 +14,7 @@ from litestar.exceptions import ClientException
 
 from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES
-from ballot.election.phrases import fault_of
+from ballot.election.phrases import problem_of
 from ballot.i18n.language import say, translated
 from ballot.i18n.local_time import BadTime, time_ms
 from ballot.i18n.machine_zone import machine_zone
@@ -41,7 +41,7 @@ class ActionForm(ButtonForm, frozen=True):
         """Sends the command. `known` are all officers of the site. Raises OfficeError."""
         if (kind := COMMAND_OF_BUTTON.get(self.action)) is None:
             raise ClientException(say("This page has no such button."))
-        view = await actions.look()
+        view = await actions.read_state()
         if self.id not in view.request_ids and view.waits(kind):
             raise OfficeError(say("An officer has already requested this."))
         common = m.ElectionCommand.__struct_fields__
@@ -66,7 +66,7 @@ class ClosingTimeForm(ActionForm, frozen=True):
             closes = time_ms(self.closes, vote.whole.time_zone or machine_zone(), only_once=True)
         except BadTime as error:
             raise OfficeError(
-                say("This time cannot be used: {reason}.", reason=translated(fault_of(error)))
+                say("This time cannot be used: {reason}.", reason=translated(problem_of(error)))
             ) from None
         if closes <= now_ms():
             raise OfficeError(say("This closing time is in the past."))
@@ -81,7 +81,7 @@ class OfficersForm(ActionForm, frozen=True):
     async def send(
         self, actions: OfficerActions, vote: StoredVote, known: Sequence[m.Officer]
     ) -> None:
-        present = (await actions.look()).any_officers
+        present = (await actions.read_state()).any_officers
         # Who has got a new link is newer here. But guests are not known here, only their namesakes.
         newest = (*known, *present) if vote.guests else (*present, *known)
         by_name = {each.name: each for each in newest}

@@ -23,7 +23,7 @@ from ballot.office.mail.link_again import link_requests
 from ballot.office.mail.smtp import MailSender, MailServer
 from ballot.office.paper_ballots import EnteredBoxes
 from ballot.report.html import Site
-from ballot.web.base.access import Look, OfficeAccess, SignedInOfficer
+from ballot.web.base.access import OfficeAccess, SignedInOfficer, VoteSnapshot
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.responses import NO_CACHE, go, html
 from ballot.web.office import TEMPLATES
@@ -82,7 +82,7 @@ class Office(OfficeAccess):
 
     async def catch_up(self, vote: StoredVote) -> None:
         """Brings the store up to date, which says who has voted and what has ended."""
-        versions = [k.figures.version for k in filter(None, map(self.reader.known, vote.sealed))]
+        versions = [k.stats.version for k in filter(None, map(self.reader.known, vote.sealed))]
         async with self.elections(self.token) as cluster:
             await self.watcher.catch_up(cluster, vote.key, versions)
 
@@ -97,10 +97,14 @@ class Visit:
     """An officer on a page about one vote. Routes get it as the dependency `visit`."""
 
     def __init__(
-        self, office: Office, officer: SignedInOfficer, vote: StoredVote, look: Look | None = None
+        self,
+        office: Office,
+        officer: SignedInOfficer,
+        vote: StoredVote,
+        snapshot: VoteSnapshot | None = None,
     ) -> None:
         self.office, self.store, self.officer, self.vote = office, office.store, officer, vote
-        self._look = look
+        self._snapshot = snapshot
 
     def renewed(self) -> Visit:
         """Returns the same with the vote as it is now. Raises NotFoundException."""
@@ -112,9 +116,9 @@ class Visit:
         async with self.office.elections(self.officer.token) as elections:
             yield OfficerActions(elections, self.vote, self.office.can_read)
 
-    async def look(self) -> Look:
+    async def read_state(self) -> VoteSnapshot:
         """Returns what the writers say, and the members as they are now. Raises OfficeError."""
-        return self._look or await self.office.look(self.officer, self.vote)
+        return self._snapshot or await self.office.read_state(self.officer, self.vote)
 
     async def report_download(self, members: int, *, locked: bool = False) -> None:
         """Records that the officer gets the links of members. Raises OfficeError.
@@ -125,7 +129,7 @@ class Visit:
         if locked and await self.office.can_read(BackupMade.kind):
             fields["locked"] = True
         async with self.actions() as actions:
-            seen = (await actions.look()).seen
+            seen = (await actions.read_state()).seen
             await actions.act(ReportDownload, new_id().hex(), seen, **fields)
 
     def page(self, template: str, *, status: int = 200, **values: object) -> Response[str]:
@@ -134,7 +138,7 @@ class Visit:
         values = {"title": vote.paper.title or vote.key, "new_id": lambda: new_id().hex(), **values}
         return self.office.page(template, status=status, officer=name, vote=vote, **values)
 
-    def trouble(self, error: OfficeError, status: int = 503, **values: object) -> Response[str]:
+    def error_page(self, error: OfficeError, status: int = 503, **values: object) -> Response[str]:
         """Returns the page that says why the officer does not get the vote."""
         values = {"is_out": isinstance(error, NoOfficer), "is_missing": False, **values}
         return self.page("office_message.html", status=status, text=str(error), **values)

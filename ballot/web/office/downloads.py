@@ -28,7 +28,7 @@ from ballot.web.public.histories import vote_history
 from ballot.web.results.other_sites import OtherSites
 
 
-@get(f"{VOTE_PATH}/minutes", include_in_schema=False, looks=True)
+@get(f"{VOTE_PATH}/minutes", include_in_schema=False, reads_state=True)
 async def minutes_file(
     visit: NamedDependency[Visit],
     exact: NamedDependency[ExactResults],
@@ -50,7 +50,7 @@ async def minutes_file(
     if len({*voters}) > 1:
         pairs = zip(question_titles(vote.sealed).values(), voters, strict=True)
         eligible = " ".join(answer(title, text) for title, text in pairs)
-    view, members = await visit.look()
+    view, members = await visit.read_state()
     voted = [member for member in members if view.has_any_ballot(member.code)]
     online = sentences(member for member in voted if view.has_ballot(member.code))
     on_paper = sentences(member for member in voted if not view.has_ballot(member.code))
@@ -87,7 +87,7 @@ async def _question(office: Office, exact: ExactResults, key: str) -> tuple[Minu
     if known is None or not known.has_result:
         raise ServiceUnavailableException(NOT_CONNECTED if known is None else AFTER_CLOSE)
     result, eligible, shares = await exact.result(known)
-    status, about = result_status(known.figures.status), texts_about(known.sealed)[1]
+    status, about = result_status(known.stats.status), texts_about(known.sealed)[1]
     found, n = question(known.present, result, status, eligible, about), eligible or 0
     if shares is None:
         return found, say_count(n, "{n} member could vote.", "{n} members could vote.")

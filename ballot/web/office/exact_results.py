@@ -5,7 +5,7 @@ from __future__ import annotations
 from litestar.di import NamedDependency
 
 from ballot.election.counting.result import Result
-from ballot.report.shares import has_public_figures
+from ballot.report.shares import has_public_totals
 from ballot.web.audit.log_jobs import run_nearest
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import SharedWork
@@ -34,7 +34,7 @@ class ExactResults(Exports):
         Raises NoResult and CountError.
         """
         public = await self._result(known)
-        if has_public_figures(known.sealed):
+        if has_public_totals(known.sealed):
             return public.result, public.eligible, None
         # The site keeps only public results, so this one is counted again.
         result, shares = await self._whole.get(

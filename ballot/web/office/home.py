@@ -125,8 +125,8 @@ def _sealed_status(reader: ClusterReader, vote: StoredVote) -> str:
     found = [known for known in map(reader.known, vote.sealed) if known and known.definition]
     if len(found) < len(vote.sealed):
         return PREPARED
-    status = Vote.status(known.figures.status for known in found)
-    return next(known for known in found if known.figures.status == status).stage().status
+    status = Vote.status(known.stats.status for known in found)
+    return next(known for known in found if known.stats.status == status).stage().status
 
 
 def _draft_status(vote: StoredVote, officer: str, officers: tuple[Officer, ...]) -> str:

@@ -29,7 +29,7 @@ from ballot.office.mail.mail_texts import (
     new_mails,
     placeholders,
     sample_mail,
-    template_fault,
+    template_problem,
     usual_text,
 )
 from ballot.office.mail.mailings import Kind
@@ -41,7 +41,7 @@ from ballot.report.stages import stage_of
 from ballot.web.base.access import VOTE_PATH, CheckedOfficer, SignedInOfficer
 from ballot.web.base.forms import ButtonForm, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
-from ballot.web.base.restores import restore_news
+from ballot.web.base.restores import restore_notice
 from ballot.web.office.context import Office, Visit
 
 PATH = f"{VOTE_PATH}/mail"
@@ -121,10 +121,10 @@ async def _page(
         has_server=office.mail is not None,
         per_hour=office.mail.per_hour if office.mail else 0,
         needed=_needed(office, number),
-        trouble=max(tried, key=lambda mail: mail.at).answer if tried else "",
+        mail_problem=max(tried, key=lambda mail: mail.at).answer if tried else "",
         needs_backup=_needs_backup(visit),
         never_saved=office.reader.installation.alone and not server_backup_at(store.file.parent),
-        restored=await restore_news(office.reader, visit.vote.sealed)
+        restored=await restore_notice(office.reader, visit.vote.sealed)
         if view.is_before_close
         else "",
         problem=problem,
@@ -193,8 +193,8 @@ async def _send(
 ) -> str:
     """Adds the mails to the queue, or asks for them. Says so. Raises OfficeError."""
     office, store, vote = visit.office, visit.store, visit.vote
-    if fault := template_fault(kind, template):
-        raise OfficeError(fault)
+    if problem := template_problem(kind, template):
+        raise OfficeError(problem)
     is_own = not is_usual(kind, template)
     if form.action == "sample":
         address = mail_address(form.address)
@@ -241,7 +241,7 @@ async def _send(
             )
             if is_request:
                 mailings.begin(store, vote.key, mailing)
-            view = await actions.look()
+            view = await actions.read_state()
         if mailing.id in view.request_ids:
             must = say("Another officer must agree, because you have changed the text.")
             then = say_count(

@@ -92,7 +92,7 @@ async def _members_page(
     From the place `added` on, the page warns about members who may be listed twice.
     """
     vote = visit.vote
-    view, members = await visit.look()
+    view, members = await visit.read_state()
     answers = {(m.member, m.address): m.answer for m in visit.store.refused_mails(vote.key)}
     wanted, wrong = find.casefold(), say("Marked as wrong")
     found = [
@@ -228,7 +228,7 @@ async def _change(
         case "valid":
             await changes.judge(click, ValidateBallot)
         case "wrong":
-            _, known = await changes.look()
+            _, known = await changes.read_state()
             members = [m for m in known if m.number in marks]
             store.save_members(vote.key, [msgspec.structs.replace(m, wrong=True) for m in members])
             store.save_members(vote.key, refreshed(store.members(vote.key)))

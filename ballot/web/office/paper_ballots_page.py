@@ -32,7 +32,7 @@ from ballot.office.paper_ballots import (
 )
 from ballot.office.paper_table import PaperTable
 from ballot.report.names import candidate_names, with_usual_answers
-from ballot.report.opening_status import lost_key_news
+from ballot.report.opening_status import lost_key_notice
 from ballot.web.base import jobs
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.forms import ButtonForm, Files, Texts, post_form
@@ -136,7 +136,7 @@ def _questions(vote: StoredVote, view: VoteState) -> list[BoxQuestion]:
     found = []
     for number, (key, sealed) in enumerate(vote.sealed.items(), start=1):
         status = view.questions[key]
-        if status.status != "open" or not are_missing(status.slips):
+        if status.status != "open" or not are_missing(status.paper_ballots):
             continue
         contest = with_usual_answers(present(sealed, status.candidates)).contest
         has_totals = takes_totals(sealed.contest)
@@ -180,7 +180,7 @@ async def _page(
     typed: Mapping[str, str] | None = None,
 ) -> Response[Any]:
     vote = visit.vote
-    view, members = await visit.look()
+    view, members = await visit.read_state()
     rows = _rows(view, members, find, again)
     out = view.members_on_paper
     return visit.page(
@@ -197,10 +197,10 @@ async def _page(
         advice=advice(vote, view, members),
         questions=_questions(vote, view),
         is_asked=view.waits(CountSlips),
-        given=" ".join(str(each.slips.given) for each in view.questions.values()),
+        given=" ".join(str(each.paper_ballots.given) for each in view.questions.values()),
         typed=typed or {},
         handed=handed,
-        lost_key=lost_key_news() if await is_key_lost(visit.office, vote) else "",
+        lost_key=lost_key_notice() if await is_key_lost(visit.office, vote) else "",
         problem=problem,
     )
 
@@ -252,7 +252,7 @@ async def _mark(visit: Visit, value: str, seen: str, *, in_person: bool) -> Memb
 async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
     """Enters the ballots of all questions, or shows how uploads were read. Raises OfficeError."""
     office, officer, vote = visit.office, visit.officer, visit.vote
-    view, members = await visit.look()
+    view, members = await visit.read_state()
     if half := [m.name for m in members if m.code and len(view.on_paper(m.code)) > 1]:
         text = later(
             "These members are marked as voting on paper for only some of the questions: {names}. "

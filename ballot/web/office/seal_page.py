@@ -80,14 +80,14 @@ async def _namesakes(visit: Visit) -> list[Namesake]:
         if same_title(title, each.paper.title)
     ]
     for known in office.reader.elections():
-        sealed, figures, paper = known.sealed, known.figures, known.sealed.paper
+        sealed, stats, paper = known.sealed, known.stats, known.sealed.paper
         is_first = not paper or paper.questions[0] == known.key
-        is_here = known.key.partition("/")[0] == community and figures.status != "voided"
+        is_here = known.key.partition("/")[0] == community and stats.status != "voided"
         if not (is_first and is_here and same_title(title, Vote([sealed]).title)):
             continue
         changes = await office.reader.history(known.key) if known.closed else []
         closed = [change.at for change in changes if change.kind == ElectionClosed.kind]
-        at = closed[-1] if closed else figures.closes
+        at = closed[-1] if closed else stats.closes
         found.append(Namesake(True, known.closed, at, sealed.time_zone or ""))
     return found
 

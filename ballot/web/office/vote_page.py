@@ -27,12 +27,12 @@ from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import NO_NUMBER, ButtonForm, as_struct, form_data, post_form
 from ballot.web.base.responses import go
-from ballot.web.base.restores import restore_news
+from ballot.web.base.restores import restore_notice
 from ballot.web.office.buttons import COMMAND_OF_BUTTON, action_form
 from ballot.web.office.context import Office, Visit
 from ballot.web.office.home import steps
 from ballot.web.office.seal_page import seal, seal_page
-from ballot.web.office.vote_problems import broken_rules, changed_key, envelope_news
+from ballot.web.office.vote_problems import broken_rules, changed_key, envelope_status
 from ballot.web.office.vote_results import vote_results
 from ballot.web.office.waiting_requests import Waiting, as_shown, box_line, waiting_requests
 from ballot.web.public.election_pages import NO_HISTORY
@@ -62,7 +62,7 @@ class VoteForm(ButtonForm, frozen=True):
 
 async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[Any]:
     office, vote = visit.office, visit.vote
-    view, members = await visit.look()
+    view, members = await visit.read_state()
     valid = [member for member in members if member.code]
     voted = [member for member in valid if view.has_voted(member.code)]
     invalid = sum(view.is_declared_invalid(member.code) for member in valid)
@@ -76,7 +76,7 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         vote_history(office.reader, vote.sealed),
         broken_rules(office, counts, vote),
         changed_key(office, vote, view),
-        restore_news(office.reader, vote.sealed),
+        restore_notice(office.reader, vote.sealed),
     )
     return visit.page(
         "office_vote.html",
@@ -97,7 +97,7 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         officers=officers,
         of_some=sorted(officers - {*view.officers}),
         all_officers=sorted({*officers, *(o.name for o in office.store.officers())}),
-        away=await _away(office, vote),
+        away=await _unreachable(office, vote),
         history=history,
         no_history=say(NO_HISTORY) if history is None else "",
         box=_entered_box(visit, view),
@@ -107,7 +107,7 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         is_over=view.awaits_paper_ballots(now_ms()),
         results=() if broken else results,
         can_withdraw=vote.secrecy == "named" or view.status == "sealed",
-        envelopes=await envelope_news(office, view) if vote.secrecy == "secret" else None,
+        envelopes=await envelope_status(office, view) if vote.secrecy == "secret" else None,
         broken=broken,
         changed_key=key_problem,
         restored=restored,
@@ -125,7 +125,7 @@ def _entered_box(visit: Visit, view: VoteState) -> list[str]:
     """Returns the numbers of the box that this officer has entered, unless it was declined."""
     vote, name = visit.vote, visit.officer.name
     waits = any(isinstance(r.gist, CountSlips) and r.gist.actor == name for r in view.requests)
-    if not waits and not any(each.slips.counted_at for each in view.questions.values()):
+    if not waits and not any(each.paper_ballots.counted_at for each in view.questions.values()):
         return []
     numbers = visit.office.boxes.numbers(vote.key, name)
     return [box_line(key, number, vote.sealed) for key, number in numbers.items()]
@@ -168,7 +168,7 @@ def _candidates(vote: StoredVote, view: VoteState) -> list[tuple[str, list[tuple
     return found
 
 
-async def _away(office: Office, vote: StoredVote) -> list[str]:
+async def _unreachable(office: Office, vote: StoredVote) -> list[str]:
     """Returns the communities whose copies of some question do not answer."""
 
     async def of_question(known: KnownElection) -> set[str]:
@@ -192,10 +192,10 @@ async def _show(visit: Visit, counts: Counts, problem: str = "") -> Response[Any
     except OfficeError as error:
         has_ballots = any(member.voted_at for member in visit.store.members(visit.vote.key))
         is_missing = isinstance(error, Missing) and not has_ballots  # else they are lost
-        return visit.trouble(error, problem=problem, is_missing=is_missing)
+        return visit.error_page(error, problem=problem, is_missing=is_missing)
 
 
-@get(VOTE_PATH, include_in_schema=False, looks=True)
+@get(VOTE_PATH, include_in_schema=False, reads_state=True)
 async def vote_page(
     visit: NamedDependency[Visit], counts: NamedDependency[Counts], read: FromQuery[str] = ""
 ) -> Response[Any]:
@@ -233,7 +233,7 @@ async def vote_form(
 
 async def _answer(visit: Visit, form: VoteForm) -> None:
     """Agrees to what the page has shown of a request, or declines it. Raises OfficeError."""
-    view, members = await visit.look()
+    view, members = await visit.read_state()
     waiting = _waiting(visit.renewed(), view, members)
     agrees = form.action == "confirm"
     found = as_shown(waiting, form.id, form.shown, agrees=agrees)

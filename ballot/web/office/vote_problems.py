@@ -17,7 +17,13 @@ from ballot.office.clock import now_ms
 from ballot.office.communities import other_key, public_key
 from ballot.office.database import StoredVote
 from ballot.report.names import question_titles
-from ballot.report.opening_status import KEY_IS_LOST, ONLY_VOID, News, key_news, opening_news
+from ballot.report.opening_status import (
+    KEY_IS_LOST,
+    ONLY_VOID,
+    OpeningStatus,
+    missing_key_notice,
+    opening_status,
+)
 from ballot.report.sentences import answer
 from ballot.web.audit.log_jobs import broken_text
 from ballot.web.base.cluster_reader import KnownElection, opening_of
@@ -51,7 +57,7 @@ async def is_key_lost(office: Office, vote: StoredVote) -> bool:
 
 async def _has_lost_key(office: Office, known: KnownElection) -> bool:
     """Returns whether this site alone had the key of envelopes that are not open yet."""
-    if only_holder(known.sealed) != office.community or known.figures.status not in BEFORE_RESULT:
+    if only_holder(known.sealed) != office.community or known.stats.status not in BEFORE_RESULT:
         return False
     if (opening := await opening_of(office.reader, known)) is None:
         return False
@@ -84,9 +90,9 @@ async def changed_key(office: Office, vote: StoredVote, view: VoteState) -> str:
     return f"{problem} {what_now}" if problem else ""
 
 
-async def envelope_news(office: Office, view: VoteState) -> News | None:
+async def envelope_status(office: Office, view: VoteState) -> OpeningStatus | None:
     """Returns what the communities do for the envelopes, if some question waits for that."""
-    asked = (_news(office, key, each.status) for key, each in view.questions.items())
+    asked = (_question_status(office, key, each.status) for key, each in view.questions.items())
     found = [each for each in await asyncio.gather(*asked) if each is not None]
     if not found:
         return None
@@ -94,20 +100,20 @@ async def envelope_news(office: Office, view: VoteState) -> News | None:
         return without_result[0]
     missing = dict.fromkeys(name for each in found for name in each.missing)
     text = " ".join(dict.fromkeys(each.text for each in found))
-    return News(text, tuple(missing), alone=all(each.alone for each in found))
+    return OpeningStatus(text, tuple(missing), alone=all(each.alone for each in found))
 
 
-async def _news(office: Office, key: str, status: Status) -> News | None:
+async def _question_status(office: Office, key: str, status: Status) -> OpeningStatus | None:
     if status not in ("sealed", "opening"):
         return None
     known = office.reader.known(key)
     if known is None or (opening := await opening_of(office.reader, known)) is None:
-        return News(say(NOT_CONNECTED), alone=office.reader.installation.alone)
+        return OpeningStatus(say(NOT_CONNECTED), alone=office.reader.installation.alone)
     if status == "sealed":
         community = waits_for_key(opening)
-        return News(key_news(community)) if community else None
-    if known.figures.status not in ("opening", "closed"):  # it lacks the last ballots
-        return News(say("The list of ballots is being recorded."), alone=opening.alone)
-    news, step = opening_news(opening, known.figures.casted_ballots), present_step(opening)
+        return OpeningStatus(missing_key_notice(community)) if community else None
+    if known.stats.status not in ("opening", "closed"):  # it lacks the last ballots
+        return OpeningStatus(say("The list of ballots is being recorded."), alone=opening.alone)
+    progress, step = opening_status(opening, known.stats.casted_ballots), present_step(opening)
     is_overdue = step is not None and now_ms() >= opening.step(step).since + ABSENT_MS
-    return replace(news, missing=news.missing if is_overdue else (), alone=opening.alone)
+    return replace(progress, missing=progress.missing if is_overdue else (), alone=opening.alone)

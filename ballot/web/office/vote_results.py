@@ -71,7 +71,7 @@ async def vote_results(
         definition = with_usual_answers(known.present)
         signed = counted.result
         result = corrected(definition, signed) or signed
-        status = result_status(known.figures.status)
+        status = result_status(known.stats.status)
         return QuestionResult(
             key,
             title,

@@ -156,7 +156,7 @@ class _Words:
             match action:
                 case m.ExtendElection() if action.closes <= now:
                     return say("This time has already passed.")
-                case m.CountSlips() if action.given != status.slips.given:
+                case m.CountSlips() if action.given != status.paper_ballots.given:
                     return say("More members have been given a paper ballot since then.")
                 case m.WithdrawCandidate() if is_secret and status.status == "open":
                     return say("A candidate cannot withdraw once a secret vote has opened.")

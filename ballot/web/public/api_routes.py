@@ -208,7 +208,7 @@ async def api_figure(
     name: FromPath[str],
 ) -> Figure:
     """Returns the value or, if the plug-in has stopped, the version and the kind of error."""
-    known.check_figures()
+    known.check_totals_public()
     if name not in await _names(reader, counts.closed(known)):
         raise NotFoundException(f"There is no figure named {name[:80]!r}.")
     answer = await reader.project(known, name, bytes_max=FIGURE_BYTES_MAX)

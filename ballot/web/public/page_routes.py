@@ -19,7 +19,7 @@ from ballot.installation import current_installation
 from ballot.report.bars import Bars
 from ballot.report.history import Line, history_lines
 from ballot.report.html import Site
-from ballot.report.opening_status import KEY_IS_LOST, lost_key_news
+from ballot.report.opening_status import KEY_IS_LOST, lost_key_notice
 from ballot.report.result_page import history_part, sites_part, warnings_part
 from ballot.report.stages import STAGES, Group
 from ballot.web.audit.log_jobs import broken_text
@@ -76,7 +76,7 @@ async def home(
 
 def _place(known: KnownElection) -> tuple[int, float, str]:
     """Sorts a list: open elections that close soon, the latest results, what opens next."""
-    closes, group = known.figures.closes, get_args(Group).index(known.stage().group)
+    closes, group = known.stats.closes, get_args(Group).index(known.stage().group)
     time = -closes if known.closed else closes or float("inf")
     return group, time, known.key
 
@@ -101,10 +101,10 @@ async def _listed(
 
 def _of(known: KnownElection, communities: Collection[str]) -> tuple[str, ...]:
     """Returns what tells an election from others with the same title."""
-    sealed, figures = known.sealed, known.figures
+    sealed, stats = known.sealed, known.stats
     title = sealed.paper.title if sealed.paper else ""
     community = known.key.partition("/")[0].upper()
-    at = figures.closed_at or figures.closes
+    at = stats.closed_at or stats.closes
     day = current().day(at, sealed.time_zone or "") if at else ""
     is_named = community in communities and not current_installation().alone
     parts = title if title != sealed.title else "", community if is_named else ""
@@ -126,7 +126,7 @@ async def election(
         questions = [known for known in reader.elections() if known.key in paper.questions]
         found = await asyncio.gather(*(_warnings(reader, known) for known in questions))
         if any(map(counts.has_lost_key, questions)):
-            found.append((lost_key_news(),))
+            found.append((lost_key_notice(),))
         page = elections_page(
             Site(reader.community, last_event, paper.key),
             await _listed(counts, questions),
@@ -145,7 +145,7 @@ async def election(
     warnings = result_warnings(known, changes)
     try:
         result, answers = await asyncio.gather(
-            counts.result(closed(known)), others.ask(known.key, known.figures.version)
+            counts.result(closed(known)), others.ask(known.key, known.stats.version)
         )
     except HTTPException as error:
         problem = error.detail if known.closed else ""
@@ -153,7 +153,7 @@ async def election(
             problem = f"{problem} {broken_text(broken)}".strip()
         stage = known.stage(is_counted=not isinstance(error, StillCounting))
         if is_lost := counts.has_lost_key(known):
-            stage, problem = STAGES["broken"], lost_key_news()
+            stage, problem = STAGES["broken"], lost_key_notice()
         page = election_page(
             site,
             details,
@@ -169,13 +169,13 @@ async def election(
     head, top, before, between, after, end = (await counts.pages(known, result)).parts
     before = f"{head}{language_links(current().code)}{top}{warnings_part(warnings)}{before}"
     sites = sites_part(marks, copy_sentence(site.community, details.copy), site.key)
-    history = history_part(lines, known.figures.closed_at)
+    history = history_part(lines, known.stats.closed_at)
     page = f"{before}{sites}{between}{history}{after}{last_event}{end}"
     return html(page)
 
 
 async def _warnings(reader: ClusterReader, known: KnownElection) -> tuple[str, ...]:
-    if not known.figures.closed_at:
+    if not known.stats.closed_at:
         return ()
     return result_warnings(known, await reader.history(known.key))
 
@@ -184,7 +184,7 @@ def _time_of(known: KnownElection) -> str:
     """Says when voting opens or closes, before it has closed."""
     sealed, stage = known.sealed, known.stage()
     if stage.is_open:
-        return stage.sentence(known.figures.closes, sealed.time_zone or "")
+        return stage.sentence(known.stats.closes, sealed.time_zone or "")
     opens = sealed.opens if stage.group == "Upcoming" else 0
     return STAGES["absent"].sentence(opens, sealed.time_zone or "") if opens else ""
 
@@ -252,7 +252,7 @@ async def about_api(
 ) -> Response[str]:
     """Explains the API to people, with commands for this site and one of its elections."""
     elections = sorted(reader.listed(), key=lambda known: (not known.closed, _place(known)))
-    example = next((k for k in elections if k.figures.status != "voided"), None)
+    example = next((k for k in elections if k.stats.status != "voided"), None)
     page = TEMPLATES.fill(
         "api.html",
         site=Site(reader.community),

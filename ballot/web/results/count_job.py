@@ -25,7 +25,7 @@ from ballot.report.reason import headline_with_reason
 from ballot.report.result_page import Link, ResultPage, page_parts
 from ballot.report.rounds import continuing
 from ballot.report.sentences import difference, result_status
-from ballot.report.shares import PublicResult, has_public_figures, public_result
+from ballot.report.shares import PublicResult, has_public_totals, public_result
 from ballot.report.tables import result_csv
 from ballot.web.audit.audited_log import AuditedLog, CopyError
 from ballot.web.audit.signatures import SignedCount, basis_of, hash_of
@@ -171,7 +171,7 @@ def counted(
         digest=sha256(encoded).hexdigest(),
         pages=_pages(head, definition, shown, closed_at, eligible),
         is_tied=bool(shown.undecided),
-        table=result_csv(definition, right).encode() if has_public_figures(definition) else b"",
+        table=result_csv(definition, right).encode() if has_public_totals(definition) else b"",
         eligible=eligible,
         notes=shown.notes,
         status=status,
@@ -198,7 +198,7 @@ def _pages(
     eligible: int | None,
 ) -> ResultPages:
     """Returns the pages of a public result, in the language of the reader."""
-    definition, has_figures = with_usual_answers(definition), has_public_figures(definition)
+    definition, has_totals = with_usual_answers(definition), has_public_totals(definition)
     address = f"/api/elections/{of.key}"
     downloads = (
         Link(say("Table of all rounds"), f"{address}/results.csv", say("CSV, for spreadsheets")),
@@ -209,7 +209,7 @@ def _pages(
         definition=definition,
         result=result,
         status=result_status(of.status),
-        downloads=downloads if has_figures else (),
+        downloads=downloads if has_totals else (),
         site=Site(of.count.community, key=of.key),
         closed=closed_at,
         eligible=eligible,
@@ -220,7 +220,7 @@ def _pages(
         language=current().asked,
         parts=page_parts(page, secrets.token_hex(), TEMPLATES, "site.html"),
         headline=headline_with_reason(definition, result, page.status, eligible),
-        bars=bars(definition, continuing(right), names) if has_figures else None,
+        bars=bars(definition, continuing(right), names) if has_totals else None,
     )
 
 

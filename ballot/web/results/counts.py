@@ -15,7 +15,7 @@ from ballot.election.state import Status
 from ballot.i18n.language import current, language, say, use
 from ballot.office.communities import other_key
 from ballot.report.names import with_usual_answers
-from ballot.report.opening_status import lost_key_news
+from ballot.report.opening_status import lost_key_notice
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import headline, result_status
 from ballot.report.stages import AFTER_CLOSE, STAGES, stage_of
@@ -96,7 +96,7 @@ class Counts:
     """Counts elections when somebody asks for their results.
 
     It remembers the winners of all of them: lists show many elections, and must not wait.
-    The reader keeps those of sleepers on the disk.
+    The reader keeps those of dormant elections on the disk.
     """
 
     def __init__(
@@ -123,7 +123,7 @@ class Counts:
         try:
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
                 new = await asyncio.shield(self._start(known))
-                if (new.status, new.ballots) != (known.figures.status, _ballots(known)):
+                if (new.status, new.ballots) != (known.stats.status, _ballots(known)):
                     new = await asyncio.shield(self._start(known))  # it began before a change
                 return new.result
         except TimeoutError:
@@ -139,9 +139,9 @@ class Counts:
         asked = current().asked
         if published.pages.language == asked:
             return published.pages
-        made_of = published.digest, published.status, known.figures.closed_at, published.eligible
+        made_of = published.digest, published.status, known.stats.closed_at, published.eligible
         wanted = asked, _round(known), made_of
-        shown = known.present, published.answer, published.notes, known.figures.closed_at
+        shown = known.present, published.answer, published.notes, known.stats.closed_at
         try:
             return await self._pages.get(
                 wanted,
@@ -167,7 +167,7 @@ class Counts:
         """
         if (winners := self.winners(known)) is None:
             return ""
-        won, status = self._won[known.key], known.figures.status
+        won, status = self._won[known.key], known.stats.status
         if won.status == status and current().code == won.language:
             return won.headline
         shown, words = with_usual_answers(known.present), result_status(status)
@@ -226,7 +226,7 @@ class Counts:
         return self._counts.start(_round(known), lambda: self._count(known))
 
     async def _is_current(self, known: KnownElection, kept: _KeptResult) -> bool:
-        if kept.status != known.figures.status:
+        if kept.status != known.stats.status:
             return False  # the page speaks of a final result, and so does the signature
         if kept.ballots != _ballots(known) or time.monotonic() >= kept.signs_at:
             return False
@@ -250,13 +250,13 @@ class Counts:
     def has_lost_key(self, known: KnownElection) -> bool:
         """Returns whether voting has begun, and nobody can open the envelopes."""
         opener = self._opener
-        needs_key = known.figures.status in ("open", "opening")
+        needs_key = known.stats.status in ("open", "opening")
         return needs_key and bool(opener and opener.has_lost_key(known))
 
     def closed(self, known: KnownElection) -> KnownElection:
         """Like the function `closed`, but its error also knows of a lost key."""
-        if known.figures.status == "opening" and self.has_lost_key(known):
-            raise NoResult(lost_key_news())
+        if known.stats.status == "opening" and self.has_lost_key(known):
+            raise NoResult(lost_key_notice())
         return closed(known)
 
     def _seconds_to_wait(self, known: KnownElection, counted: Counted) -> float:
@@ -270,7 +270,7 @@ class Counts:
 
     async def _count(self, known: KnownElection) -> _KeptResult:
         """Counts in a task of its own, and signs a count of the own copy. Raises CountError."""
-        ballots, was, version = _ballots(known), known.figures.status, known.figures.version
+        ballots, was, version = _ballots(known), known.stats.status, known.stats.version
         use(self._language)  # whoever has asked for this count
         counted = await run_nearest(self._reader, known, count_log)
         status = counted.status
@@ -284,7 +284,7 @@ class Counts:
             counted.eligible,
             self._language.code,
         )
-        is_final = status == was == "certified" and version == known.figures.version
+        is_final = status == was == "certified" and version == known.stats.version
         if is_final and self._is_own(counted.count.node):
             known.winners = msgspec.msgpack.encode(self._won[known.key])
             self._reader.remember(known)
@@ -301,18 +301,18 @@ class Counts:
 
 def _round(known: KnownElection) -> tuple[str, int]:
     """Returns what tells a vote from the void one that it repeats."""
-    return known.key, known.figures.round
+    return known.key, known.stats.round
 
 
 def _ballots(known: KnownElection) -> tuple[int, ...]:
     """Returns numbers that differ if an election can have other winners than before."""
-    figures = known.figures
+    stats = known.stats
     return (
-        figures.round,
-        figures.casted_ballots,
-        figures.validated_ballots,
-        figures.invalidated_ballots,
-        figures.tie_decisions,
+        stats.round,
+        stats.casted_ballots,
+        stats.validated_ballots,
+        stats.invalidated_ballots,
+        stats.tie_decisions,
     )
 
 
@@ -324,10 +324,10 @@ class NoResult(HTTPException):
 
 def closed(known: KnownElection) -> KnownElection:
     """Returns an election that has a public result. Raises NoResult for others."""
-    if known.figures.status == "voided":
+    if known.stats.status == "voided":
         raise NoResult(STAGES["void"].public)
     if not known.closed:
         raise NoResult(
-            stage_of("opening").public if known.figures.status == "opening" else AFTER_CLOSE
+            stage_of("opening").public if known.stats.status == "opening" else AFTER_CLOSE
         )
     return known

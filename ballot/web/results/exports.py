@@ -34,7 +34,7 @@ class Exports:
 
     def admit(self, known: KnownElection) -> None:
         """Raises PermissionDeniedException unless the reader may have exact figures."""
-        known.check_figures()
+        known.check_totals_public()
 
     async def table(self, known: KnownElection) -> bytes:
         """Returns the file results.csv. Raises NoResult, CountError, and what `admit` raises."""
@@ -50,7 +50,7 @@ class Exports:
         result, counts = await self._result(known), {}
         restores = result.restores
         if others is not None:
-            answers = await others.ask(known.key, known.figures.version, again=True)
+            answers = await others.ask(known.key, known.stats.version, again=True)
             counts = signed_counts(known.key, result, answers)
             # The officers' process has no key. It exports what its site has counted and signed.
             if isinstance(own := answers.get(result.count.community), SignedCount):

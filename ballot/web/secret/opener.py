@@ -61,7 +61,7 @@ from ballot.web.secret.key_file import (
 )
 from ballot.web.secret.open_job import CLOSED_EARLY, Opened, open_envelopes
 
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 """The pause between two looks at all secret elections."""
 KEYS_SECONDS = 10.0
 """How often a site asks the others for their public keys, while an election needs them."""
@@ -121,11 +121,11 @@ class Opener:
                     await self._ask_for_keys()
                 sites = self._sites.values()
                 async with Elections(self._reader.folders, sites=sites) as elections:
-                    await asyncio.gather(*(self._look(elections, each) for each in known))
+                    await asyncio.gather(*(self._poll(elections, each) for each in known))
             await asyncio.gather(*(self._clean_up(key, now) for key in self._file.elections()))
         except KeyFileError as error:
             self._say("", str(error))
-        return LOOK_SECONDS
+        return POLL_SECONDS
 
     @property
     def has_all_keys(self) -> bool:
@@ -199,9 +199,9 @@ class Opener:
 
     def _is_unchecked(self, known: KnownElection) -> bool:
         """Returns whether the site needs the keys of the others for an election."""
-        if known.figures.status == "open":  # only if it has lost its file
+        if known.stats.status == "open":  # only if it has lost its file
             return bool(self._doubt(known)) or self._checked.get(known.key) is not known.sealed
-        return known.figures.status == "sealed" and self._file.get(known.key, DEFINITION) is None
+        return known.stats.status == "sealed" and self._file.get(known.key, DEFINITION) is None
 
     @property
     def _has_all_public_keys(self) -> bool:
@@ -225,9 +225,9 @@ class Opener:
 
     # ------------------------------------------------------------ one election
 
-    async def _look(self, elections: Elections, known: KnownElection) -> None:
+    async def _poll(self, elections: Elections, known: KnownElection) -> None:
         """Does what comes next for an election. The next look repeats what has failed."""
-        key, status = known.key, known.figures.status
+        key, status = known.key, known.stats.status
         if status not in ("sealed", "opening"):
             return
         try:
@@ -484,8 +484,8 @@ class Opener:
         known = self._reader.known(key)
         if known is None or known.definition is None:
             return
-        closed_at = known.figures.closed_at
-        is_early = seconds_early(min(closed_at, known.figures.closes))
+        closed_at = known.stats.closed_at
+        is_early = seconds_early(min(closed_at, known.stats.closes))
         has_ended = (closed_at and not is_early) or known.broken is not None
         # By the own clock: the writer could record any time, and deleted keys never come back.
         is_old = has_ended and self._file.first_time(key, "ended") < now / 1000 - KEPT_SECONDS
@@ -499,7 +499,7 @@ class Opener:
 
     async def _is_over(self, known: KnownElection) -> bool:
         """Returns whether the own copy says that a vote is void, or final after a passed audit."""
-        status = known.figures.status
+        status = known.stats.status
         if status == "certified":
             with suppress(CountError):
                 state = await self._audited(known, None)

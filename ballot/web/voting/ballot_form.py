@@ -18,7 +18,7 @@ from ballot.election import messages as m
 from ballot.election.scores import choice_to_scores
 from ballot.election.validation import (
     KIND_OF_METHOD,
-    choice_fault,
+    choice_problem,
     motion_answers,
     numbers_to_choice,
 )
@@ -160,7 +160,7 @@ def read_choice(number: int, definition: m.Definition, form: Form) -> m.Choice:
         if kind == "ranked" and not contest.rules.ties_allowed:
             _check_ranks(numbers, definition)
     choice = numbers_to_choice(contest, numbers)
-    if choice_fault(contest, choice):
+    if choice_problem(contest, choice):
         text = later(
             "{title}: these choices are not valid. Please reload this page and choose again."
         )

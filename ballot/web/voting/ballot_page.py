@@ -152,19 +152,19 @@ class BallotQuestion(msgspec.Struct):
     @property
     def named(self) -> m.Definition:
         """The same with those who have withdrawn: an earlier ballot can have their marks."""
-        return with_usual_answers(with_names(self.sealed, self.known.figures.candidates))
+        return with_usual_answers(with_names(self.sealed, self.known.stats.candidates))
 
     def follow(self, status: Status, closes: int, *, is_counted: bool = True) -> None:
         """Sets the stage, for what the site or the writer knows."""
-        figures = msgspec.structs.replace(self.known.figures, status=status, closes=closes)
-        known = msgspec.structs.replace(self.known, figures=figures)
+        stats = msgspec.structs.replace(self.known.stats, status=status, closes=closes)
+        known = msgspec.structs.replace(self.known, stats=stats)
         self.stage = known.stage(is_counted=is_counted)
         if self.stage.group == "Upcoming":
             self.at = self.sealed.opens or 0
         elif self.stage.is_open:
             self.at = closes
         else:  # an officer can close before the time
-            self.at = figures.closed_at or (closes if status == "open" else 0)
+            self.at = stats.closed_at or (closes if status == "open" else 0)
 
     def sentence(self) -> str:
         """Returns what members read first."""
@@ -226,8 +226,8 @@ class BallotPage:
             for number, known in enumerate(questions, start=1)
         ]
         for each in self.questions:
-            figures = each.known.figures
-            each.follow(figures.status, figures.closes, is_counted=is_counted(each.known))
+            stats = each.known.stats
+            each.follow(stats.status, stats.closes, is_counted=is_counted(each.known))
         self._code = first(form, "code")[:100]
         self._share = ""
         """Says how many votes this member has, as soon as the code is known."""
@@ -254,7 +254,7 @@ class BallotPage:
     def _form_of(self, asked: BallotQuestion) -> QuestionFields:
         """Returns a question as a form, which says who has withdrawn."""
         found = question(asked.number, asked.present, self._form, self._seed)
-        changes = sentences(asked.sealed, asked.known.figures.candidates, say)
+        changes = sentences(asked.sealed, asked.known.stats.candidates, say)
         return msgspec.structs.replace(found, rules=(*changes, *found.rules))
 
     async def answer(self, step: str) -> Response[str]:
@@ -297,7 +297,7 @@ class BallotPage:
         if not asked:
             return await self._status()
         for each in asked:
-            if has_mark(each.number, each.known.figures.candidates.withdrawn, self._form):
+            if has_mark(each.number, each.known.stats.candidates.withdrawn, self._form):
                 raise FormError(say(texts.WITHDRAWN))
         choices = self._choices(asked)
         present = [voters[each.number - 1].present for each in asked]
@@ -402,7 +402,7 @@ class BallotPage:
             raise ServiceUnavailableException(NOT_CONNECTED) from None
         if not isinstance(answer, VoterStatus):
             return None
-        if answer.status != question.known.figures.status or question.stage.is_open:
+        if answer.status != question.known.stats.status or question.stage.is_open:
             question.follow(answer.status, answer.closes, is_counted=False)
         return answer
 
@@ -455,7 +455,7 @@ class BallotPage:
             title=vote.title or self.key,
             code=self._code,
             seed=self._seed,
-            news=self._news(),
+            notices=self._notices(),
             restored=self.restored,
             is_open=any(each.stage.is_open for each in self.questions),
             links=self._links(),
@@ -484,7 +484,7 @@ class BallotPage:
         is_one = self.has_one_holder or is_one_computer(self._writers.opener)
         return texts.ONE_COMPUTER if is_one else texts.SECRET
 
-    def _news(self) -> list[tuple[str, str]]:
+    def _notices(self) -> list[tuple[str, str]]:
         """Returns in which stage the vote is, for each question if they differ."""
         sentences = {each.sentence(): each for each in self.questions}
         if len(sentences) < 2:

@@ -19,12 +19,12 @@ from ballot.installation import current_installation
 from ballot.office.communities import CANNOT_CHECK
 from ballot.office.mail.link_again import LinkRequests
 from ballot.report.html import Site
-from ballot.report.opening_status import key_news, lost_key_news
+from ballot.report.opening_status import lost_key_notice, missing_key_notice
 from ballot.report.stages import STAGES
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.forms import Form, form_data
 from ballot.web.base.responses import NOT_CONNECTED, html, message_page
-from ballot.web.base.restores import restore_news
+from ballot.web.base.restores import restore_notice
 from ballot.web.results.counts import Counts
 from ballot.web.secret.key_file import KeyFileError
 from ballot.web.secret.opener import is_one_computer
@@ -61,7 +61,7 @@ async def find_vote(
         page = BallotPage(key, found, writer_client, form, is_counted)
     if isinstance(page, BallotPage) and first(form, "action") != "cast":  # ballots do not wait
         asked = [each.known.key for each in page.questions if each.stage.is_open]
-        page.restored = await restore_news(reader, asked)
+        page.restored = await restore_notice(reader, asked)
     return page
 
 
@@ -82,9 +82,9 @@ async def _secret_vote(
 
 async def _keys(writer_client: WriterClient, known: KnownElection) -> dict[Step, bytes] | str:
     """Returns the keys for which a browser may seal a ballot, or why there are none."""
-    if known.figures.status in ("open", "opening") and _has_lost_key(writer_client, known):
-        return lost_key_news()
-    if known.figures.status not in ("sealed", "open"):
+    if known.stats.status in ("open", "opening") and _has_lost_key(writer_client, known):
+        return lost_key_notice()
+    if known.stats.status not in ("sealed", "open"):
         return dict.fromkeys(STEPS, b"")  # the page only shows the number of a ballot
     asked = known.sealed
     keys, missing = await writer_client.envelope_keys(known)
@@ -93,11 +93,11 @@ async def _keys(writer_client: WriterClient, known: KnownElection) -> dict[Step,
     installation = current_installation()
     if missing and known.broken is None:
         if installation.alone:
-            return key_news(missing)
+            return missing_key_notice(missing)
         text = later("Voting has not opened yet. We are waiting for the key from community {name}.")
         return say(text, name=missing)
     if keys and _has_lost_key(writer_client, known):
-        return lost_key_news()
+        return lost_key_notice()
     problem = _refusal(writer_client, known)
     if not (problem or keys):
         unsigned = later("The communities have not signed the keys for this vote.")

@@ -31,7 +31,7 @@ def test_a_follower_gets_the_state_of_the_writer() -> None:
     ledger = folded(writer)
     assert ledger.election == writer.commands._ledger.election
     assert ledger.position == len(writer.entries)
-    assert ledger.projections.figures() == Figures("closed", 5, 1, 2, closed_at=AT)
+    assert ledger.projections.stats() == Figures("closed", 5, 1, 2, closed_at=AT)
 
 
 def test_a_command_is_found_where_it_was_added() -> None:
@@ -65,5 +65,5 @@ def test_a_log_of_format_1_opens_and_counts_as_before() -> None:
     assert isinstance(created, ElectionCreated)
     assert definition_hash(definition) == created.definition_hash
     assert ballots_counted(ledger.election) == {ranked("a"): 1, ranked("a b"): 1, ranked("b"): 1}
-    figures = ledger.projections.figures()
-    assert (figures.status, figures.version, figures.casted_ballots) == ("certified", 10, 4)
+    stats = ledger.projections.stats()
+    assert (stats.status, stats.version, stats.casted_ballots) == ("certified", 10, 4)

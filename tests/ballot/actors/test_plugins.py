@@ -62,7 +62,7 @@ def test_one_that_raises_stops_and_the_others_continue() -> None:
         "voters": "voters stopped at version 5: OverflowError: a third voter",
     }
     assert projections.value("voters") is None
-    assert projections.figures() == Figures("closed", 6, 1, 3, closed_at=AT)
+    assert projections.stats() == Figures("closed", 6, 1, 3, closed_at=AT)
 
 
 class Ballots(Projection):

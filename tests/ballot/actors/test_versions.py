@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 import pytest
 
-from ballot.actors.election_copy import ElectionCopy, ElectionOutside
+from ballot.actors.election_copy import ElectionCopy, ElectionHost
 from ballot.authorization import Officers
 from ballot.election.messages import EpochStarted, SendMails
 from ballot.requests import GetProjection, NodeInfo, OfficeStatus
@@ -61,7 +61,7 @@ def test_a_copy_keeps_the_log_of_a_newer_version_but_does_not_write_it() -> None
         key=KEY,
         node=NODE,
         store=cast("Store", store),
-        outside=cast(ElectionOutside, process),
+        outside=cast(ElectionHost, process),
         owner="me",
         officers=Officers("secret"),
     )

@@ -12,7 +12,7 @@ from rich.table import Table
 from ballot.cli.command_line import ConsoleError
 from ballot.cli.console import ConsoleSession
 from ballot.cli.nodes import sleeping_copies
-from ballot.cli.status import _election, _figures, _sleeper
+from ballot.cli.status import _dormant_election, _election, _stats
 from ballot.client import CommandTimeout
 from ballot.election.projections import Figures
 from ballot.requests import NodeLog, Outcome
@@ -30,7 +30,7 @@ def test_a_late_follower_is_asked_only_without_a_writer(has_writer, ballots):
         return SimpleNamespace(value=msgspec.to_builtins(Figures("open", casted_ballots=2)))
 
     session = SimpleNamespace(elections=SimpleNamespace(outcome=outcome, projection=projection))
-    found = asyncio.run(_figures(session, "lake/site", 1.0))
+    found = asyncio.run(_stats(session, "lake/site", 1.0))
     assert found == msgspec.to_builtins(Figures("open", casted_ballots=ballots))
 
 
@@ -65,7 +65,7 @@ def test_a_sleeper_is_healthy_while_three_files_have_its_log(copies, problem):
         return [NodeLog("a/b", node, "copy", last, 0, (), 0, 0, voter=has == "y")]
 
     found = asyncio.run(sleeping_copies(SimpleNamespace(ask=ask), {"a/b": record}, "ABCDE"))
-    figures, text = _sleeper("a/b", record, found["a/b"])
+    figures, text = _dormant_election("a/b", record, found["a/b"])
     assert (figures["round"], figures["copies"], text) == (2, copies.count("y"), problem)
 
 
@@ -92,8 +92,8 @@ def test_a_single_copy_is_its_own_majority(phase, prev, problem):
 
 def test_a_single_sleeper_is_healthy_with_its_one_file():
     record = Record(1, "A", ("A",), "active", None, 1, "x", asleep=EntryId(7, 1, b"a"))
-    assert _sleeper("a/b", record, {"A": True})[1] == ""
-    assert "is being refilled from the journal" in _sleeper("a/b", record, {"A": False})[1]
+    assert _dormant_election("a/b", record, {"A": True})[1] == ""
+    assert "is being refilled from the journal" in _dormant_election("a/b", record, {"A": False})[1]
 
 
 def test_a_narrow_terminal_cuts_no_key(monkeypatch, capsys):

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ballot.cluster.dormant_elections import CARE_SECONDS_MAX, CARES_MAX, CHECK_SECONDS, Sleepers
+from ballot.cluster.dormant_elections import (
+    CHECK_SECONDS,
+    TASK_SECONDS_MAX,
+    TASKS_MAX,
+    DormantElections,
+)
 from ballot.cluster.topology import COPIES, embedded_members, place
 from ballot.cluster.versions import LEVEL, LEVELS, SLEEP
 from otp.copies.copy_requests import Changes, ClusterNodes
@@ -22,51 +27,51 @@ NEVER = 1e9
 
 def known(
     node: str, records: dict[str, Record], check_every: float = NEVER
-) -> tuple[Directory, Sleepers]:
+) -> tuple[Directory, DormantElections]:
     directory = Directory(node, place=place, copies=COPIES)
     nodes = ClusterNodes(1, dict.fromkeys(EIGHT.nodes, "address"))
     directory.update(Changes(1, [*records.items()], nodes), 0.0)
-    sleepers = Sleepers(node, directory, 0.0, check_every)
+    dormant = DormantElections(node, directory, 0.0, check_every)
     for key, record in records.items():
-        sleepers.learn(key, record)
-    return directory, sleepers
+        dormant.learn(key, record)
+    return directory, dormant
 
 
-def own_sleepers(count: int) -> dict[str, Record]:
+def own_dormant(count: int) -> dict[str, Record]:
     places = ((key, place(EIGHT, key)) for key in (f"here/{n}" for n in range(10 * count)))
     own = [(key, replace(ASLEEP, members=nodes)) for key, nodes in places if MEMBERS[0] in nodes]
     return dict(own[:count])
 
 
 def test_an_election_sleeps_only_when_no_node_is_older() -> None:
-    directory, sleepers = known(MEMBERS[0], {KEY: replace(ASLEEP, asleep=None)})
-    assert sleepers.may_sleep(KEY, QUIET) is None
-    sleepers.levels = dict.fromkeys(sleepers.unknown_levels(), LEVEL)
-    assert (sleepers.may_sleep(KEY, QUIET - 1), sleepers.may_sleep(KEY, QUIET)) == (None, ())
-    sleepers.levels[SPARE] = LEVELS[SLEEP] - 1
+    directory, dormant = known(MEMBERS[0], {KEY: replace(ASLEEP, asleep=None)})
+    assert dormant.may_sleep(KEY, QUIET) is None
+    dormant.levels = dict.fromkeys(dormant.unknown_levels(), LEVEL)
+    assert (dormant.may_sleep(KEY, QUIET - 1), dormant.may_sleep(KEY, QUIET)) == (None, ())
+    dormant.levels[SPARE] = LEVELS[SLEEP] - 1
     directory.node_lost(SPARE, 0.0)
-    assert sleepers.may_sleep(KEY, QUIET) is None
-    del sleepers.levels[SPARE]
-    assert sleepers.may_sleep(KEY, QUIET) == ()
+    assert dormant.may_sleep(KEY, QUIET) is None
+    del dormant.levels[SPARE]
+    assert dormant.may_sleep(KEY, QUIET) == ()
 
 
 def test_it_sleeps_without_a_node_until_that_is_replaced() -> None:
-    directory, sleepers = known(MEMBERS[0], {KEY: replace(ASLEEP, asleep=None)})
-    sleepers.levels = dict.fromkeys(EIGHT.nodes, LEVEL)
+    directory, dormant = known(MEMBERS[0], {KEY: replace(ASLEEP, asleep=None)})
+    dormant.levels = dict.fromkeys(EIGHT.nodes, LEVEL)
     directory.node_lost(MEMBERS[1], 0.0)
-    assert sleepers.may_sleep(KEY, QUIET) == (MEMBERS[1],)
-    assert sleepers.may_sleep(KEY, REPLACE_SECONDS) is None
+    assert dormant.may_sleep(KEY, QUIET) == (MEMBERS[1],)
+    assert dormant.may_sleep(KEY, REPLACE_SECONDS) is None
 
 
 def test_the_first_member_that_is_left_wakes_a_sleeper_whose_node_is_gone() -> None:
     woken = []
     for node in EIGHT.nodes:
         if node != MEMBERS[0]:
-            directory, sleepers = known(node, {KEY: ASLEEP})
+            directory, dormant = known(node, {KEY: ASLEEP})
             directory.node_lost(MEMBERS[0], 0.0)
-            assert sleepers.due(QUIET) == [] == directory.steps(REPLACE_SECONDS)
-            woken += [(node, *item) for item in sleepers.due(REPLACE_SECONDS)]
-            assert sleepers.due(REPLACE_SECONDS + 1) == []
+            assert dormant.due(QUIET) == [] == directory.steps(REPLACE_SECONDS)
+            woken += [(node, *item) for item in dormant.due(REPLACE_SECONDS)]
+            assert dormant.due(REPLACE_SECONDS + 1) == []
     assert woken == [(MEMBERS[1], KEY, "wake")]
 
 
@@ -77,42 +82,42 @@ def test_a_node_that_was_removed_before_the_manager_started_decides_nothing() ->
 
 
 def test_only_a_few_are_repaired_at_once() -> None:
-    keys = [*(records := own_sleepers(3 * CARES_MAX))]
-    _, sleepers = known(MEMBERS[0], records)
+    keys = [*(records := own_dormant(3 * TASKS_MAX))]
+    _, dormant = known(MEMBERS[0], records)
     for key in keys:
-        sleepers.doubt(key)
-    assert sleepers.due(QUIET) == [(key, "check") for key in keys[:CARES_MAX]]
-    assert sleepers.due(QUIET) == []
-    sleepers.rests(keys[0])
-    assert sleepers.due(QUIET) == [(keys[CARES_MAX], "check")]
-    assert len(sleepers.due(QUIET + CARE_SECONDS_MAX)) == CARES_MAX
+        dormant.doubt(key)
+    assert dormant.due(QUIET) == [(key, "check") for key in keys[:TASKS_MAX]]
+    assert dormant.due(QUIET) == []
+    dormant.rests(keys[0])
+    assert dormant.due(QUIET) == [(keys[TASKS_MAX], "check")]
+    assert len(dormant.due(QUIET + TASK_SECONDS_MAX)) == TASKS_MAX
 
 
 def test_copies_that_were_left_behind_are_deleted_a_few_at_a_time() -> None:
-    keys = [*(records := {f"here/{n}": ASLEEP for n in range(CARES_MAX + 1)})]
-    _, sleepers = known(SPARE, records)
+    keys = [*(records := {f"here/{n}": ASLEEP for n in range(TASKS_MAX + 1)})]
+    _, dormant = known(SPARE, records)
     for key in keys:
-        sleepers.left_behind(key)
-    assert sleepers.due(QUIET) == [(key, "delete") for key in keys[:CARES_MAX]]
-    sleepers.ended(keys[0])
-    assert sleepers.due(QUIET) == [(keys[-1], "delete")]
+        dormant.left_behind(key)
+    assert dormant.due(QUIET) == [(key, "delete") for key in keys[:TASKS_MAX]]
+    dormant.ended(keys[0])
+    assert dormant.due(QUIET) == [(keys[-1], "delete")]
 
 
 def test_a_repair_waits_for_a_majority() -> None:
-    directory, sleepers = known(MEMBERS[0], {KEY: ASLEEP})
-    sleepers.doubt(KEY)
+    directory, dormant = known(MEMBERS[0], {KEY: ASLEEP})
+    dormant.doubt(KEY)
     for node in MEMBERS[2:]:
         directory.node_lost(node, 0.0)
-    assert sleepers.due(QUIET) == []
+    assert dormant.due(QUIET) == []
     directory.node_up(MEMBERS[2], QUIET)
-    assert sleepers.due(2 * QUIET) == [(KEY, "check")]
+    assert dormant.due(2 * QUIET) == [(KEY, "check")]
 
 
 def test_each_sleeper_is_checked_in_turn() -> None:
-    _, sleepers = known(MEMBERS[0], records := own_sleepers(7), CHECK_SECONDS)
+    _, dormant = known(MEMBERS[0], records := own_dormant(7), CHECK_SECONDS)
     checked = []
     for turn in range(1, 8):
-        ((key, _),) = sleepers.due(turn * CHECK_SECONDS)
-        sleepers.rests(key)
+        ((key, _),) = dormant.due(turn * CHECK_SECONDS)
+        dormant.rests(key)
         checked.append(key)
     assert sorted(checked) == sorted(records)

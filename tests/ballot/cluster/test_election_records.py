@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ballot.cluster.records import ElectionCoordinator, EtcdOptions, open_election_records
-from ballot.requests import WORDING
+from ballot.requests import ERROR_MESSAGES
 from otp.copies.copy_requests import CasRecord, ReadRecord
 from otp.copies.records import BadRecord, CoordinationError
 from otp.core import raised
@@ -48,4 +48,4 @@ def test_the_keys_in_etcd_begin_with_ballot() -> None:
 def test_errors_of_the_store_speak_of_elections() -> None:
     with pytest.raises(CoordinationError, match="would delete the epochs of all elections"):
         open_election_records("/dev/shm/ballot-test-must-not-appear.db")
-    assert "`When etcd is full`" in WORDING.full_etcd
+    assert "`When etcd is full`" in ERROR_MESSAGES.full_etcd

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from ballot.actors.journal_file import JournalFile, set_aside
+from ballot.actors.journal_file import JournalFile, quarantine
 from ballot.cluster.power_cut import AfterPowerCut, continue_elections
 from ballot.cluster.topology import embedded_members
 from otp.copies.copy_requests import COPY_FILE, ClusterNodes
@@ -80,7 +80,7 @@ def change_an_entry(path: Path) -> None:
 
 
 def replace_after_damage(path: Path) -> None:
-    set_aside(path)
+    quarantine(path)
     write_journal(path, [])
 
 

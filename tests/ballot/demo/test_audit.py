@@ -74,7 +74,7 @@ def judged(log: Log) -> module.Audit:
 def test_a_log_that_holds_what_was_told_is_found_right() -> None:
     log, closed = voted()
     found = judged(log)
-    assert (found.in_log, found.lost, found.duplicated, found.faults) == (4, 0, 0, ())
+    assert (found.in_log, found.lost, found.duplicated, found.problems) == (4, 0, 0, ())
     assert found.choices == {ranked("a"): 2, ranked("b a"): 2}
     assert found.head == log.entries[closed.position - 1].hash
 
@@ -140,7 +140,7 @@ def test_a_ballot_under_another_hash_is_a_fault() -> None:
     forged = messages.batch([events[1], events[0]])
     log.entries[2] = msgspec.structs.replace(log.entries[2], events=forged.events)
     found = judged(log)
-    assert found.faults == ("entry 3 of the log does not match its hash",)
+    assert found.problems == ("entry 3 of the log does not match its hash",)
     assert found.lost == 2
 
 
@@ -149,7 +149,7 @@ def test_a_missing_entry_is_a_fault_and_its_ballots_are_lost() -> None:
     del log.entries[2]
     found = judged(log)
     assert (found.in_log, found.lost) == (2, 2)
-    assert found.faults == ("entry 4 of the log does not match its hash",)
+    assert found.problems == ("entry 4 of the log does not match its hash",)
 
 
 # --- reading it from a follower ----------------------------------------------------------------
@@ -188,7 +188,7 @@ def test_the_log_is_read_to_its_closing_through_all_that_passes() -> None:
     gone = otp.NoProcess(what="call GetLog", to="CA-A-1")
     follower = Follower(gone, hidden, log.entries[:2], LogPart((), True), log.entries)
     found = run(follower, log, closed)
-    assert (found.in_log, found.lost, found.duplicated, found.faults) == (4, 0, 0, ())
+    assert (found.in_log, found.lost, found.duplicated, found.problems) == (4, 0, 0, ())
     assert found.head == log.entries[closed.position - 1].hash
     assert [after for _, _, after in follower.asked] == [0, 0, 0, 2, 2]
 
@@ -203,7 +203,7 @@ def test_a_log_that_does_not_come_to_its_end_is_a_fault(monkeypatch: pytest.Monk
     monkeypatch.setattr(module, "LOG_SECONDS_MAX", 0.05)
     log, closed = voted()
     found = run(Follower(log.entries[:3]), log, closed)
-    assert found.faults == ("CA-A-1 returned its log only up to position 3",)
+    assert found.problems == ("CA-A-1 returned its log only up to position 3",)
     assert found.lost == 2
 
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from ballot.election.candidates import changes_fault, present, sentences
+from ballot.election.candidates import changes_problem, present, sentences
 from ballot.election.codes import code_hash, new_code
 from ballot.election.counting.tally import METHODS, CountInputs, count
 from ballot.election.history import History
@@ -270,5 +270,5 @@ def test_changes_in_a_file_follow_the_same_rules(
     changes: CandidateChanges, fault: str | None
 ) -> None:
     what: Definition = definition()
-    found = changes_fault(what, changes)
+    found = changes_problem(what, changes)
     assert found is None if fault is None else fault in (found or "")

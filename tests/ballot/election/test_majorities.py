@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ballot.election.counting.tally import METHODS, CountInputs, Shares, count
-from ballot.election.majorities import fault, majority
+from ballot.election.majorities import majority, problem
 from ballot.election.messages import VOTE, Rules
-from ballot.election.validation import definition_fault
+from ballot.election.validation import definition_problem
 from ballot.report.reason import headline_with_reason
 from tests.ballot.samples import chosen, definition
 
@@ -108,7 +108,7 @@ def test_two_halves_of_a_share_count_like_one(method, people):
             halves[choice] = halves.get(choice, 0) + share
     what = definition(method, roll="shares")
     if method.startswith("stv"):
-        assert "whole votes" in definition_fault(what)
+        assert "whole votes" in definition_problem(what)
         return
     one, two = count(what, whole, CountInputs(lot="x")), count(what, halves, CountInputs(lot="x"))
     assert one == two
@@ -119,7 +119,7 @@ def test_two_halves_of_a_share_count_like_one(method, people):
     ["2/3", "2/3 of owners", "more than 1/1 of votes", "0/3 of votes", "3/2 of votes", "of votes"],
 )
 def test_majorities_that_say_nothing(text):
-    assert fault((text,), ())
+    assert problem((text,), ())
 
 
 def test_words_of_a_majority():

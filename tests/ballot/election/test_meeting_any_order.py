@@ -300,7 +300,9 @@ class Meeting:
 
         Some members keep their papers. Sometimes, a paper is typed twice.
         """
-        missing = [key for key in KEYS if paper_ballots.are_missing(self.writers[key].state.slips)]
+        missing = [
+            key for key in KEYS if paper_ballots.are_missing(self.writers[key].state.paper_ballots)
+        ]
         missing = [key for key in missing if self.writers[key].state.status == "open"]
         sent = [each for message in self.messages for each in message.commands.values()]
         if not missing or any(isinstance(each, GiveSlips) for each in sent):
@@ -316,7 +318,7 @@ class Meeting:
         def content(key):
             numbers = Counter(paper[key] for paper in [*papers, *again])
             ballots = tuple((number, choice) for choice, number in numbers.items())
-            given = self.writers[key].state.slips.given
+            given = self.writers[key].state.paper_ballots.given
             return {"ballots": ballots, "box": len(papers), "given": given}
 
         self.clicks(officer, CountSlips, content, keys=missing)
@@ -404,7 +406,9 @@ class Meeting:
                 self.asks_for_more(kind, number)
             else:
                 self.does(self.counts, "Ann")
-        raise AssertionError(f"stuck: {[(s.status, s.slips, s.requests) for s in self.states()]}")
+        raise AssertionError(
+            f"stuck: {[(s.status, s.paper_ballots, s.requests) for s in self.states()]}"
+        )
 
     def needed(self):
         """Returns of which kind a secret vote needs more ballots, as the officers' page says."""
@@ -441,10 +445,12 @@ class Meeting:
                 if key in member.told and not member.in_box:
                     assert present & {member.told[key]} or from_browser, "lost a ballot"
             if self.secret:
-                assert state.slips.counted == (len(in_box) if state.slips.counted_at else 0)
-                for number in (state.slips.counted, state.from_browsers):
+                assert state.paper_ballots.counted == (
+                    len(in_box) if state.paper_ballots.counted_at else 0
+                )
+                for number in (state.paper_ballots.counted, state.from_browsers):
                     # Without paper, the communities refuse to open few envelopes.
-                    assert not state.slips.counted or not 0 < number < SECRET_BALLOTS_MIN
+                    assert not state.paper_ballots.counted or not 0 < number < SECRET_BALLOTS_MIN
             else:
                 counted = Counter(ballots_counted(state))
                 for number in state.cast.values():

@@ -30,7 +30,7 @@ from ballot.election.messages import (
 )
 from ballot.election.opening import ABSENT_MS, BallotBox, keys_of, notes, waits_for_key
 from ballot.election.rules import ballots_counted, evolve, next_change
-from ballot.election.validation import definition_fault
+from ballot.election.validation import definition_problem
 from tests.ballot.samples import KEY, chosen, contest, ranked, spoilt
 from tests.ballot.samples import cast as named_ballot
 from tests.ballot.secret import CODES, NAMES, Vote, envelope, holders, seal, secret_definition, wrap
@@ -63,9 +63,9 @@ def vote():
     ],
 )
 def test_what_a_secret_vote_needs(changes, fault):
-    assert definition_fault(secret_definition()) is None
-    assert fault in definition_fault(replace(secret_definition(), **changes))
-    assert "at least 5 members" in definition_fault(secret_definition(CODES[:4]))
+    assert definition_problem(secret_definition()) is None
+    assert fault in definition_problem(replace(secret_definition(), **changes))
+    assert "at least 5 members" in definition_problem(secret_definition(CODES[:4]))
 
 
 # --- keys ----------------------------------------------------------------------------------------

@@ -100,7 +100,7 @@ def test_a_returned_ballot_paper_frees_the_member() -> None:
     meeting.refused(RemoveVoters, "other_ballot", **change, ballots=(b"",))
     removed = meeting.does(RemoveVoters, **change, ballots=(ON_PAPER,))
     assert removed.ballots == 0 and meeting.project(Summary()).casted_ballots == 0
-    assert (meeting.state.slips.out, meeting.project(Summary()).slips) == (0, 0)
+    assert (meeting.state.paper_ballots.out, meeting.project(Summary()).slips) == (0, 0)
     meeting.does(GiveSlips, credentials=HASHES[1:2])
     one = (1, ranked("a"))
     meeting.refused(CountSlips, "wrong_version", **slips(one, given=1))
@@ -200,7 +200,9 @@ def secret_hall(on_paper: int, from_browsers: int) -> Vote:
 
 
 def count_box(vote: Vote, number: int, text: str = "b") -> Any:
-    content = slips(*([(number, ranked(text))] if number else []), given=vote.state.slips.given)
+    content = slips(
+        *([(number, ranked(text))] if number else []), given=vote.state.paper_ballots.given
+    )
     return vote.officer(CountSlips, **content)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ballot.election.messages import Rules
-from ballot.election.quorum import words_fault
+from ballot.election.quorum import words_problem
 from ballot.office.draft.election_file import BadFile, PaperFile, PaperQuestion
 
 
@@ -18,7 +18,7 @@ from ballot.office.draft.election_file import BadFile, PaperFile, PaperQuestion
     ],
 )
 def test_words_that_say_what_is_counted(rules):
-    assert words_fault(Rules(**rules)) is None
+    assert words_problem(Rules(**rules)) is None
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_words_that_say_what_is_counted(rules):
 )
 def test_new_elections_refuse_words_that_nobody_reads(rules, text):
     """With "2/3 of all owners", 7 of 100 owners would carry a motion."""
-    assert text in (words_fault(Rules(**rules)) or "")
+    assert text in (words_problem(Rules(**rules)) or "")
     answers = {"yes": "Yes", "no": "No"}
     question = PaperQuestion(
         title="Roof?", method="motion", candidates=answers, rules=Rules(**rules)

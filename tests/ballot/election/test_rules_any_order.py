@@ -171,7 +171,7 @@ class ElectionMachine(RuleBasedStateMachine):
         assert ballots_counted(self.state) == expected
         summary = Projections({SUMMARY: Summary})
         summary.apply(self.log)
-        seen = summary.figures()
+        seen = summary.stats()
         assert (seen.status, seen.version) == (self.state.status, self.state.version)
         assert (seen.casted_ballots, seen.validated_ballots, seen.invalidated_ballots) == (
             len(self.box),

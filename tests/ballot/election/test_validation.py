@@ -14,8 +14,8 @@ from ballot.election.validation import (
     KIND_NAMES,
     KIND_OF_METHOD,
     NAME_CHARS_MAX,
-    choice_fault,
-    definition_fault,
+    choice_problem,
+    definition_problem,
 )
 from tests.ballot.samples import chosen, contest, definition, ranked, spoilt
 
@@ -29,7 +29,7 @@ def test_every_method_says_which_ballots_it_counts() -> None:
 
 @pytest.mark.parametrize("method", METHODS)
 def test_a_plain_definition_of_each_method_is_accepted(method: str) -> None:
-    assert definition_fault(definition(method)) is None
+    assert definition_problem(definition(method)) is None
 
 
 @pytest.mark.parametrize(
@@ -67,11 +67,11 @@ def test_a_plain_definition_of_each_method_is_accepted(method: str) -> None:
 )
 def test_a_faulty_definition_is_named(changes: dict[str, Any], says: str) -> None:
     faulty = Definition("T", msgspec.structs.replace(contest(), **changes))
-    assert says in (definition_fault(faulty) or "accepted")
+    assert says in (definition_problem(faulty) or "accepted")
 
 
 def test_a_definition_needs_a_title() -> None:
-    assert definition_fault(Definition("", contest())) == "the title is empty"
+    assert definition_problem(Definition("", contest())) == "the title is empty"
 
 
 RANKED = contest("irv", max_ranks=3)
@@ -99,7 +99,7 @@ SINGLE = contest("plurality", max_choices=1)
     ],
 )
 def test_acceptable_ballots(where: Contest, choice: Choice) -> None:
-    assert choice_fault(where, choice) is None
+    assert choice_problem(where, choice) is None
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_acceptable_ballots(where: Contest, choice: Choice) -> None:
     ],
 )
 def test_a_faulty_ballot_is_named(where: Contest, choice: Choice, reason: str, says: str) -> None:
-    fault = choice_fault(where, choice)
+    fault = choice_problem(where, choice)
     assert fault is not None
     assert fault[0] == reason
     assert says in fault[1]

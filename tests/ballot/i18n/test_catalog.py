@@ -66,7 +66,7 @@ def said(file):
 )
 def test_editors_save_a_file_in_many_ways(old, new):
     file = read(changed(old, new))
-    assert (said(file), file.faults) == ((GREETING, PEOPLE), [])
+    assert (said(file), file.problems) == ((GREETING, PEOPLE), [])
 
 
 @pytest.mark.parametrize(
@@ -96,18 +96,18 @@ def test_a_damaged_file_is_named_with_its_line(old, new, problem):
 def test_a_sentence_that_would_lose_a_fact_stays_english(new):
     file = read(changed(GREETING, new))
     assert said(file) == ("Dear {name},", PEOPLE)
-    assert [each[:8] for each in file.faults] == ["line 6: "]
+    assert [each[:8] for each in file.problems] == ["line 6: "]
 
 
 def test_a_sentence_without_one_of_its_plurals_stays_english():
     file = read(changed("{n} osoby", ""))
     assert said(file) == (GREETING, ["{n} person", *["{n} people"] * 3])
-    assert file.faults == ["line 9: not complete: '{n} person'"]
+    assert file.problems == ["line 9: not complete: '{n} person'"]
 
 
 def test_a_form_can_have_its_number_as_a_word():
     file = read(changed("{n} osoba", "jedna osoba"))
-    assert (said(file)[1][0], file.faults) == ("jedna osoba", [])
+    assert (said(file)[1][0], file.problems) == ("jedna osoba", [])
 
 
 @pytest.mark.parametrize(
@@ -115,7 +115,7 @@ def test_a_form_can_have_its_number_as_a_word():
 )
 def test_a_sentence_that_waits_for_its_translator_is_no_fault(old, new):
     file = read(changed(old, new))
-    assert (said(file), file.faults) == (("Dear {name},", PEOPLE), [])
+    assert (said(file), file.problems) == (("Dear {name},", PEOPLE), [])
 
 
 LINES = [*FILE.splitlines(), 'msgctxt "x"', "#, fuzzy", "#~ x", '"more"']
@@ -177,7 +177,7 @@ def test_a_file_is_parsed_once_and_again_after_a_change(file, monkeypatch):
     first = load_language(POLISH, file)
     with monkeypatch.context() as patch:
         patch.delattr(catalog, "read_language")
-        assert load_language(POLISH, file) == first and first.faults
+        assert load_language(POLISH, file) == first and first.problems
     file.write_text(FILE)
     assert said(load_language(POLISH, file)) == (GREETING, PEOPLE)
 

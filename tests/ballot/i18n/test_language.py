@@ -29,7 +29,7 @@ FEW = [("{n} vote", "{n} votes"), "Yes", "Questions? {contact}"]
 
 def faults(content, code, wanted):
     """What is wrong with a translation, in one line for each message."""
-    found = read_language(Locale.parse(code, sep="-"), content).faults
+    found = read_language(Locale.parse(code, sep="-"), content).problems
     known = {each.id: each for each in read_po(io.BytesIO(content), locale=code) if each.id}
     found += [f"missing: {text!r}" for text in wanted if text not in known]
     for text, message in known.items():

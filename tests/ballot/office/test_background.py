@@ -69,7 +69,7 @@ def paper(tmp_path):
 
 def look(store, writers, now=START):
     """Looks once. Returns who got a receipt until now."""
-    asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(writers, now))
+    asyncio.run(VoteWatcher(store, SITES[0]).poll_all(writers, now))
     return [mail.member for mail in store.mails(KEY) if mail.kind == "receipt"]
 
 
@@ -228,7 +228,7 @@ def test_a_vote_that_does_not_answer_delays_no_other(paper):
     store.save(lost)
     store.add_mails(new_mails("invitation", lost, [member(1)], START))
     writers.vote(member(1))
-    (problem,) = asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(writers, START)).items()
+    (problem,) = asyncio.run(VoteWatcher(store, SITES[0]).poll_all(writers, START)).items()
     assert problem == ("lake/a", "This is not possible: there is no such election.")
     assert store.members(KEY)[0].voted_at == START
 
@@ -236,9 +236,9 @@ def test_a_vote_that_does_not_answer_delays_no_other(paper):
 def test_a_vote_that_is_being_sealed_is_no_problem(paper):
     store, _ = paper
     nothing = Writers()
-    assert asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(nothing, START)) == {}
+    assert asyncio.run(VoteWatcher(store, SITES[0]).poll_all(nothing, START)) == {}
     store.add_mails(new_mails("invitation", store.vote(KEY), store.members(KEY), START))
-    assert list(asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(nothing, START))) == [KEY]
+    assert list(asyncio.run(VoteWatcher(store, SITES[0]).poll_all(nothing, START))) == [KEY]
 
 
 def test_all_members_hear_that_a_candidate_has_withdrawn(paper):

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from ballot.election.messages import Definition
 from ballot.office import backup
-from ballot.office.backup import Saved, backup_of, locked, passphrase_fault, unlocked
+from ballot.office.backup import Saved, backup_of, locked, passphrase_problem, unlocked
 from ballot.office.database import OfficeError, StoredVote
 from ballot.office.mail.mail_texts import new_mails
 from ballot.office.mail.mailings import receivers
@@ -157,14 +157,14 @@ def test_a_wrong_passphrase_and_another_file():
     ],
 )
 def test_weak_passphrases(weak):
-    assert passphrase_fault(weak)
+    assert passphrase_problem(weak)
 
 
 @pytest.mark.parametrize(
     "good", [PHRASE, "ten letters", "correct horse battery", "Zürich 8001 See"]
 )
 def test_good_passphrases(good):
-    assert passphrase_fault(good) is None
+    assert passphrase_problem(good) is None
 
 
 def test_a_large_backup_has_the_ballots_of_as_many_questions_as_fit(monkeypatch):

@@ -97,7 +97,7 @@ class Questions:
         self.changed, self.shares = {key: {} for key in "ab"}, {}
         self.sent, self.refuses = [], ""
 
-    async def look(self, members=()):
+    async def read_state(self, members=()):
         codes = [code for m in members for code in (m.code, *m.offers) if code]
         found = {code: {k: self.ballot(k, code) for k in "ab"} for code in codes}
         return VoteState({key: status("open") for key in "ab"}, found)
@@ -127,7 +127,7 @@ def hall(tmp_path):
     changes = MemberChanges(store, questions, sample_vote())
 
     def click(number, **more):
-        view = asyncio.run(questions.look(store.members(KEY)))
+        view = asyncio.run(questions.read_state(store.members(KEY)))
         marks = {number: mark(view, store.members(KEY)[number - 1])}
         return Click("ab" * 16, "1 1", marks=marks, **more)
 
@@ -151,7 +151,7 @@ def test_marks_that_a_recovered_cluster_lacks_are_sent_again(tmp_path):
     questions, changes, click = hall(tmp_path)
     asyncio.run(changes.give_paper_ballots(click(1)))
     questions.ballots["a"][member(1).code] = questions.ballots["b"][member(1).code] = b""
-    view, _ = asyncio.run(changes.look())
+    view, _ = asyncio.run(changes.read_state())
     assert view.on_paper(member(1).code) == {True} and view.on_paper(member(2).code) == {False}
 
 

@@ -125,7 +125,7 @@ class HeldVote(secret.Vote):
         if table:
             changes = self.state.candidates
             found += read_table("box.csv", table.encode(), self.sealed, changes).ballots
-        self.officer(m.CountSlips, ballots=found, box=size, given=self.state.slips.given)
+        self.officer(m.CountSlips, ballots=found, box=size, given=self.state.paper_ballots.given)
 
     def invalidate(self, member):
         """Declares the ballot of a member invalid."""

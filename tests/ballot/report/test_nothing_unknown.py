@@ -66,7 +66,7 @@ def test_the_form_of_a_new_action_follows_from_the_fields_of_its_command(monkeyp
     monkeypatch.setitem(COMMAND_OF_BUTTON, "adjourn", Adjourn)
     monkeypatch.setitem(ACTION_RULES, Adjourn, ACTION_RULES[CloseElection])
     actions = AsyncMock()
-    actions.look.return_value = SimpleNamespace(request_ids=(), waits=lambda kind: False)
+    actions.read_state.return_value = SimpleNamespace(request_ids=(), waits=lambda kind: False)
 
     def press(**typed: str) -> dict[str, object]:
         sent = {"action": "adjourn", "id": "ab", "seen": "3", "reason": "rain", **typed}

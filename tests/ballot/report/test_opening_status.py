@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from ballot.election.messages import Report, SkipCommunity
 from ballot.election.opening import ABSENT_MS
-from ballot.report.opening_status import opening_news
+from ballot.report.opening_status import opening_status
 from tests.ballot.secret import CODES, Vote
 
 
@@ -22,7 +22,7 @@ def vote():
 
 def news(vote, ballots=5):
     """Returns what people read, and whom officers can leave out."""
-    found = opening_news(vote.state.opening, ballots)
+    found = opening_status(vote.state.opening, ballots)
     return found.text, found.missing
 
 
@@ -42,7 +42,7 @@ def test_two_lists_name_both_communities(vote):
     text, missing = news(vote)
     assert text.startswith("CA and MI opened the same envelopes but found different ballots.")
     assert "only declare it void" in text and missing == ()
-    assert opening_news(vote.state.opening, 5).only_void
+    assert opening_status(vote.state.opening, 5).only_void
 
 
 def test_why_nobody_opens_the_envelopes(vote):

@@ -49,7 +49,7 @@ def likely(world):
         "at": [world.now, world.now, state.closes, world.now - 60 * MINUTE],
         "closes": [world.now + MINUTE],
         "round": [state.round + 1],
-        "given": [state.slips.given],
+        "given": [state.paper_ballots.given],
         "shares": [m.VOTE, 9 * m.VOTE],
         "community": NAMES,
         "candidate": CANDIDATES,
@@ -95,7 +95,7 @@ class Dishonest(World):
         """Returns whether the history says "closed as scheduled" before that can be true."""
         closes = (each for each in self.log if isinstance(each, m.ElectionClosed))
         is_claimed = any(each.actor == "schedule" for each in closes)
-        has_box = self.state.slips.counted_at
+        has_box = self.state.paper_ballots.counted_at
         return is_claimed and not has_box and self.now < self.state.closes - MINUTE
 
     def _pair(self, step):
@@ -164,7 +164,7 @@ class Dishonest(World):
         for _ in range(TRIES_MAX if self._own_dice.random() < 0.7 else 1):
             event = replace(self._signed(make()), version=self.state.version + 1)
             with suppress(*FAILURES):
-                if event != true and not audit.fault(event):
+                if event != true and not audit.problem(event):
                     break
         return event
 

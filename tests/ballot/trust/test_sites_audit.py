@@ -140,7 +140,7 @@ async def test_keys_that_other_holders_have_signed_do_not_stay(world):
     assert len((await writer_client.envelope_keys(known))[0]) == 2
     known.definition = replace(known.sealed, holders=holders(("A", "B", "C", "D")))
     assert (await writer_client.envelope_keys(known))[0] == {}
-    known.figures = Figures("opening")
+    known.stats = Figures("opening")
     assert await vote_routes._keys(writer_client, known) == {"outer": b"", "inner": b""}
 
 
@@ -208,9 +208,9 @@ async def test_officers_can_declare_such_a_vote_void(world):
 @in_loop
 async def test_no_list_leaves_a_site_for_a_report_that_its_partner_has_not_signed(world):
     await closed(world)
-    await world.sites["MI"]._look(world, world.reads("MI"))
+    await world.sites["MI"]._poll(world, world.reads("MI"))
     forge(world, m.OpeningReported, "outer", world.log[-1].report, b"", actor="CA")
-    await world.sites["MI"]._look(world, world.reads("MI"))
+    await world.sites["MI"]._poll(world, world.reads("MI"))
     assert world.log[-1].kind == "opening_reported" and not world.refused
 
 
@@ -228,7 +228,7 @@ async def test_a_report_about_another_log_is_not_believed(world):
         await other.cast(code)
     await other.officer(m.CloseElection)
     world.entries_on = lambda node: other.entries if node.startswith("MI") else world.entries
-    await world.sites["MI"]._look(other, world.reads("MI"))
+    await world.sites["MI"]._poll(other, world.reads("MI"))
     report = other.log[-1]
     assert (report.kind, report.report.envelopes) == ("opening_reported", len(VOTERS))
     world.append(report)
@@ -293,7 +293,7 @@ async def test_a_report_names_no_ballots_only_if_a_node_is_really_older(world, i
         return old if is_true else None
 
     cluster = SimpleNamespace(command=command, check_versions=check_versions)
-    await world.sites["MI"]._look(cluster, world.reads("MI"))
+    await world.sites["MI"]._poll(cluster, world.reads("MI"))
     assert ("MI" in world.state.opening.outer.reports) == is_true
 
 
@@ -340,7 +340,7 @@ async def test_a_site_signs_the_status_of_its_own_log(world):
     await closed(world)
     await world.sites_work()
     site, known = world.sites["MI"], world.reads("MI")
-    known.figures = replace(known.figures, status="certified")  # says another community
+    known.stats = replace(known.stats, status="certified")  # says another community
     assert (await Counts(site._reader, site._signer).result(known)).status == "closed"
 
 

@@ -145,7 +145,7 @@ class World:
     def reads(self, name):
         """Returns the election as a site knows it now."""
         known = self.known[name]
-        known.definition, known.figures = self.state.definition, self.shown.figures()
+        known.definition, known.stats = self.state.definition, self.shown.stats()
         known.node = f"{name}-A-1"
         return known
 
@@ -155,7 +155,7 @@ class World:
             before = self.progress()
             for name in NAMES:
                 if name != away:
-                    await self.sites[name]._look(self, self.reads(name))
+                    await self.sites[name]._poll(self, self.reads(name))
             if self.progress() == before:
                 return
 

@@ -169,8 +169,8 @@ def board_site(folder, officers=("Ann", "Bob", "Cat"), questions=QUESTIONS, *, c
     def known(reader, key):
         if key not in writers or (ledger := writers[key].ledger).election.definition is None:
             return None
-        figures = ledger.projections.figures()
-        return KnownElection(key, RECORD, ledger.election.definition, figures, read_at=math.inf)
+        stats = ledger.projections.stats()
+        return KnownElection(key, RECORD, ledger.election.definition, stats, read_at=math.inf)
 
     def election(reader, key):
         return known(reader, key)

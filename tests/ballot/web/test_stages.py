@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from ballot.election.codes import new_code
 from ballot.election.messages import Paper
 from ballot.election.projections import Figures
-from ballot.office.background import _tell_members
+from ballot.office.background import _notify_members
 from ballot.office.database import MailKind
 from ballot.office.mail.smtp import _is_outdated
 from ballot.report.stages import ABOUT_BALLOTS, ABOUT_VOTE, STAGES, Name
@@ -104,7 +104,7 @@ def page(stage: Name, present: bytes = b"", **form: str) -> str:
     asked = known(stage)
 
     async def voter(key: str, code: str, *, timeout: float) -> VoterStatus:
-        return VoterStatus(asked.figures.status, present, asked.figures.closes)
+        return VoterStatus(asked.stats.status, present, asked.stats.closes)
 
     elections = SimpleNamespace(voter=voter)
     writer_client: Any = SimpleNamespace(
@@ -191,7 +191,7 @@ def test_members_hear_of_a_new_time_and_of_a_void_vote(tmp_path: Any) -> None:
 
     def told(old: Any, new: Any) -> list[tuple[str, int]]:
         known = len(store.mails(KEY))
-        _tell_members(store, old, new, START)
+        _notify_members(store, old, new, START)
         return [(mail.kind, mail.member) for mail in store.mails(KEY)[known:]]
 
     store.add_mails(new_mails("invitation", before, store.members(KEY), START))

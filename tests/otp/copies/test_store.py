@@ -15,7 +15,7 @@ import msgspec
 import psutil
 import pytest
 
-from ballot.requests import WORDING
+from ballot.requests import ERROR_MESSAGES
 from otp.copies import store
 from otp.copies.store import (
     DAMAGED_SUFFIX,
@@ -154,7 +154,7 @@ def test_the_map_does_not_grow_for_ever(tmp_path: Path, monkeypatch: pytest.Monk
 
 def test_too_little_room_is_said_before_anything_is_made(tmp_path: Path) -> None:
     with pytest.raises(StoreError) as caught:
-        Store(tmp_path / "copy", key=KEY, free_bytes_min=1 << 60, wording=WORDING)
+        Store(tmp_path / "copy", key=KEY, free_bytes_min=1 << 60, wording=ERROR_MESSAGES)
     said = str(caught.value)
     assert str(tmp_path / "copy") in said
     assert f"{1 << 60} are needed" in said

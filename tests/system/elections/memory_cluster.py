@@ -27,7 +27,7 @@ from ballot.office.database import OfficeStore, office_file
 from ballot.web.app import application
 from ballot.web.audit.signatures import load_signer
 from ballot.web.base.cluster_reader import ClusterReader
-from ballot.web.base.dormant_cache import sleepers_file
+from ballot.web.base.dormant_cache import dormant_cache_path
 from ballot.web.base.server import serving
 from ballot.web.base.site_node import NODE
 from ballot.web.office.context import Office
@@ -149,7 +149,9 @@ class MemoryCluster(AnyCluster, Cluster):
     async def _site(self, name: str) -> AsyncIterator[None]:
         changed = self._changed.get(name)
         web = (changed or node_file(None, self.run_dir, name)).web
-        reader = ClusterReader(name, self.sockets, sleepers=sleepers_file(self.run_dir, name))
+        reader = ClusterReader(
+            name, self.sockets, dormant_cache=dormant_cache_path(self.run_dir, name)
+        )
         if changed is not None:
             reader.installation = changed.installation
         signer = load_signer(self.run_dir, name)

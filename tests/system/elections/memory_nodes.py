@@ -129,7 +129,7 @@ class MemoryNodes:
             election = self.elections[key]
             assert election.writer.ledger.election.status in ("certified", "voided")
             election.readers.clear()
-            summary = msgspec.json.encode(election.writer.ledger.projections.figures()).decode()
+            summary = msgspec.json.encode(election.writer.ledger.projections.stats()).decode()
             self._change(election, asleep=election.writer.state().last, summary=summary)
 
     def wake_all(self) -> None:
@@ -212,7 +212,7 @@ class MemoryNodes:
         missing = Refused("no_such_election", f"there is no election {key[:80]!r}; create it first")
         if not isinstance(request, r.CommandBatch):
             return missing
-        if fault := r.key_fault(key):
+        if fault := r.key_problem(key):
             return [Refused("bad_command", fault)] * len(request.commands)
         election = MemoryElection(key, place(self._members, key), self._token)
         answers = election.answer(request, "")

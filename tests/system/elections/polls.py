@@ -113,7 +113,7 @@ class Poll:
         found = [await self.audit(node, closed) for node in self.members[1:]]
         count = len(self.receipts)
         for each in found:
-            assert (each.in_log, each.lost, each.duplicated, each.faults) == (count, 0, 0, ())
+            assert (each.in_log, each.lost, each.duplicated, each.problems) == (count, 0, 0, ())
         assert len({each.head for each in found}) == 1
         await self.five()
         outcome = await self.elections.outcome(self.key, count=True)

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from ballot.web.base.dormant_cache import sleepers_file
+from ballot.web.base.dormant_cache import dormant_cache_path
 from tests.system.elections.clusters import IN_MEMORY, AnyCluster, ballot
 from tests.system.elections.memory_cluster import MemoryCluster
 from tests.system.elections.sleepy_cluster import SleepyCluster
@@ -119,7 +119,7 @@ def test_a_site_without_its_file_has_the_page_of_a_sleeper(
     key, site = finished(cluster, tmp_path, "void"), cluster.sites.urls["TX"]
     fall_asleep(cluster, key)
     with cluster.without_site("TX"):
-        sleepers_file(cluster.run_dir, "TX").unlink()
+        dormant_cache_path(cluster.run_dir, "TX").unlink()
     assert request(f"{site}api/elections/{key}").json["election"]["status"] == "voided"
     assert [node[:2] for node in cluster.woken(key)] == ["TX"]
 

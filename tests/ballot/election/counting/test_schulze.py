@@ -15,7 +15,7 @@ from ballot.election.counting.tally import CountInputs, count
 from ballot.election.counting.ties import draw_lots
 from ballot.election.messages import Choice, Definition, Rules
 from ballot.election.quorum import quorum_number
-from ballot.election.validation import definition_fault
+from ballot.election.validation import definition_problem
 from tests.ballot import naive_methods
 from tests.ballot.samples import definition, ranked
 
@@ -82,7 +82,7 @@ def test_candidates_without_a_rank_can_be_left_out() -> None:
 
 
 def test_no_stored_election_leaves_candidates_out() -> None:
-    fault = definition_fault(definition("schulze", "a b", rules=Rules(unranked="not-compared")))
+    fault = definition_problem(definition("schulze", "a b", rules=Rules(unranked="not-compared")))
     assert fault is not None
     assert "only for files" in fault
 

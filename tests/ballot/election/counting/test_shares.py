@@ -27,7 +27,7 @@ from ballot.election.messages import (
 )
 from ballot.election.rules import ballots_counted, count_inputs
 from ballot.election.state import Election
-from ballot.election.validation import definition_fault
+from ballot.election.validation import definition_problem
 from ballot.report.history import sentence
 from tests.ballot.election.test_candidates import CODES, Meeting
 from tests.ballot.samples import KEY, chosen, definition, refuse
@@ -113,6 +113,6 @@ def test_each_code_needs_a_share(shares: tuple[int, ...]) -> None:
 def test_what_would_name_the_owner_of_a_share_is_refused() -> None:
     assert "share" in opened().refused(GiveSlips, "bad_state", credentials=HASHES[:1])
     by_share = replace(secret_definition(), roll="shares")
-    assert "an unusual share would identify its owner" in str(definition_fault(by_share))
+    assert "an unusual share would identify its owner" in str(definition_problem(by_share))
     ties = definition("plurality", roll="shares", rules=Rules(tie="officers"))
-    assert "ties must be decided by drawing lots" in str(definition_fault(ties))
+    assert "ties must be decided by drawing lots" in str(definition_problem(ties))

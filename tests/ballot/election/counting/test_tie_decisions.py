@@ -25,7 +25,7 @@ from ballot.election.messages import (
 from ballot.election.projections import Summary
 from ballot.election.rules import ballots_counted
 from ballot.election.state import Election
-from ballot.election.validation import OFFICERS_DECIDE_TIES, definition_fault
+from ballot.election.validation import OFFICERS_DECIDE_TIES, definition_problem
 from ballot.report.history import sentence
 from ballot.report.reason import headline_with_reason
 from ballot.report.sentences import outcome, tie_sentences
@@ -159,7 +159,7 @@ def test_two_officers_agree_and_the_history_says_who_drew_the_lot() -> None:
 
 @pytest.mark.parametrize("method", sorted(METHODS))
 def test_other_methods_have_rules_of_their_own(method: str) -> None:
-    fault = definition_fault(definition(method, rules=OFFICERS))
+    fault = definition_problem(definition(method, rules=OFFICERS))
     assert (fault is None) == (method in OFFICERS_DECIDE_TIES), fault
 
 

@@ -17,7 +17,7 @@ from ballot.office.mail.mail_texts import (
     new_mails,
     placeholders,
     sample_mail,
-    template_fault,
+    template_problem,
     usual_text,
 )
 from tests.ballot.office.mails import KEY, SITES, START, member, sample_vote
@@ -95,7 +95,7 @@ def test_a_sample_shows_the_text_with_a_code_of_nobody():
 
 @pytest.mark.parametrize("kind", TEMPLATES)
 def test_our_texts_are_valid(kind):
-    assert template_fault(kind, TEMPLATES[kind]) is None
+    assert template_problem(kind, TEMPLATES[kind]) is None
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_our_texts_are_valid(kind):
 )
 def test_a_link_stays_alone(text):
     """Else, whoever opens it could give it to another server."""
-    fault = template_fault("invitation", Template("Vote", text))
+    fault = template_problem("invitation", Template("Vote", text))
     assert fault is not None and fault.startswith("Put a space before and after {")
 
 
@@ -125,7 +125,7 @@ def test_a_link_stays_alone(text):
     ],
 )
 def test_a_wrong_text_is_explained_in_one_sentence(subject, text, fault):
-    assert (template_fault("invitation", Template(subject, text)) or "").startswith(fault)
+    assert (template_problem("invitation", Template(subject, text)) or "").startswith(fault)
 
 
 def test_only_the_link_for_a_proxy_has_the_name_of_the_member():

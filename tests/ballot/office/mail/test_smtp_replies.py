@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ballot.office.mail.smtp_replies import common_words, fault_of, is_certain
+from ballot.office.mail.smtp_replies import common_words, culprit_of, is_certain
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ from ballot.office.mail.smtp_replies import common_words, fault_of, is_certain
 )
 def test_who_has_the_fault(command, answer, fault):
     code, _, text = answer.partition(" ")
-    assert fault_of(command, int(code), text) == fault
+    assert culprit_of(command, int(code), text) == fault
 
 
 def test_only_codes_of_addresses_are_certain():

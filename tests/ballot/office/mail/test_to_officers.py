@@ -150,7 +150,7 @@ def test_an_odd_vote_keeps_no_mail_of_another_one(store, monkeypatch):
                 return Refused("no_such_election", "there is no such election")
             return status(asked(OpenElection))
 
-    problems = asyncio.run(VoteWatcher(store, SITES[0]).look_at_all(Elections(), START))
+    problems = asyncio.run(VoteWatcher(store, SITES[0]).poll_all(Elections(), START))
     assert problems == {"lake/a-odd": "KeyError: 'odd'"}
     assert [mail.officer for mail in store.request_mails(KEY)] == ["Ben Ode"]
 

@@ -169,7 +169,7 @@ def changes_of(folder, *members):
 
 
 def click_on(changes, questions, member):
-    view, _ = asyncio.run(changes.look())
+    view, _ = asyncio.run(changes.read_state())
     return Click("ab" * 16, "1 1", marks={member.number: mark(view, member)})
 
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from ballot.election.counting.tally import CountInputs
 from ballot.election.messages import Choice
-from ballot.election.validation import KIND_OF_METHOD, NOT_TALLIED, choice_fault
+from ballot.election.validation import KIND_OF_METHOD, NOT_TALLIED, choice_problem
 from ballot.files.dataset import exported
 from ballot.files.export.folder import load, save
 from ballot.web.audit.signatures import (
@@ -109,7 +109,7 @@ def boxes(method: str) -> st.SearchStrategy[dict[Choice, int]]:
         marks = cell.map(lambda chosen: (chosen,))
     usual = st.builds(Choice, st.just(kind), marks)
     others = st.sampled_from(NOT_TALLIED).map(lambda word: Choice("x", ((word,),)))
-    accepted = st.one_of(usual, others).filter(lambda choice: choice_fault(what, choice) is None)
+    accepted = st.one_of(usual, others).filter(lambda choice: choice_problem(what, choice) is None)
     return st.dictionaries(accepted, st.integers(1, 9))
 
 

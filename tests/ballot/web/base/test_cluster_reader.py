@@ -56,7 +56,7 @@ def test_a_copy_whose_projection_has_stopped_is_like_one_that_does_not_answer(
     monkeypatch.setattr(reader, "_project", project)
     asyncio.run(reader.catch_up("lake/site"))
     known = reader.known("lake/site")
-    assert known is not None and known.figures.status == "closed"
+    assert known is not None and known.stats.status == "closed"
     assert asyncio.run(reader.history("lake/site")) == [Change(1, "a", 1, "election_created")]
     stopped |= {*MEMBERS}
     assert asyncio.run(reader.history("lake/site")) == []

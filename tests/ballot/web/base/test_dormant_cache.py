@@ -22,7 +22,7 @@ from ballot.web.base.cluster_reader import (
     WAKES_PER_SECOND,
     ClusterReader,
 )
-from ballot.web.base.dormant_cache import Sleeper, SleeperFile
+from ballot.web.base.dormant_cache import DormantCache, DormantElection
 from otp.copies.copy_requests import Changes
 from otp.replication.messages import EntryId, Record
 from tests.ballot.samples import definition
@@ -41,22 +41,24 @@ class Nodes:
     def __init__(self, folder: Path) -> None:
         (folder / "sockets" / OWN).mkdir(parents=True)
         self.folder, self.now = folder, 1_000.0
-        self.history, self.figures, self.dead = [], {}, set()
+        self.history, self.stats, self.dead = [], {}, set()
         self.asked, self.woken = Counter(), Counter()
         self.start_site()
 
     def start_site(self):
-        self.reader = ClusterReader("MI", self.folder / "sockets", sleepers=self.folder / "kept")
+        self.reader = ClusterReader(
+            "MI", self.folder / "sockets", dormant_cache=self.folder / "kept"
+        )
 
-    def change(self, key, record, figures=FINAL):
+    def change(self, key, record, stats=FINAL):
         self.history.append((key, record))
-        self.figures[key] = figures
+        self.stats[key] = stats
 
     def run(self, seconds):
         async def loops():
             for _ in range(int(seconds)):
                 await self.reader.step(0)
-                await self.reader.read_sleepers(0)
+                await self.reader.read_dormant(0)
                 self.now += 1
 
         self.asked.clear()
@@ -73,7 +75,7 @@ class Nodes:
         if name != SUMMARY:
             return Projected(0, definition("irv", "a b"))
         (self.woken if end else self.asked)[key] += 1
-        return Projected(self.figures[key].version + 1, self.figures[key])
+        return Projected(self.stats[key].version + 1, self.stats[key])
 
 
 @pytest.fixture
@@ -100,7 +102,7 @@ def test_an_election_that_was_read_is_never_asked_while_it_sleeps(nodes):
     for _ in ("before a restart", "after it"):
         nodes.run(2 * FINAL_POLL_SECONDS)
         assert not (nodes.asked or nodes.woken)
-        assert [known.figures for known in nodes.reader.elections()] == [FINAL]
+        assert [known.stats for known in nodes.reader.elections()] == [FINAL]
         nodes.start_site()
 
 
@@ -108,8 +110,8 @@ def test_unknown_sleepers_are_read_once_and_a_few_at_a_time(nodes):
     for number in range(5 * WAKES_PER_SECOND):
         nodes.change(f"lake/{number}", ASLEEP)
     nodes.run(1)
-    asyncio.run(nodes.reader.read_sleepers(0))
-    asyncio.run(nodes.reader.read_sleepers(0))  # as after a change, within the same second
+    asyncio.run(nodes.reader.read_dormant(0))
+    asyncio.run(nodes.reader.read_dormant(0))  # as after a change, within the same second
     assert nodes.woken.total() == 2 * WAKES_PER_SECOND
     nodes.run(2 * FINAL_POLL_SECONDS)
     assert nodes.woken.total() == 3 * WAKES_PER_SECOND
@@ -125,7 +127,7 @@ def test_another_log_of_the_same_length_is_read_again(nodes, restarts):
     if restarts:
         nodes.start_site()
     nodes.run(3)
-    assert nodes.woken == {KEY: 1} and nodes.reader.known(KEY).figures.status == "voided"
+    assert nodes.woken == {KEY: 1} and nodes.reader.known(KEY).stats.status == "voided"
 
 
 def test_a_site_that_has_missed_the_end_of_an_election_learns_it(nodes):
@@ -133,7 +135,7 @@ def test_a_site_that_has_missed_the_end_of_an_election_learns_it(nodes):
     nodes.run(1)
     nodes.change(KEY, ASLEEP)
     nodes.run(3)
-    assert nodes.woken == {KEY: 1} and nodes.reader.known(KEY).figures == FINAL
+    assert nodes.woken == {KEY: 1} and nodes.reader.known(KEY).stats == FINAL
 
 
 def test_a_record_cannot_hide_an_open_election_as_asleep(nodes):
@@ -148,15 +150,18 @@ def test_what_another_community_says_stands_only_until_the_own_copy_answers(node
     nodes.dead = {OWN}
     nodes.run(1)
     assert nodes.reader.known(KEY).node == "CA-B-1"
-    assert SleeperFile(nodes.folder / "kept").load({KEY: END}) == {}
+    assert DormantCache(nodes.folder / "kept").load({KEY: END}) == {}
     nodes.dead = set()
     nodes.run(OWN_COPY_SECONDS + 1)
     assert nodes.woken == {KEY: 1}
-    assert SleeperFile(nodes.folder / "kept").load({KEY: END})[KEY].node == OWN
+    assert DormantCache(nodes.folder / "kept").load({KEY: END})[KEY].node == OWN
 
 
 def test_winners_stay_until_the_log_is_another_one(tmp_path):
-    file, plain = SleeperFile(tmp_path / "kept"), Sleeper(OWN, definition("irv", "a b"), FINAL)
+    file, plain = (
+        DormantCache(tmp_path / "kept"),
+        DormantElection(OWN, definition("irv", "a b"), FINAL),
+    )
     file.save(KEY, END, replace(plain, winners=b"a"))
     file.save(KEY, END, plain)
     assert file.load({KEY: END, "lake/other": END}) == {KEY: replace(plain, winners=b"a")}

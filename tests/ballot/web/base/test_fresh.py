@@ -93,8 +93,8 @@ class Nodes:
         await self._send("writer")
         if self.raises:
             raise KeyError("any error")
-        self.followed[key] = figures = self.written[key]
-        return Outcome(replace(figures, version=self.claims or figures.version))
+        self.followed[key] = stats = self.written[key]
+        return Outcome(replace(stats, version=self.claims or stats.version))
 
     async def read_copy(self, key, node, name, bytes_max, wake):
         await self._send(node, node)
@@ -163,7 +163,7 @@ def test_each_page_of_a_vote_reads_the_change_from_the_own_copy(nodes):
             answer, _ = await nodes.get(path)
             assert answer.status_code == 200
             assert ('value="check"' in answer.text) == path.startswith("/vote")
-            assert nodes.reader.known(QUESTIONS[1]).figures == nodes.written[QUESTIONS[1]]
+            assert nodes.reader.known(QUESTIONS[1]).stats == nodes.written[QUESTIONS[1]]
         assert {*nodes.asked} <= {"writer", "status", OWN}
 
     nodes.run(test)
@@ -225,7 +225,7 @@ def test_a_writer_delays_a_page_by_at_most_300_ms(nodes, fault):
         for answer, seconds in await asyncio.gather(first, nodes.get(path)):
             assert answer.status_code == 200 and seconds <= 0.3
         known = nodes.reader.known(QUESTIONS[1])
-        assert known.figures == nodes.written[known.key], path
+        assert known.stats == nodes.written[known.key], path
         if nodes.writer != OWN:
             assert known.node == OWN and {*nodes.asked} <= {"writer", "status", OWN}
 

@@ -11,7 +11,7 @@ import pytest
 from ballot.election.projections import Figures
 from ballot.web.base.cluster_reader import ClusterReader
 from ballot.web.base.streams import Feed, Streams
-from ballot.web.map.watcher import AWAY_SECONDS_MIN, IDLE_MS_MAX, Maps, MapWatcher, Seen
+from ballot.web.map.watcher import IDLE_MS_MAX, UNREACHABLE_SECONDS_MIN, Maps, MapWatcher, Seen
 from tests.ballot.samples import definition
 from tests.ballot.web.sites import known
 
@@ -28,9 +28,9 @@ def test_a_node_is_away_only_when_it_is_silent_for_a_while(monkeypatch: pytest.M
     answer = Seen("voter", 1, Figures("open"))
     assert shown(None) == "away"
     assert shown(answer) == "up"
-    now += AWAY_SECONDS_MIN / 2
+    now += UNREACHABLE_SECONDS_MIN / 2
     assert shown(None) == "up"
-    now += AWAY_SECONDS_MIN / 2
+    now += UNREACHABLE_SECONDS_MIN / 2
     assert shown(None) == "away"
     reader.killed(["MI-A-1"])
     assert shown(None) == "killed"
@@ -41,16 +41,16 @@ def test_a_map_has_the_status_of_its_page_and_is_watched_until_nobody_asks(monke
     looks, now = [], 0
     reader.loops.clock = lambda: now
 
-    async def look(map):
+    async def poll(map):
         looks.append(now)
-        map._advance(map._state({"MI-A-1": Seen("serve", 1, election.figures)}))
+        map._advance(map._state({"MI-A-1": Seen("serve", 1, election.stats)}))
         return map.state
 
     async def run():
         nonlocal now
         maps = Maps(reader)
         first = await maps.find(election)
-        election.figures = Figures("closed")
+        election.stats = Figures("closed")
         assert await maps.find(election) is first and first.state.status == "closed"
         now = IDLE_MS_MAX - 1
         await reader.loops.settle()
@@ -59,5 +59,5 @@ def test_a_map_has_the_status_of_its_page_and_is_watched_until_nobody_asks(monke
         assert looks[-1] == IDLE_MS_MAX - 1
         assert await maps.find(election) is not first
 
-    monkeypatch.setattr(MapWatcher, "look", look)
+    monkeypatch.setattr(MapWatcher, "poll", poll)
     asyncio.run(run())

@@ -198,14 +198,14 @@ def test_the_page_of_a_sealed_vote_offers_what_is_possible(site, monkeypatch, st
     requests = (waiting,) if status == "open" else ()
     view = VoteState({KEY: OfficeStatus(status, 1, True, START, officers, requests, ())}, {})
 
-    async def look():
+    async def read_state():
         return view, office.store.members(KEY)
 
     async def history(key):
         return []
 
-    monkeypatch.setattr(office, "ask", lambda *_: look())
-    monkeypatch.setattr(MemberChanges, "look", lambda _: look())
+    monkeypatch.setattr(office, "ask", lambda *_: read_state())
+    monkeypatch.setattr(MemberChanges, "read_state", lambda _: read_state())
     monkeypatch.setattr(office.reader, "history", history)
     page = client.get(f"/office/{KEY}").text
     is_open = status == "open"

@@ -12,7 +12,7 @@ from ballot.installation import Installation
 from ballot.office.database import Member, Proxy
 from ballot.office.draft.election_file import QUESTIONS_MAX
 from ballot.office.sealing import random_code
-from ballot.requests import key_fault, question_key
+from ballot.requests import key_problem, question_key
 from tests.ballot.web.board_site import KEY, PATH, TREASURER, board_site, words
 
 ALONE = Installation(alone=True, one_computer=True, name="Lindenhof", lists_votes=False)
@@ -68,7 +68,7 @@ def test_nobody_can_guess_a_key_on_a_site_that_lists_no_votes(board, monkeypatch
     monkeypatch.setattr(board.office.reader, "installation", ALONE)
     first, second = new_vote(board, title), new_vote(board, title)
     assert re.fullmatch("ca/.+-[a-z]{12}", first) and first[-12:] != second[-12:]
-    assert key_fault(question_key(first, QUESTIONS_MAX)) is None
+    assert key_problem(question_key(first, QUESTIONS_MAX)) is None
 
 
 @pytest.mark.long

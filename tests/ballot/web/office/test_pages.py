@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ballot.election.counting.tally import count
 from ballot.election.messages import Officer, OpenElection, credential_hash
 from ballot.election.projections import Figures
-from ballot.election.state import Slips
+from ballot.election.state import PaperBallots
 from ballot.files.lists.people import read_people
 from ballot.office import sessions
 from ballot.office.actions import VoteState
@@ -199,10 +199,10 @@ def test_lines_that_are_refused_can_be_corrected(site, monkeypatch):
     office.store.save(sample_vote())
     view = VoteState({KEY: OfficeStatus("open", 1, True, 0, (), (), ())}, {})
 
-    async def look():
+    async def read_state():
         return view, office.store.members(KEY)
 
-    monkeypatch.setattr(MemberChanges, "look", lambda _: look())
+    monkeypatch.setattr(MemberChanges, "read_state", lambda _: read_state())
     form = {"action": "add", "text": text, "reason": "She is new", "id": "01" * 16}
     page = client.post(path, data=form).text
     assert "Line 2" in page and f"\n{html.escape(text)}</textarea>" in page
@@ -360,7 +360,7 @@ def test_officers_are_no_guests_at_their_own_site_that_was_set_up_anew(
         def __init__(self, elections, vote):
             pass
 
-        async def look(self, members):
+        async def read_state(self, members):
             return VoteState({KEY: OfficeStatus("open", 1, True, 0, (ben,), (), ())}, {})
 
     async def sealed(office, key):
@@ -504,7 +504,7 @@ class Cluster:
     async def act(self, kind, id, seen, **fields):
         self.asked.append((id, fields["text"]))
 
-    async def look(self, members=()):
+    async def read_state(self, members=()):
         return self.view()
 
     async def ask(self, officer, vote):
@@ -563,7 +563,7 @@ def test_officers_stay_though_their_site_is_another_one(is_guest):
     given = []
 
     class OfVote:
-        async def look(self):
+        async def read_state(self):
             return VoteState({KEY: OfficeStatus("open", 1, True, 0, tuple(there), (), ())}, {})
 
         async def act(self, kind, id, seen, *, officers, reason):
@@ -608,12 +608,12 @@ def test_a_mail_of_a_lost_site_has_no_text_here(site):
 def test_officers_learn_who_can_vote_beside_those_on_paper(site, monkeypatch, closes, can_vote):
     client, office = site
     office.store.save(sample_vote())
-    status = OfficeStatus("open", 1, True, closes, (), (), (), slips=Slips(given=1))
+    status = OfficeStatus("open", 1, True, closes, (), (), (), paper_ballots=PaperBallots(given=1))
 
-    async def look():
+    async def read_state():
         return VoteState({KEY: status}, {}), []
 
-    monkeypatch.setattr(MemberChanges, "look", lambda _: look())
+    monkeypatch.setattr(MemberChanges, "read_state", lambda _: read_state())
     page = client.get(f"/office/{KEY}/slips").text
     assert "1 member is voting on paper." in page
     assert ("Everyone else can vote with their link" in page) is can_vote

@@ -66,9 +66,9 @@ def test_an_upload_is_entered_only_after_its_preview(board):
     assert "Row 3: 1. Lea, 2. Jon, 3. Kim" in text
     assert "Ballots with a mistake Row 4: 2. Jon Columns that are not counted: No." in text
     assert "Yes 1, No 1, Abstain 0 Invalid ballots: 1" in text
-    assert not board.state(CHAIR).slips.counted_at
+    assert not board.state(CHAIR).paper_ballots.counted_at
     assert board.press("Ann", DESK, **hidden(page), action="count").status_code == 303
-    assert board.state(CHAIR).slips.counted_at
+    assert board.state(CHAIR).paper_ballots.counted_at
 
 
 @pytest.mark.long
@@ -80,7 +80,7 @@ def test_going_back_keeps_the_numbers_and_damaged_ballots_are_refused(board):
     for damaged in ("[", '[[2,["v",[["zoe"]]]]]', '[[3,["v",[["no"]]]],[-1,["v",[["yes"]]]]]'):
         answer = board.press("Ann", DESK, **fields | {"read2": damaged}, action="count")
         assert 'role="alert"' in answer.text
-    assert not board.state(CHAIR).slips.counted_at
+    assert not board.state(CHAIR).paper_ballots.counted_at
 
 
 @pytest.mark.long
@@ -127,4 +127,4 @@ def test_no_paper_is_handed_out_once_the_key_is_lost(board, monkeypatch):
     monkeypatch.setattr(vote_problems, "_has_lost_key", is_lost)
     for page in (board.send("Ann", DESK), board.press("Ann", DESK, member=value)):
         assert KEY_IS_LOST in page.text and 'name="member"' not in page.text
-    assert not board.state(CHAIR).slips.given
+    assert not board.state(CHAIR).paper_ballots.given

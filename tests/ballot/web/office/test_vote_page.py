@@ -33,14 +33,14 @@ def open_vote(site, monkeypatch):
         status = OfficeStatus("open", 1, True, START, (Officer("Ben", b"b"),), (), ())
         view = VoteState({KEY: status}, {each.code: {KEY: b"x"} for each in members[:voted]})
 
-        async def look(*_):
+        async def read_state(*_):
             return view, members
 
         async def history(key):
             return []
 
-        monkeypatch.setattr(office, "ask", look)
-        monkeypatch.setattr(MemberChanges, "look", look)
+        monkeypatch.setattr(office, "ask", read_state)
+        monkeypatch.setattr(MemberChanges, "read_state", read_state)
         monkeypatch.setattr(office.reader, "history", history)
         return client.get(f"/office/{KEY}").text
 

@@ -44,7 +44,7 @@ def news(monkeypatch, now, *votes):
     monkeypatch.setattr(vote_problems, "opening_of", opening_of)
     monkeypatch.setattr(vote_problems, "now_ms", lambda: now)
     office = SimpleNamespace(reader=SimpleNamespace(known=known, installation=COMMUNITIES))
-    return asyncio.run(vote_problems.envelope_news(office, SimpleNamespace(questions=states)))
+    return asyncio.run(vote_problems.envelope_status(office, SimpleNamespace(questions=states)))
 
 
 def test_officers_can_go_on_without_a_community_only_after_a_day(monkeypatch):

@@ -29,8 +29,8 @@ RECORD = Record(1, "MI-A-1", ("MI-A-1",), "active", None, 1, "x")
 DEFINITION, RESULT = runoff()
 
 
-def known(key: str, status: Any, **figures: Any) -> KnownElection:
-    return KnownElection(key, RECORD, DEFINITION, Figures(status, **figures))
+def known(key: str, status: Any, **stats: Any) -> KnownElection:
+    return KnownElection(key, RECORD, DEFINITION, Figures(status, **stats))
 
 
 class Site:
@@ -118,7 +118,7 @@ def test_a_list_counts_few_elections_at_once_and_new_ones_before_those_that_fail
             await counts._ahead
         assert counts.winners(elections[0]) is None
         assert all(counts.winners(each) == ("b",) for each in elections[1:])
-        elections[1].figures = Figures("closed", invalidated_ballots=1)
+        elections[1].stats = Figures("closed", invalidated_ballots=1)
         assert counts.winners(elections[1]) is None  # it must be counted again
 
     asyncio.run(look())
@@ -134,7 +134,7 @@ def test_a_repeated_vote_never_has_the_result_of_the_void_one(site: Site) -> Non
     async def look() -> None:
         counts = Counts(site.reader, Signer("MI"))
         assert (await counts.result(vote)).status == "closed"
-        vote.figures, site.broken = Figures("closed", round=2), {vote.key}
+        vote.stats, site.broken = Figures("closed", round=2), {vote.key}
         with pytest.raises(CountError):
             await counts.result(vote)
 
@@ -156,7 +156,7 @@ def test_after_a_change_nobody_gets_a_count_that_began_before_it(site: Site, mon
         monkeypatch.setattr(counts, "_count", slow_count)
         counts.count_ahead([vote])
         await begun.wait()
-        vote.figures = Figures("certified")
+        vote.stats = Figures("certified")
         asyncio.get_running_loop().call_soon(go_on.set)
         await counts.result(vote)
         assert site.counted == [vote.key, vote.key]

@@ -33,7 +33,7 @@ LATER = TIME_MAX - 1
 def test_a_warning_stands_below_the_headline(tmp_path, changes, closes, warning):
     async def history(reader, key):
         known = reader.known(key)
-        known.figures = replace(known.figures, closes=closes, closed_at=AT)
+        known.stats = replace(known.stats, closes=closes, closed_at=AT)
         return changes
 
     with odd_site(tmp_path) as client, pytest.MonkeyPatch.context() as patch:

@@ -55,7 +55,7 @@ class Process:
 
     def _counted(self, copy: LogCopy) -> Counted:
         count = Count("MI", copy.node, 1, "", hash_of(RESULT), 0)
-        status = self.reader.known(copy.key).figures.status
+        status = self.reader.known(copy.key).stats.status
         made = counted(copy.key, status, count, DEFINITION, RESULT)
         first, *others = made.pages.parts
         pages = replace(made.pages, parts=(first + "x" * PAGE_CHARS, *others))
@@ -154,7 +154,7 @@ def test_a_page_has_the_last_event_although_it_is_not_made_again(
         for _ in range(2):
             reader.feed.publish("election", 1)
             assert f'data-after="{reader.feed.last_id}"' in get(port, f"/elections/{BOARD}")[1]
-        reader.known(BOARD).figures = replace(reader.known(BOARD).figures, status="certified")
+        reader.known(BOARD).stats = replace(reader.known(BOARD).stats, status="certified")
         assert "Final result" in get(port, f"/elections/{BOARD}")[1]
     assert len(process.tasks) == 2
 

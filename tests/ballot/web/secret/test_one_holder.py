@@ -13,7 +13,7 @@ from ballot.election.messages import (
 from ballot.election.opening import ABSENT_MS, keys_of, notes, waits_for_key
 from ballot.election.rules import ballots_counted
 from ballot.installation import COMMUNITIES, Installation
-from ballot.report.opening_status import KEY_IS_LOST, opening_news
+from ballot.report.opening_status import KEY_IS_LOST, opening_status
 from ballot.web.secret.key_file import keys_file
 from tests.ballot.samples import KEY, ranked
 from tests.ballot.secret import NAMES, Vote, audit, holders, secret_definition
@@ -78,7 +78,7 @@ def test_nobody_can_skip_the_only_holder():
     vote.close()
     vote.at += 2 * ABSENT_MS
     assert vote.officer(SkipCommunity, community="MI") == "bad_state"
-    news = opening_news(vote.state.opening, 5)
+    news = opening_status(vote.state.opening, 5)
     assert (news.text, news.missing) == ("The list of ballots is being recorded.", ())
 
 

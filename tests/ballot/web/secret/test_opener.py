@@ -68,7 +68,7 @@ class Cluster:
         self.installation, self.names = COMMUNITIES, NAMES
         """What the node files say: the kind of installation, and the sites."""
         self.sent = {}
-        self.figures = {}
+        self.stats = {}
         """What the sites read of the election, if it is not what the log says."""
         self.keys = {name: signer(name).public_key().public_bytes_raw().hex() for name in NAMES}
         """What the sites say, None if one does not answer."""
@@ -189,8 +189,8 @@ class Reader:
 
     def known(self, key):
         state = self._cluster.vote.state
-        figures = Figures(**{"status": state.status, **self._cluster.figures})
-        return KnownElection(key, RECORD, state.definition, figures, node=self.nearest(RECORD)[0])
+        stats = Figures(**{"status": state.status, **self._cluster.stats})
+        return KnownElection(key, RECORD, state.definition, stats, node=self.nearest(RECORD)[0])
 
     def nearest(self, record):
         return [node for node in record.members if node.startswith(self.community)]
@@ -304,7 +304,7 @@ def test_a_key_that_cannot_be_used_is_named_once(cluster, capsys):
 def test_a_site_asks_nobody_for_the_key_of_a_vote_with_a_result(cluster):
     cluster.run()
     assert cluster.asked
-    cluster.asked, cluster.figures = 0, {"status": "closed"}
+    cluster.asked, cluster.stats = 0, {"status": "closed"}
     cluster.run()
     assert cluster.asked == 0
 
@@ -351,7 +351,7 @@ def test_when_keys_are_deleted(cluster, monkeypatch, status, days, is_kept):
     if status == "certified":  # the site believes that only after its audit
         cluster.run(lambda: cluster.vote.state.status == "closed")
         cluster.vote.officer(ValidateElection)
-    cluster.figures = {"status": status, "closed_at": 1 if days else 0}  # the writer says 1970
+    cluster.stats = {"status": status, "closed_at": 1 if days else 0}  # the writer says 1970
     cluster.run()
     cluster.later_ms = 1000 * days * DAY_SECONDS
     cluster.run()

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from ballot.election.messages import Choice, Contest, Rules
-from ballot.election.validation import BLANK, choice_fault
+from ballot.election.validation import BLANK, choice_problem
 from ballot.web.voting.ballot_form import FormError, fields, question, read_choice, summary
 from tests.ballot.samples import definition, ranked
 
@@ -100,7 +100,7 @@ def test_any_form_is_an_error_or_a_ballot_that_counts_and_can_be_shown_again(
     except FormError as error:
         assert str(error)
         return
-    assert choice_fault(what.contest, choice) is None
+    assert choice_problem(what.contest, choice) is None
     again = parse_qs(urlencode(fields(1, what.contest, choice)))
     assert read_choice(1, what, again) == choice
     assert len(summary(what.contest, choice)) == len(again.get("q1", again))

@@ -147,8 +147,8 @@ def test_who_has_chosen_a_candidate_that_withdraws_looks_again(
     """The page is from before that."""
     writers = Writers("open", "open")
     site = vote(writers, {**FORM, "q1": [], "q2": [], **marks}, method)
-    figures = Figures("open", candidates=CandidateChanges(("c",), (NewName("a", "Ada"),)))
-    site.questions[0].known.figures = figures
+    stats = Figures("open", candidates=CandidateChanges(("c",), (NewName("a", "Ada"),)))
+    site.questions[0].known.stats = stats
     page = asyncio.run(site.answer("check")).content
     assert texts.WITHDRAWN in page and "c has withdrawn, and gets no votes." in page
     assert 'data-key="1.c"' not in page and "Ada" in page

@@ -36,7 +36,7 @@ def test_all_pages_refuse_an_address_that_two_votes_claim(key):
         ):
             status, page = get(port, path)
             assert status == 503 and "Several votes claim this address" in page and key in page
-        other.figures = Figures("voided")
+        other.stats = Figures("voided")
         status, page = get(port, f"/vote/{ADDRESS}")
         assert status == 200 and "The real vote" in page and "Another" not in page
 
