@@ -33,7 +33,7 @@ def read_token(file: Path) -> str:
 
 
 class Officers:
-    """Checks tokens."""
+    """Authenticates officers by their tokens."""
 
     def __init__(self, token: str) -> None:
         self._digest = sha256(token.encode()).digest()

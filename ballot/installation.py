@@ -20,7 +20,7 @@ mypy refuses a call to the address of a link."""
 
 
 class Installation(msgspec.Struct, frozen=True, kw_only=True):
-    """Follows from the file of the site's node: see `NodeFile.installation`.
+    """Describes how a site is deployed, as derived by `NodeFile.installation`.
 
     - alone: a single server has the only copy of each election, as with `ballot serve`
     - one_computer: all nodes and sites are on this machine, so their counts are not independent

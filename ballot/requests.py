@@ -142,7 +142,10 @@ class IsInJournal(otp.Request[bool | None], frozen=True):
 
 
 class MaySleep(otp.Request[tuple[str, ...] | None], frozen=True):
-    """A writer to its manager: returns the members that are away, or None if it must stay awake."""
+    """Asks the manager whether an election may sleep.
+
+    Returns the unreachable members, or None if the election must stay awake.
+    """
 
     key: str
 

@@ -1,4 +1,4 @@
-"""When a dormant election may wake: while most of its copies have a log.
+"""Checks that a dormant election may wake, which needs a log on a majority of its copies.
 
 An empty copy can trust its journal only while the record says where the log ends. After a power
 failure all copies are empty. An election that woke before most of them were refilled could get no
@@ -33,7 +33,7 @@ class HasCopy(otp.Request[bool], frozen=True):
 
 
 def may_wake(server: otp.GenServer, key: str, record: Record, then: Callable[[bool], None]) -> None:
-    """Asks the members of a dormant election. Calls `then` once: as soon as it may wake, or at the end."""
+    """Asks the members. Calls `then` once: as soon as the election may wake, or at the end."""
     assert record.asleep is not None
     is_in_journal, answers = IsInJournal(key, record.asleep), list[_Answer]()
     needed = majority(len(record.members))

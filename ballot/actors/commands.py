@@ -1,4 +1,4 @@
-"""Carries out each command exactly once.
+"""Executes each command of an election exactly once, on its writer.
 
 The writer decides a command, records its event, and replies after the commit.
 
@@ -191,7 +191,7 @@ Reply = Callable[[Any], None]
 
 
 class Answers:
-    """The answers to the commands of one request. They leave together when the last is certain.
+    """Collects the replies to a batch of commands, and sends them once the last is certain.
 
     `recorded` are the answers to commands whose events wait for their commit, by number.
     """
@@ -220,7 +220,7 @@ Read: TypeAlias = GetOutcome | GetVoter | GetOffice
 
 
 class Unconfirmed(msgspec.Struct, frozen=True, gc=False):
-    """A caller whose answer depends on this process being the writer still.
+    """A caller whose reply waits for confirmation that this process is still the writer.
 
     An answer was decided when the log ended at `position`. A read is answered after the round.
     """
@@ -231,11 +231,11 @@ class Unconfirmed(msgspec.Struct, frozen=True, gc=False):
 
 
 class _WriterNeeded(Exception):
-    """A command would change an election that sleeps."""
+    """A command would change a dormant election, which must wake first."""
 
 
 class Commands:
-    """The writer's state of one election, and the callers that wait for a reply."""
+    """Executes commands against the writer's state, and tracks the callers that await a reply."""
 
     def __init__(
         self,

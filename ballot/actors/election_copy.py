@@ -1,4 +1,4 @@
-"""One copy of an election, without its process: what its log means.
+"""The election logic of one copy (replica), separate from the process that runs it.
 
 `LogCopy` follows, takes over, and serves as the writer. This class adds the commands, folds the
 events into the ledger, and answers readers.
@@ -64,7 +64,7 @@ SCHEDULE_SECONDS_MIN, SCHEDULE_SECONDS_MAX = 0.01, 30.0
 
 
 class ElectionHost(CopyHost, Protocol):
-    """Everything around the copy of an election."""
+    """The services that an `ElectionCopy` needs from the process that runs it."""
 
     def count(self, sender: Any, node: str) -> None:
         """Forwards a call for a result to the process on a node that counts ballots."""
@@ -98,7 +98,7 @@ def _is_poll(request: ClientRequest) -> bool:
 
 
 class ElectionCopy(LogCopy):
-    """The copy of the election `key` on `node`."""
+    """Applies the log of election `key` on `node`, and handles requests to the election."""
 
     commands: Commands
     _outside: ElectionHost

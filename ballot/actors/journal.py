@@ -292,7 +292,9 @@ def _save_copy(file: JournalFile, key: str, folder: Path, end: EntryId) -> Itera
 
 
 class Journal(otp.GenServer):
-    """The process `journal@NODE`. `folder` is on a disk, `data_dir` has the copies.
+    """The process `journal@NODE`, which saves committed entries to disk.
+
+    `folder` is on a disk, `data_dir` has the copies.
 
     Unless it is `enabled`, it saves nothing. `copies` is that of `NodeFile`.
     """

@@ -48,7 +48,10 @@ class JournalDamaged(JournalError):
 
 
 class JournalFile:
-    """The open file. Each method raises `JournalError`, and then has changed nothing."""
+    """Reads and writes a journal's SQLite file.
+
+    Each method raises `JournalError`, and then has changed nothing.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path

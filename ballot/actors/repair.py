@@ -17,7 +17,10 @@ CHECK_SHARE = 0.0004
 
 
 class JournalRepair:
-    """An entry that cannot be repaired stays, and the copy keeps its vote until it needs that."""
+    """Repairs damaged log entries from the node's journal.
+
+    An entry that cannot be repaired stays, and the copy keeps voting until it needs that entry.
+    """
 
     def __init__(self, server: CopyServer) -> None:
         self._server = server

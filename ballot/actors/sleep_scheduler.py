@@ -1,4 +1,4 @@
-"""When the writer of a finished election lets it sleep, and what it makes sure of before that.
+"""Puts a finished, idle election to sleep, so that it is dormant and needs no processes.
 
 It asks its manager, then the journals of the members, then the record store. If one of them says
 no or does not reply, it tries again later.
@@ -23,7 +23,7 @@ WAIT_SECONDS_MAX: Final = 3600.0
 
 
 class TryToSleep(otp.Message, frozen=True):
-    """Timer message of a writer."""
+    """Timer message that makes a writer try to put its election to sleep."""
 
 
 def seconds_left(ledger: Ledger, asked_at: int, now: int, after: float, idle: float) -> float:
@@ -41,7 +41,10 @@ def journals_suffice(answers: list[bool | None], members: int) -> bool:
 
 
 class SleepScheduler:
-    """The attempts of one process. `after` and `idle` are `sleep_after` and `sleep_idle`."""
+    """Schedules a writer's attempts to put its election to sleep.
+
+    `after` and `idle` are `sleep_after` and `sleep_idle`.
+    """
 
     def __init__(
         self, server: otp.GenServer, copy: ElectionCopy, after: float, idle: float

@@ -1,4 +1,4 @@
-"""`ballot backup`: all votes of a single server in one locked file."""
+"""`ballot backup`: saves all votes of a single server in one encrypted file."""
 
 from __future__ import annotations
 

@@ -114,7 +114,7 @@ def _add_cluster_options(parser: argparse.ArgumentParser) -> None:
 
 
 class _FixedPort(argparse.Action):
-    """Notes that somebody has chosen the port, so the cluster may not."""
+    """Records that the user chose the port, so that the cluster does not pick another."""
 
     def __call__(self, parser: Any, namespace: Any, port: Any, option: Any = None) -> None:
         namespace.base_port, namespace.other_ports = port, False

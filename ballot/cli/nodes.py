@@ -134,7 +134,7 @@ async def ask_copies(
 async def sleeping_copies(
     session: ConsoleSession, records: Mapping[str, Record], nodes: Iterable[str]
 ) -> dict[str, dict[str, bool]]:
-    """Returns for each dormant election which of these nodes answer, and whether their copies are complete.
+    """Returns, by dormant election, the nodes that answer and whether their copies are complete.
 
     It starts no copy: the journal of each node looks into the files.
     """

@@ -105,7 +105,7 @@ def _copies_wanted(found: Found, arguments: argparse.Namespace) -> int:
 
 
 class Found:
-    """The records, and the logs of all nodes that answer.
+    """The records and logs that recovery has collected from the reachable nodes.
 
     `store_problem` is there without the record store: then the records are those that a node knows.
     """

@@ -182,7 +182,7 @@ def _unpack(file: Path, folder: Path) -> None:
 
 
 class _Communities(msgspec.Struct):
-    """The signatures of the communities.
+    """The outcome of checking the communities' signatures.
 
     - signed: the fingerprints of those who have signed this result, by community
     - with_ballots: those of them who have also signed the ballots and the number of voters

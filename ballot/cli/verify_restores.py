@@ -1,4 +1,4 @@
-"""What `ballot verify` checks and says about ballots that a restore may have lost."""
+"""Checks and reports restores from a backup, which may have lost ballots, for `ballot verify`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NOT_STATED = (
 
 
 def restore_problems(signed: SignedCounts) -> Iterator[str]:
-    """Yields a fault if a community has signed its count, but not this list of restores."""
+    """Yields a problem if a community has signed its count, but not this list of restores."""
     if signed.restores is UNSET:
         return
     name = signed.restores.community

@@ -1,4 +1,4 @@
-"""What `ballot verify` checks of a secret vote: who has voted, and who has opened the envelopes."""
+"""Checks who voted in a secret vote and who opened its envelopes, for `ballot verify`."""
 
 from __future__ import annotations
 

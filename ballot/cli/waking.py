@@ -1,4 +1,4 @@
-"""Keeps `ballot recover --records` from running the processes of all dormant elections at the same time.
+"""Limits how many dormant elections `ballot recover --records` wakes at once.
 
 Without its record, only the election itself can tell whether it is finished. One that comes from a
 single server first gets its other copies.

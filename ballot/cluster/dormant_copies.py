@@ -1,7 +1,7 @@
-"""What a manager does for elections that sleep. `dormant_elections` decides, and this module acts.
+"""Maintains a node's copies of dormant elections, as `dormant_elections` plans it.
 
-A dormant election has no processes. The manager holds the files of its copy open, and starts it for each
-message, for a check, and to delete a copy that belongs on another node.
+A dormant election has no processes. The manager holds the files of its copy open, and starts it
+for each message, for a check, and to delete a copy that belongs on another node.
 """
 
 from __future__ import annotations
@@ -26,11 +26,14 @@ from otp.replication.messages import Record
 from otp.replication.takeover import woken
 
 READERS_MAX: Final = 64
-"""Copies of dormant elections that wait for further readers on one node; the oldest one makes room."""
+"""Dormant copies that wait for further readers on one node; the oldest one makes room."""
 
 
 class DormantCopies:
-    """A part of the process `manager`. `folder` returns the folder of a copy, `start` starts it."""
+    """Holds, checks and wakes dormant copies on behalf of `manager`.
+
+    `folder` returns the folder of a copy, `start` starts it.
+    """
 
     def __init__(
         self,
@@ -91,7 +94,7 @@ class DormantCopies:
     # --- copies without one ----------------------------------------------------------------------
 
     def hold(self, key: str) -> bool:
-        """Holds the files of a dormant election, or plans its repair. Returns whether they are complete."""
+        """Holds a dormant copy's files, or plans its repair. Returns whether they are complete."""
         record = self._dormant.records.get(key)
         if record is None or record.asleep is None or self._node not in record.members:
             return False
@@ -138,7 +141,7 @@ class DormantCopies:
     # --- checks and moves ------------------------------------------------------------------------
 
     def start_due(self) -> None:
-        """Begins the care of the next few dormant elections that need it."""
+        """Starts the maintenance of the next few dormant elections that need it."""
         for key, task in self._dormant.due(time.monotonic()):
             if task == "wake":
                 self._wake(key, self._dormant.records[key])

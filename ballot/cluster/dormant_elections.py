@@ -1,9 +1,9 @@
-"""What a manager decides about elections that sleep: which may, and which need care.
+"""Decides which elections may sleep, and which dormant ones need maintenance.
 
 A check starts the own copy. That reads its whole log, compares it with the record, and repairs
-itself if necessary. A dormant election is woken if it belongs on other nodes. A copy that was left behind
-by a move is started, and deletes itself. All this needs processes, and a node that returns may have
-hundreds of dormant elections, so only a few get care at the same time.
+itself if necessary. A dormant election is woken if it belongs on other nodes. A copy that was left
+behind by a move is started, and deletes itself. All this needs processes, and a node that returns
+may have hundreds of dormant elections, so only a few of these tasks run at the same time.
 """
 
 from __future__ import annotations
@@ -22,13 +22,16 @@ TASK_SECONDS_MAX: Final = 300.0
 EXAMINED_MAX: Final = 128
 """Dormant elections that one decision examines."""
 CHECK_SECONDS: Final = 300.0
-"""Interval in which a node checks one of its dormant elections without a reason: 288 of them in a day."""
+"""Interval between a node's routine checks of one dormant election: 288 checks a day."""
 
 MaintenanceTask = Literal["check", "wake", "delete"]
 
 
 class DormantElections:
-    """The dormant elections in the directory of one node. Times are those of a steady clock."""
+    """Tracks the dormant elections that a node knows, and schedules their maintenance.
+
+    Times come from a monotonic clock.
+    """
 
     def __init__(
         self, node: str, directory: Directory, now: float, check_every: float = CHECK_SECONDS

@@ -1,4 +1,4 @@
-"""The mistakes that a single server can make while it becomes a node of a cluster.
+"""Guards against mistakes while a single server is converted into a node of a cluster.
 
 Its logs stay where they are. `ballot recover --records` gives them records in the store of the
 cluster, and then its manager adds copies as for any election that is not in its place.

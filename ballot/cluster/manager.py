@@ -101,11 +101,11 @@ _decode_creation = msgspec.msgpack.Decoder(CreateElection).decode
 
 
 class _CheckFiles(otp.Message, frozen=True):
-    """Timer message of a manager."""
+    """Timer message that makes a manager check for deleted files of its copies."""
 
 
 class Manager(otp.GenServer):
-    """The manager of one node; its address is `manager@NODE`."""
+    """The process `manager@NODE`, which starts a node's copies and routes messages to them."""
 
     def __init__(
         self,
@@ -528,7 +528,7 @@ class Manager(otp.GenServer):
     # ------------------------------------------------------------ elections that sleep
 
     def _start_wanted(self, key: str) -> None:
-        """Starts a copy that somebody has asked for. That of a dormant election then stays for a while."""
+        """Starts a copy that somebody has asked for. A dormant copy then stays for a while."""
         record = self.dormant.records.get(key)
         is_busy = len(self.starting) >= READERS_MAX and key not in self.monitors  # callers repeat
         if record is not None and (is_busy or self.node not in record.members):
@@ -556,7 +556,7 @@ class Manager(otp.GenServer):
         return os.path.join(self.data_dir, self.node, slug(key))
 
     def _children_listed(self, children: list[otp.ChildInfo], error: Exception | None) -> None:
-        """Finds the copies of the manager before: those of dormant elections would not be started again."""
+        """Finds the previous manager's copies: dormant ones would not be started again."""
         for child in children if error is None else ():
             self._start(key_of(child.id))
 

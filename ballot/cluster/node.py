@@ -1,4 +1,4 @@
-"""One node of a cluster: its file, how it joins, and how it starts.
+"""Configures and starts one node, and joins it to its cluster.
 
 `ballot node --config node.yaml` runs it on a machine of its own. `ballot cluster` writes such a
 file for each of its nodes.

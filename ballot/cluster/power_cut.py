@@ -1,4 +1,4 @@
-"""Continues the elections of `ballot cluster --dir` after its machine has lost its memory.
+"""Resumes the elections of `ballot cluster --dir` after a power cut has erased the copies in RAM.
 
 All copies were in the same RAM, and all journals are in one folder. A person would know no more, so
 the cluster does what `ballot recover --all --yes` does. It does so before any node starts: then no

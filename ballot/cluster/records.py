@@ -1,4 +1,4 @@
-"""The record store as elections use it: with their words, their prefix and their errors.
+"""Configures the record store with the key prefix, error messages and exceptions of elections.
 
 An exception travels to another node with the name of its module, and commands of all versions look
 for `CoordinationError` and `BadRecord` in this one. So nodes raise these two subclasses. Code that

@@ -1,4 +1,4 @@
-"""What `ballot recover` decides, from the logs that the nodes still have.
+"""Plans `ballot recover` from the logs that the nodes still have.
 
 An election that has lost most of its copies, or its only one, cannot know whether the best log that
 is left is complete. So it stops, and a person decides. `continued` then makes the node with the
@@ -46,7 +46,7 @@ def complete_copies(logs: Sequence[NodeLog], record: Record) -> set[str]:
 
 
 def nodes_with_final_log(logs: Sequence[NodeLog], record: Record) -> set[str]:
-    """Returns the nodes of a dormant election that have its whole log, in a copy or in their journal."""
+    """Returns the nodes that have a dormant election's whole log, in a copy or a journal."""
     return {log.node for log in logs if log.last == record.asleep} & {*record.members}
 
 

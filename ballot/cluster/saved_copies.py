@@ -1,4 +1,4 @@
-"""The copies of a stopped node or cluster, on a disk.
+"""Keeps the copies of a stopped node or cluster on disk until its next start.
 
 After a stop, all copies are saved from RAM to a folder on a disk. At the next start they move back
 before any node starts. Such copies have forgotten nothing, so they vote as before (R8).
@@ -57,7 +57,7 @@ def delete_copies(disk: Path) -> None:
 
 
 def _copy(source: Path, target: Path) -> None:
-    """Writes all files first, and then waits for many of them at once: dormant elections can be hundreds."""
+    """Writes all files first, and then waits for many of them at once: there can be hundreds."""
     written = []
     for folder, _, names in os.walk(source):
         to = target / Path(folder).relative_to(source)

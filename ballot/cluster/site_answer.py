@@ -1,4 +1,4 @@
-"""The answer of another community's site, read with limits."""
+"""Fetches a response from another community's site, within limits."""
 
 from __future__ import annotations
 

@@ -171,7 +171,7 @@ def embedded_members(count: int = EMBEDDED_MIN) -> MemberList:
 
 
 class ElectionTopology:
-    """Routes messages for an election to the manager of the own node, which knows the records."""
+    """Routes messages for an election to the local manager, which knows the records."""
 
     def locate(self, via: otp.Via) -> str:
         """Returns the address of the manager."""

@@ -1,4 +1,4 @@
-"""What a cluster cannot do while some nodes or sites run an older version.
+"""Holds back new features while some nodes or sites run an older version.
 
 They cannot read new events, commands and rules of elections. So each version has a level, which its
 nodes and sites report, and `LEVELS` has the first level that can read something. `ballot.client`
@@ -61,7 +61,7 @@ NEWEST: Final = max(LEVELS, key=LEVELS.__getitem__)
 
 
 class Version(NamedTuple):
-    """The version of a node or site: as people know it, and its level."""
+    """The release number and feature level of a node or site."""
 
     number: str
     level: int

@@ -42,7 +42,7 @@ KILLS_MAX, KILLS_SECONDS = 40, 30.0
 
 
 class Game:
-    """The map of a demo, and what people may do on it."""
+    """Lets visitors kill nodes on the live map of a demo."""
 
     def __init__(self, killer: Killer, map: MapWatcher, about: str) -> None:
         self.secret = secrets.token_urlsafe(SECRET_BYTES)

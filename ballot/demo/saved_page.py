@@ -1,4 +1,4 @@
-"""The page of the result that a demo leaves behind: one HTML file that needs no other file."""
+"""Saves the result of a demo as a self-contained HTML file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table of rules for all that one officer requests and another one confirms.
+"""The rules for actions that one officer requests and another confirms.
 
 Waiting requests, the audit, the history, the check of versions and the officers' pages read it.
 `rules` carries an action out, and `ballot.report.action_words` has its sentences.

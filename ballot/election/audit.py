@@ -51,7 +51,10 @@ _WITH_CREDENTIAL: Final = (m.BallotCasted, m.BallotReplaced, m.BallotValidated, 
 
 
 class BrokenRule(Exception):
-    """An honest writer would not have recorded an event. Everybody may read `rule`."""
+    """The log contains an event that an honest writer would not have recorded.
+
+    Everybody may read `rule`.
+    """
 
     def __init__(self, event: m.Event, rule: str) -> None:
         super().__init__(f"{event.kind}: {rule}")
@@ -59,7 +62,7 @@ class BrokenRule(Exception):
 
 
 class Auditor:
-    """The state of election `key`, folded only from events that keep the rules.
+    """Replays the log of election `key`, and checks each event against the rules.
 
     `absent_ms` must be that of the writer: see `decide`.
     """

@@ -106,8 +106,8 @@ def new_name_problem(
 
     It must never have belonged to another one: else three corrections could swap two candidates.
     """
-    if fault := _no_candidate(definition, changes, id):
-        return fault
+    if unknown := _no_candidate(definition, changes, id):
+        return unknown
     if problem := name_problem("name", name):
         return "bad_command", problem
     given: list[m.Candidate | m.NewName] = [*definition.contest.candidates, *changes.names]

@@ -1,4 +1,4 @@
-"""Features of a vote that do not work together, and what people are told about them.
+"""Lists incompatible features of a vote, with their error messages.
 
 Sites apply the rules to old logs again. So a new row must not refuse an election that can exist:
 give it a new feature, or only a text for the officers' pages.

@@ -1,4 +1,4 @@
-"""What a motion needs, by statutes that count votes, members, or both.
+"""Parses and evaluates the majorities that a motion needs, by votes, members, or both.
 
     majorities: ["more than 2/3 of members", "more than 1/2 of all votes"]
     quorums: ["1/2 of all votes", "20 members"]
@@ -42,7 +42,7 @@ class MotionVotes(msgspec.Struct, frozen=True):
 
 
 class Majority(msgspec.Struct, frozen=True):
-    """A part of something. `is_more`: it must be more than this part, which is `written` so."""
+    """The fraction that a motion needs. `is_more`: it must be exceeded. `written` is its text."""
 
     part: int
     whole: int

@@ -182,7 +182,7 @@ class Contest(msgspec.Struct, frozen=True):
 
 
 class NewName(msgspec.Struct, frozen=True):
-    """The right name of a candidate."""
+    """The corrected name of a candidate."""
 
     id: str
     name: str
@@ -509,7 +509,7 @@ class ChangeOfficers(ElectionCommand, frozen=True, kw_only=True, tag="change_off
 
 
 class ReportDownload(ElectionCommand, frozen=True, kw_only=True, tag="report_download"):
-    """Says that an officer has got the links of so many members, and could vote with them.
+    """Records that an officer has downloaded members' links, and could vote with them.
 
     `locked`: they are in a backup with a passphrase. This becomes `BackupMade`, which only newer
     versions can read.
@@ -520,7 +520,7 @@ class ReportDownload(ElectionCommand, frozen=True, kw_only=True, tag="report_dow
 
 
 class SendMails(ElectionCommand, frozen=True, kw_only=True, tag="send_mails"):
-    """Sends a mail to so many members. `mail` is one of `MAILS`.
+    """Sends an email to a number of members. `mail` is one of `MAILS`.
 
     `subject` and `text` are those that an officer has changed, with placeholders such as `{link}`.
     They are empty for the usual ones of the version that sends the mails.
@@ -552,13 +552,13 @@ class CorrectName(ElectionCommand, frozen=True, kw_only=True, tag="correct_name"
 
 
 class GiveSlips(ElectionCommand, frozen=True, kw_only=True, tag="give_slips"):
-    """Says that members vote on paper. Then their codes are not for ballots any more."""
+    """Issues paper ballots to members, whose codes then no longer cast ballots online."""
 
     credentials: tuple[bytes, ...]
 
 
 class CountSlips(ElectionCommand, frozen=True, kw_only=True, tag="count_slips"):
-    """Adds all ballots on paper. After that, the election closes at once.
+    """Enters all paper ballots. After that, the election closes at once.
 
     - ballots: each choice, with its number
     - box: how many ballots were in the box
@@ -650,7 +650,7 @@ class MakeKey(ElectionCommand, frozen=True, kw_only=True, tag="make_key"):
 
 
 class ConfirmKey(ElectionCommand, frozen=True, kw_only=True, tag="confirm_key"):
-    """The community has the private part, too."""
+    """Confirms that a community has received the private key from its partner."""
 
     step: Step
     public: bytes
@@ -796,13 +796,13 @@ class VotersRemoved(ElectionEvent, frozen=True, tag="vr"):
 
 
 class SharesAdded(VotersAdded, frozen=True, tag="sa"):
-    """The same in an election by share, with the share of each credential."""
+    """Voters were added to an election by share, with the share of each credential."""
 
     shares: tuple[int, ...]
 
 
 class SharesRemoved(VotersRemoved, frozen=True, tag="sr"):
-    """The same in an election by share. `shares` are those of the codes in `added`."""
+    """Codes were revoked in an election by share. `shares` are those of the codes in `added`."""
 
     shares: tuple[int, ...]
 
@@ -869,7 +869,7 @@ class ActionRequested(ElectionEvent, frozen=True, tag="ar"):
 
 
 class RequestAdded(ElectionEvent, frozen=True, tag="ra"):
-    """The same, but the request waits until something changes the same thing: see `waiting`."""
+    """An officer made a request that stays pending until a conflicting change: see `waiting`."""
 
     action: Action
 
@@ -887,19 +887,19 @@ class OfficersChanged(ElectionEvent, frozen=True, tag="oc"):
 
 
 class LinksDownloaded(ElectionEvent, frozen=True, tag="ld"):
-    """An officer has got the links of so many members."""
+    """An officer has downloaded the links of a number of members."""
 
     members: int
 
 
 class BackupMade(ElectionEvent, frozen=True, tag="bm"):
-    """An officer has got the links of so many members, locked with a passphrase."""
+    """An officer has downloaded members' links in a backup, encrypted with a passphrase."""
 
     members: int
 
 
 class MailsSent(ElectionEvent, frozen=True, tag="ms"):
-    """So many members get a mail: see `SendMails`."""
+    """An email goes to a number of members: see `SendMails`."""
 
     mail: str
     members: int
@@ -925,7 +925,7 @@ class KeyAsked(ElectionEvent, frozen=True, tag="ka"):
 
 
 class KeyMade(ElectionEvent, frozen=True, tag="km"):
-    """Its partner has made this key."""
+    """A community's partner has generated the key of their envelopes."""
 
     step: Step
     public: bytes
@@ -950,7 +950,10 @@ class OpeningReported(ElectionEvent, frozen=True, tag="or"):
 
 
 class EnvelopesOpened(ElectionEvent, frozen=True, tag="eu"):
-    """The next part of the contents. `complete`: it is the last one of this step."""
+    """The next batch of decrypted envelopes was recorded.
+
+    `complete`: it is the last one of this step.
+    """
 
     step: Step
     contents: tuple[bytes, ...]
@@ -970,20 +973,20 @@ class CandidateWithdrawn(ElectionEvent, frozen=True, tag="cw"):
 
 
 class NameCorrected(ElectionEvent, frozen=True, tag="nc"):
-    """A candidate has this name now."""
+    """A candidate's name was corrected."""
 
     candidate: str
     name: str
 
 
 class SlipsGiven(ElectionEvent, frozen=True, tag="sg"):
-    """These members vote on paper."""
+    """Paper ballots were issued to these members."""
 
     credentials: tuple[bytes, ...]
 
 
 class SlipsCounted(ElectionEvent, frozen=True, tag="sl"):
-    """These are all ballots on paper. So many `members` had got one."""
+    """All paper ballots were entered. `members` is the number of members who were issued one."""
 
     ballots: tuple[tuple[int, Choice], ...]
     members: int
@@ -1051,7 +1054,7 @@ class EpochStarted(msgspec.Struct, frozen=True, array_like=True, tag="es"):
 
 
 class BackupRestored(EpochStarted, frozen=True, array_like=True, tag="rb"):
-    """A single server goes on from its backup. Commands after `backup_at` may be missing."""
+    """A single server was restored from its backup. Commands after `backup_at` may be missing."""
 
     backup_at: int = 0
 

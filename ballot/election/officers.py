@@ -1,4 +1,4 @@
-"""Rights in an election with officers.
+"""Decides who may send which command in an election with officers.
 
 One officer alone can do everything. If there are more, an action that could change the result needs
 two: the first one's command is recorded as a request, and another officer confirms this request.

@@ -1,4 +1,4 @@
-"""How four communities open the envelopes of a secret election.
+"""The protocol by which four communities decrypt the ballots (envelopes) of a secret election.
 
     sealed    KeyAsked -> KeyMade -> KeyConfirmed      for each step; then voting can open
     opening   OpeningReported -> EnvelopesOpened       first the outer envelopes, then the inner
@@ -300,7 +300,7 @@ def follow(opening: Opening, event: m.Event) -> None:
 
 
 class Envelopes(Projection):
-    """Tells sites how far the communities are. It has nothing of single ballots."""
+    """A projection of the communities' progress with the envelopes, without individual ballots."""
 
     public = True
 
@@ -325,7 +325,7 @@ class Envelopes(Projection):
 
 
 class BallotBox:
-    """The envelopes of a log, and what has come out of them. The state is too small for these.
+    """Collects the envelopes of a log and their contents, which are too large for the state.
 
     It checks nothing, so a site gives it only events that have passed the audit.
     """

@@ -1,10 +1,12 @@
-"""Ballots on paper, beside those from browsers. The code calls one a slip.
+"""The rules for paper ballots, which are counted together with those cast online.
+
+Messages, stored fields and routes call a paper ballot a "slip", and must keep that name.
 
     GiveSlips    a member votes on paper: no ballot of this code is accepted any more
     CountSlips   officers enter what was in the box, and the election closes at once
 
-Neither the schedule nor an officer closes an election before its slips are counted. Members with a
-browser can vote until the closing time.
+Neither the schedule nor an officer closes an election before its paper ballots are counted.
+Members with a browser can vote until the closing time.
 
 In a secret vote, the log has the choices on paper apart from those in envelopes. So each kind needs
 `SECRET_BALLOTS_MIN`, or there must be none of it: a single one would show the choice of its voter.
@@ -57,7 +59,7 @@ def box_number(ballots: Iterable[tuple[int, m.Choice]]) -> str:
 def cast_problem(state: Election, voter: str, at: int) -> Problem | None:
     """Returns why a ballot from a browser is refused at a time in ms, or None.
 
-    `voter` is the hash of the code. The election stays open while slips are counted.
+    `voter` is the hash of the code. The election stays open while paper ballots are counted.
     """
     if state.present.get(voter) == ON_PAPER:
         return "already_voted", VOTES_ON_PAPER

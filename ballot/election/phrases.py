@@ -1,4 +1,4 @@
-"""English texts that are made where no reader, and so no language, is known yet."""
+"""English messages that can be translated later, once the reader's language is known."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Projections: figures that each copy of an election computes from its events.
+"""Projections: views that each copy of an election computes from its events.
 
-The figures of `Summary` are always there. Other packages add their own as plug-ins: an entry point
+The stats of `Summary` are always there. Other packages add their own as plug-ins: an entry point
 in the group `ballot.projections` names a subclass of `Projection`.
 """
 

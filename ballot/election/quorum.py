@@ -1,4 +1,4 @@
-"""Quorums and shares, as the rules of a contest write them."""
+"""Parses the quorums and fractions in the rules of a contest."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recognises the words after a majority or quorum that ask for another rule than is counted.
+"""Detects wording after a majority or quorum that implies a different rule than the one applied.
 
 No list of such words is complete, so `quorum.words_warnings` names all unknown words, too.
 """

@@ -736,7 +736,7 @@ def next_change(state: Election, now: int) -> int | None:
     return state.definition.opens or None
 
 
-# --- figures -----------------------------------------------------------------------------------
+# --- stats -------------------------------------------------------------------------------------
 
 
 def ballots_counted(state: Election) -> dict[m.Choice, int]:

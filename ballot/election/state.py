@@ -17,7 +17,7 @@ BEFORE_RESULT: Final[tuple[Status, ...]] = ("sealed", "open", "opening")
 
 
 class StepState(msgspec.Struct):
-    """The key of one of the two envelopes, and how far they are open."""
+    """The key and the decryption progress of one of the two layers of envelopes."""
 
     letter: bytes = b""
     """The public key for which `private` is encrypted."""
@@ -40,7 +40,7 @@ class StepState(msgspec.Struct):
 
 
 class Opening(msgspec.Struct):
-    """The work of the holders for the envelopes of an election: see `opening`."""
+    """The key holders' progress in decrypting an election's envelopes: see `opening`."""
 
     holders: tuple[str, ...] = ()
     """Their names, sorted. The first two have the key of the outer envelopes."""
@@ -68,7 +68,7 @@ class Opening(msgspec.Struct):
 
 
 class PaperBallots(msgspec.Struct):
-    """Ballots on paper: see `ballot.election.paper_ballots`.
+    """Tracks issued and counted paper ballots: see `ballot.election.paper_ballots`.
 
     - given: how many members ever got one
     - returned: how many of them have another code now, because they gave it back

@@ -1,4 +1,7 @@
-"""A vote as people know it. Each of its questions is an election of its own."""
+"""A vote: the questions that members answer together.
+
+Each of its questions is an election of its own.
+"""
 
 from __future__ import annotations
 

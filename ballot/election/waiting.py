@@ -1,4 +1,4 @@
-"""Which requests of officers wait for a second one, and what ends them.
+"""Tracks the officers' requests that await confirmation, and the events that cancel them.
 
 The state and the public history both use `waiting_after`, so they always agree.
 

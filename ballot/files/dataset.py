@@ -1,4 +1,4 @@
-"""An election from files."""
+"""The common form in which all file readers return an election and its ballots."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class BallotGroup(msgspec.Struct, frozen=True, gc=False):
 
 
 class Dataset(msgspec.Struct, frozen=True):
-    """An election from files.
+    """An election and its ballots, loaded from files.
 
     - choices, count: the number of ballots for each choice, and their sum
     - inputs: what the files say about the count. By share, `choices` are votes, in parts of `VOTE`

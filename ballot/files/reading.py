@@ -1,4 +1,4 @@
-"""Reads text files of people, within limits: any usual encoding and line end, packed or not.
+"""Reads users' text files within size limits, in any common encoding, compressed or not.
 
 UTF-8 with or without a mark, UTF-16, else Windows-1252 or Mac Roman; lines end as on Linux,
 Windows or old Macs. Who reads a file with this module gets UTF-8 and "\\n".
@@ -156,15 +156,15 @@ def count_lines(file: Path, expected: str, notes: list[str] | None = None) -> Co
     return lines
 
 
-def check_lines(file: Path, faults: Mapping[str, str], expected: str) -> None:
-    """Raises FileError with each line that has a fault. `faults` has their texts."""
-    if not faults:
+def check_lines(file: Path, bad_lines: Mapping[str, str], expected: str) -> None:
+    """Raises FileError with each line that has a problem. `bad_lines` has their texts."""
+    if not bad_lines:
         return
     problems = Problems(file)
     for first, block in read_blocks(file, expected):
         for number, text in enumerate(texts(block), start=first):
-            if text in faults:
-                problems.add(number, f"{faults[text]}; expected {expected}")
+            if text in bad_lines:
+                problems.add(number, f"{bad_lines[text]}; expected {expected}")
     problems.check()
 
 

@@ -37,7 +37,7 @@ class _Content(msgspec.Struct, frozen=True):
 
 
 class StateFile:
-    """The ids of all changes that are done, and where the next connection continues."""
+    """Saves which changes have been handled, and where the next connection resumes."""
 
     def __init__(self, path: Path, key: str) -> None:
         """Reads the file, if there is one. Raises StateError."""

@@ -1,4 +1,4 @@
-"""The web sites of an election, read from outside. If one does not answer, the next one does."""
+"""An HTTP client for the sites of an election, which fails over from one to the next."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Unavailable(Exception):
 
 
 class SiteClient:
-    """One election at several sites. `report` gets what people should know."""
+    """Reads one election from any of several sites. `report` receives messages for the user."""
 
     def __init__(self, pages: Sequence[str], *, report: Callable[[str], None]) -> None:
         """Raises BadAddress."""

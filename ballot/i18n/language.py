@@ -1,4 +1,4 @@
-"""The language of the reader: sentences, lists, numbers and times.
+"""Translates sentences, and formats lists, numbers and times, in the reader's language.
 
 The code has English texts, and `say` returns them in the language of the page or mail. They are the
 keys of the files in `languages`, one for each other language. English needs no package.
@@ -49,7 +49,7 @@ _TAG = re.compile(
 
 
 class Language:
-    """English, and what the others have in common.
+    """The base class of all languages, which implements English.
 
     - query: what links to pages in this language have, such as `?lang=pl`
     - is_checked: whether a person has read the translation
@@ -109,7 +109,7 @@ class Language:
 
 
 class Translated(Language):
-    """Another language, by its file and the rules of Unicode.
+    """A language other than English, based on its gettext file and Unicode's locale data.
 
     Rules and sentences need 1.5 MB, and most sites have few languages. So they are loaded when the
     first reader comes.
@@ -242,7 +242,7 @@ def address(path: str) -> str:
 
 
 class Spoken:
-    """A module of texts for a template, which gets them in the language of the page."""
+    """Gives a template the texts of a module, translated into the page's language."""
 
     def __init__(self, module: ModuleType) -> None:
         self._module = module

@@ -11,7 +11,7 @@ MINUTE = "%Y-%m-%d %H:%M"
 
 
 class BadTime(ValueError):
-    """A text is no time, or no time zone."""
+    """A text is not a valid time or time zone."""
 
 
 def zone_of(name: str) -> ZoneInfo:

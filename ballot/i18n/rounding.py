@@ -1,4 +1,4 @@
-"""How exactly people see a number of votes: no rounding changes what it says."""
+"""Chooses the precision of displayed votes, so that rounding never changes their meaning."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands of an officer in a sealed vote: each goes to all questions of the paper.
+"""Sends an officer's commands to all questions of a sealed vote.
 
 If a command reaches only some of them, the page shows that, and a repetition completes it. So each
 form has the id of its command, and a repetition never does anything twice.
@@ -72,7 +72,9 @@ class NoOfficer(OfficeError):
 
 
 class Request(msgspec.Struct, frozen=True):
-    """One thing that an officer asks for. `actions` has it for each question where it waits.
+    """An officer's request that awaits confirmation.
+
+    `actions` has it for each question where it waits.
 
     They have the same `gist`, and differ only in what each question has of its own.
     """
@@ -104,7 +106,10 @@ def gist(action: m.Action) -> m.Action:
 
 
 class VoteState(msgspec.Struct, frozen=True):
-    """The answers of all writers. `ballots` has the present ballot of each code."""
+    """The current state of a vote, as the writers of its questions report it.
+
+    `ballots` has the present ballot of each code.
+    """
 
     questions: dict[str, OfficeStatus]
     ballots: dict[str, dict[str, bytes | None]]

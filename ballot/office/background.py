@@ -1,6 +1,4 @@
-"""The work of a site for its officers, beside their pages: it sends mails, sees who has voted, at
-whatever site, and which votes have ended, and deletes old votes.
-"""
+"""A site's background tasks: sending emails, polling turnout and status, and deleting old votes."""
 
 from __future__ import annotations
 
@@ -40,7 +38,7 @@ TOLD_AGAIN_MS = 300_000
 
 
 class VoteWatcher:
-    """Saves what the writers say of the votes in a store, and writes the mails about it.
+    """Polls the state of all votes, saves it in the store, and queues the resulting emails.
 
     `site` is the address of the own site, and `language` that of mails to officers.
     """
@@ -52,7 +50,7 @@ class VoteWatcher:
         self._versions: dict[str, Sequence[int]] = {}
 
     async def poll_all(self, elections: Elections, now: int) -> dict[str, str]:
-        """Looks at all votes once. Returns why that was not possible, by key.
+        """Polls all votes once. Returns why that was not possible, by key.
 
         `elections` has the token of the cluster.
         """
@@ -66,7 +64,7 @@ class VoteWatcher:
         return {key: text for key, text in zip(keys, problems, strict=True) if text}
 
     async def catch_up(self, elections: Elections, key: str, versions: Sequence[int]) -> None:
-        """Looks at a vote for a page, unless the store has these versions of its questions."""
+        """Polls a vote for a page, unless the store has these versions of its questions."""
         if self._versions.get(key) != versions:
             async with self._turns[key]:
                 is_new = self._versions.get(key) != versions  # after the wait, too
@@ -74,7 +72,7 @@ class VoteWatcher:
                     self._versions[key] = versions
 
     async def _poll(self, elections: Elections, key: str, now: int) -> str:
-        """Looks at one vote. Returns why that was not possible, or nothing."""
+        """Polls one vote. Returns why that was not possible, or nothing."""
         store, name = self._store, f"Vote {key}"
         try:
             if (vote := store.vote(key)) is None:
@@ -155,7 +153,7 @@ async def _guarded(lock: int, step: LoopStep, now: int) -> float | None:
         return WATCH_SECONDS
     except OfficeError as error:
         _report(str(error))
-    except Exception:  # a fault of one kind of work must not stop the others
+    except Exception:  # an error in one kind of work must not stop the others
         traceback.print_exc()
     return RETRY_SECONDS
 

@@ -1,4 +1,4 @@
-"""The backup of a vote: its members and codes in one file, locked with a passphrase.
+"""Backs up a vote's members and codes in one file, encrypted with a passphrase.
 
 If a community loses its site, officers load the file at another one and go on. Without it, members
 who have no invitation yet could never vote.
@@ -56,7 +56,7 @@ CONTENT_BYTES_MAX = 199_000_000
 
 
 class Backup(msgspec.Struct, frozen=True):
-    """The content of a file, in the form that earlier versions read, too."""
+    """The content of a backup file, in a format that earlier versions can read too."""
 
     vote: StoredVote
     members: tuple[Member, ...]
@@ -64,14 +64,17 @@ class Backup(msgspec.Struct, frozen=True):
 
 
 class SavedVote(msgspec.Struct, frozen=True):
-    """The vote in a file, as far as a site reads it."""
+    """The fields of a vote that a site restores from a backup."""
 
     key: str
     contact: str = ""
 
 
 class SavedMail(msgspec.Struct, frozen=True):
-    """A mail in a file, as far as a site reads it. Its text contains the code of the member."""
+    """The fields of an email that a site restores from a backup.
+
+    Its text contains the code of the member.
+    """
 
     kind: str
     address: str
@@ -82,7 +85,7 @@ class SavedMail(msgspec.Struct, frozen=True):
 
 
 class Saved(msgspec.Struct, frozen=True):
-    """The content of a file, as far as a site reads it."""
+    """The parts of a backup file that a site restores."""
 
     vote: SavedVote
     members: tuple[Member, ...]

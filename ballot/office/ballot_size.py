@@ -1,4 +1,4 @@
-"""How large a ballot can be. A site takes no larger form, so no vote may need one."""
+"""Limits the size of a ballot, so that no vote needs a larger form than a site accepts."""
 
 from __future__ import annotations
 

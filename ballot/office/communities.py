@@ -1,4 +1,4 @@
-"""Who opens the envelopes of a secret vote: four communities together, or a single server."""
+"""Determines who decrypts a secret vote: four communities together, or a single server."""
 
 from __future__ import annotations
 

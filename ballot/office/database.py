@@ -80,7 +80,7 @@ Time = Annotated[int, msgspec.Meta(ge=0, le=253_402_300_800_000)]
 
 
 class OfficeError(Exception):
-    """Something is not possible now; the message says why, and what to do."""
+    """An officer's action has failed; the message says why, and what to do."""
 
 
 class Mailing(msgspec.Struct, frozen=True):
@@ -318,7 +318,10 @@ def office_file(disk_dir: Path, community: str) -> Path:
 
 
 class OfficeStore:
-    """The file, open. Each method is one transaction, unless it runs inside `change`."""
+    """Reads and writes the officers' SQLite database.
+
+    Each method is one transaction, unless it runs inside `change`.
+    """
 
     def __init__(self, file: Path) -> None:
         """Opens the file, and creates it if necessary. Raises OfficeError."""

@@ -1,5 +1,4 @@
-"""Changes of the members after a vote was sealed: a new link, an addition, a removal, or that one
-votes on paper.
+"""Changes the members of a sealed vote: new links, additions, removals, and voting on paper.
 
 If there are several officers, the change waits in the store until another one confirms it. The
 cluster knows what has become of it: see `actions.settled`.

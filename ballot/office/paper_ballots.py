@@ -1,6 +1,4 @@
-"""What was in the box: officers type totals, or load a table. The code calls a ballot on paper a
-slip.
-"""
+"""Reads the paper ballots that officers enter, as typed totals or as an uploaded table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Browsers in which officers are signed in.
+"""Manages the sign-in sessions of officers.
 
 A browser has a random cookie, and the store only its hash. Commands need the officer's own token,
 so the store has this, too: encrypted with a key that only the cookie gives. Who reads the store

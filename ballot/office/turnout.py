@@ -1,4 +1,4 @@
-"""Who has taken part in a vote so far, and whether that is enough for its quorums.
+"""Computes the turnout of a vote, and whether it meets the quorums.
 
 Only officers read this: they know each share, and who has voted.
 """

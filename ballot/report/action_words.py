@@ -1,4 +1,4 @@
-"""The table of sentences for all that one officer requests and another one confirms.
+"""The texts for actions that one officer requests and another confirms.
 
 Buttons, the page of the second officer, the mail to this officer and the history read it.
 `ballot.election.action_rules` has the rules.

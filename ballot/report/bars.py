@@ -1,4 +1,4 @@
-"""The votes that decided an election, as bars."""
+"""Lays out the deciding votes of an election as a bar chart."""
 
 from __future__ import annotations
 

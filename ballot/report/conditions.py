@@ -1,4 +1,4 @@
-"""What decides a vote: its quorum, majority, seats and ties, in one sentence each.
+"""Describes a vote's quorum, majority, seats and tie rule, in one sentence each.
 
 The same sentences stand where officers seal a vote, where members vote, and beside the result. They
 are in the language of the reader.

@@ -69,7 +69,7 @@ _MAILS = {
 
 
 class Line(msgspec.Struct, frozen=True):
-    """A change for people: when, and what.
+    """One line of the displayed history: a time, and what happened.
 
     Its times are in the time `zone`, which a page names only once. A history with a line that
     `is_warning` is never folded.

@@ -21,7 +21,7 @@ from ballot.report.tables import Table, pairwise_table, round_tables, tally_tabl
 
 
 class MinutesQuestion(msgspec.Struct, frozen=True):
-    """A question with its result in words and figures."""
+    """A question in the minutes, with its result as text and tables."""
 
     title: str
     headline: str

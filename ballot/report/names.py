@@ -1,4 +1,4 @@
-"""Names of candidates as people read them: short where space is short, and safe everywhere."""
+"""Shortens and sanitises the names of candidates for display."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How far the envelopes of a secret vote are open, in words."""
+"""Describes the progress in opening the envelopes of a secret vote."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ONLY_VOID = later(
 
 
 class OpeningStatus(msgspec.Struct, frozen=True):
-    """News about the opening.
+    """A status message about the opening of the envelopes.
 
     - missing: communities without which officers can go on
     - only_void: whether officers can only declare the vote void
@@ -99,5 +99,5 @@ def opening_status(opening: Opening, ballots: int) -> OpeningStatus:
 
 
 def _no_result(why: str) -> OpeningStatus:
-    """Returns the news that officers can only declare the vote void."""
+    """Returns the notice that officers can only declare the vote void."""
     return OpeningStatus(f"{why} {say(ONLY_VOID)}", only_void=True)

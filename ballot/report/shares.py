@@ -1,7 +1,7 @@
-"""Results of votes by share: their figures as votes, and what everybody may see of them.
+"""Converts results weighted by share into votes, and hides totals that are not public.
 
 Neighbours know the shares. In a small house, the exact votes for "yes" can reveal what each of them
-has chosen. So only officers get figures. `has_public_totals` decides this, and `public_result`
+has chosen. So only officers get totals. `has_public_totals` decides this, and `public_result`
 makes the only kind of result that public pages and the API get.
 """
 
@@ -67,14 +67,14 @@ class PublicResult(Result, frozen=True):
 
 
 def has_public_totals(definition: Definition) -> bool:
-    """Returns whether everybody may see the exact figures and the ballots of an election."""
+    """Returns whether everybody may see the exact totals and the ballots of an election."""
     return not definition.by_share
 
 
 def public_result(definition: Definition, result: Result) -> PublicResult:
     """Returns what everybody may see of a result.
 
-    Without public figures, `ballots` and `votes` are the members who have voted. Winners are in the
+    Without public totals, `ballots` and `votes` are the members who have voted. Winners are in the
     order of the ballot paper: that of their votes is a figure, too.
     """
     if has_public_totals(definition):
@@ -96,7 +96,7 @@ def public_result(definition: Definition, result: Result) -> PublicResult:
 
 
 def hides_totals(definition: Definition, result: Result) -> bool:
-    """Returns whether this is a public result whose figures were left out."""
+    """Returns whether this is a public result whose totals were left out."""
     return not has_public_totals(definition) and result.members is UNSET
 
 

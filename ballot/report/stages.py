@@ -1,4 +1,4 @@
-"""What pages and mails say in each stage of a vote.
+"""The stages of a vote, with the texts that pages and emails show in each.
 
 All of them read this table, and none looks at the status by itself. So a member never finds a form
 where nobody can vote any more, or a reminder of a vote that is void.

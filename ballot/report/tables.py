@@ -1,4 +1,4 @@
-"""All figures of a result as tables that fit on a page, or as one for spreadsheets."""
+"""Lays out a result as tables that fit on a page, or as one table for spreadsheets."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ BYTE_ORDER_MARK = "\ufeff"
 
 
 class Cell(msgspec.Struct, frozen=True):
-    """One figure. `mark` is a CSS class."""
+    """One number in a table. `mark` is a CSS class."""
 
     text: str
     mark: str = ""
@@ -45,7 +45,7 @@ NOTHING = Cell("\N{EN DASH}", "out")
 
 
 class TableRow(msgspec.Struct, frozen=True):
-    """The figures of one candidate, or of all others."""
+    """The totals of one candidate, or of all others."""
 
     name: str
     party: str

@@ -1,4 +1,4 @@
-"""How Jinja compiles templates. Only this module needs Jinja2 to be imported."""
+"""Configures how Jinja compiles templates. Only this module needs Jinja2 to be imported."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ class Kill(msgspec.Struct, frozen=True):
 
 
 class Trial(msgspec.Struct, frozen=True, kw_only=True):
-    """A demo: ballots were cast for so many seconds. `ok` says whether all checks passed."""
+    """The summary of a demo run, for its timeline. `ok` says whether all checks passed."""
 
     kills: tuple[Kill, ...]
     ballots: int

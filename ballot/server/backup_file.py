@@ -1,4 +1,4 @@
-"""The file of `ballot backup`: parts that are locked one by one, so that little memory is needed.
+"""The file format of `ballot backup`: separately encrypted parts, which need little memory.
 
 | bytes | content |
 |---|---|
@@ -44,7 +44,9 @@ Role = Literal["token", "authkey", "signing key", "mail"]
 
 
 class BackupHead(msgspec.Struct, frozen=True, tag="head"):
-    """The first part. All that was confirmed before `at` (ms since 1970) is in the backup.
+    """The header of a backup.
+
+    All that was confirmed before `at` (ms since 1970) is in the backup.
 
     `node` is the text of `node.yaml`, and `files` has the content of the other small files.
     """
@@ -62,7 +64,7 @@ class Entries(msgspec.Struct, frozen=True, tag="entries"):
 
 
 class RecordStore(msgspec.Struct, frozen=True, tag="records"):
-    """All records. They follow the last `Entries`."""
+    """The part of a backup with all records. They follow the last `Entries`."""
 
     content: Changes
 
@@ -82,7 +84,7 @@ class OfficeRows(msgspec.Struct, frozen=True, tag="rows"):
 
 
 class End(msgspec.Struct, frozen=True, tag="end"):
-    """The last part."""
+    """Marks the end of a complete backup."""
 
 
 Part: TypeAlias = BackupHead | Entries | RecordStore | OfficeTables | OfficeRows | End

@@ -1,4 +1,4 @@
-"""The folder of `ballot serve`: who may use it, and the files that a start needs.
+"""Manages the data folder of `ballot serve`: access to it, and the files that a start needs.
 
 The file of the node is written last. So a first start that was interrupted begins again.
 """

@@ -1,4 +1,4 @@
-"""The options of `ballot serve`, and what they make of the file of its node."""
+"""Converts the options of `ballot serve` into the configuration of its node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The web site of a community: all routes, and what they need."""
+"""Assembles a community's web application from its routes and their dependencies."""
 
 from __future__ import annotations
 

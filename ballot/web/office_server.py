@@ -109,7 +109,10 @@ def _known(office: Office) -> frozenset[str]:
 
 
 class OfficeServer(otp.Actor):
-    """Answers the heartbeat in the event loop of the pages, and so only while this loop works."""
+    """The worker that serves the officers' pages.
+
+    It answers heartbeats in the pages' event loop, so a blocked loop is detected.
+    """
 
     def __init__(self, settings: Settings, run_dir: str) -> None:
         NODE.join(run_dir)

@@ -1,4 +1,4 @@
-"""Ranked ballots: the order of candidates that a ballot means under the rules of its contest."""
+"""Interprets a ranked ballot as an order of candidates, under the rules of its contest."""
 
 from __future__ import annotations
 

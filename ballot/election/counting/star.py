@@ -39,7 +39,7 @@ FINALISTS = 2
 
 
 Criterion: TypeAlias = tuple[TieRuleUsed, Callable[[Sequence[str]], Mapping[str, int]]]
-"""A rule that decides ties, and the figures of the tied candidates by which it decides."""
+"""A rule that decides ties, and the totals of the tied candidates by which it decides."""
 
 
 def star(definition: Definition, ballots: Mapping[Choice, int], lot_seed: LotSeed) -> Result:

@@ -2,7 +2,7 @@
 
 A method is a pure function of the definition, the number of ballots for each choice, and a seed for
 drawing lots. It counts in exact numbers. The order of the ballots does not matter. The `Result`
-contains the figures of each round, and each tie with its resolution.
+contains the totals of each round, and each tie with its resolution.
 
 To add a method, write a function, add it to `METHODS` and its kind of ballot to
 `validation.KIND_OF_METHOD`, and add rows to tests/ballot/election/counting/test_tally.py.
@@ -45,7 +45,7 @@ Method: TypeAlias = Callable[[m.Definition, Ballots, LotSeed], Result]
 
 
 class Shares(msgspec.Struct, frozen=True):
-    """More figures of an election by share, whose ballots are votes in parts of `VOTE`.
+    """Extra inputs for a count weighted by share, whose ballots are votes in parts of `VOTE`.
 
     - members: how many members have chosen what
     - votes: those of all who may vote, if they are known

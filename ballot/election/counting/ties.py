@@ -1,4 +1,4 @@
-"""Ties: candidates with equal votes, of whom only some can win or stay."""
+"""Breaks ties between candidates with equal votes."""
 
 from __future__ import annotations
 

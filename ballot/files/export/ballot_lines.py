@@ -102,8 +102,8 @@ class BallotLines:
             line = self._decoder.decode(text)
             choice = self._choice(line)
             if choice not in self._choices:
-                if fault := choice_problem(self._contest, choice):
-                    raise ValueError(fault[1])
+                if invalid := choice_problem(self._contest, choice):
+                    raise ValueError(invalid[1])
                 self._choices[choice] = len(self._choices)
             if line.n < 1:
                 raise ValueError(f"n is {line.n}; it must be at least 1")

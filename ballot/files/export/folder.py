@@ -286,10 +286,12 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
         more["secrecy"] = "secret" if election.codes.holders else "named"
         more["roll"] = "shares" if election.shares else "codes"
         definition = replace(definition, **more)
-    if fault := name_problem("id", election.id) or definition_problem(definition):
-        raise FileError(file, None, f"contest: {fault}")
-    if election.changes != m.UNCHANGED and (fault := changes_problem(definition, election.changes)):
-        raise FileError(file, None, f"changes: {fault}")
+    if reason := name_problem("id", election.id) or definition_problem(definition):
+        raise FileError(file, None, f"contest: {reason}")
+    if election.changes != m.UNCHANGED and (
+        reason := changes_problem(definition, election.changes)
+    ):
+        raise FileError(file, None, f"changes: {reason}")
     return definition, notes
 
 

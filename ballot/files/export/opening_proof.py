@@ -38,7 +38,9 @@ class SignedReport(msgspec.Struct, frozen=True):
 
 
 class OpeningProof(msgspec.Struct, frozen=True):
-    """How a secret vote came to its ballots. JSON has bytes in Base64.
+    """The evidence that links the envelopes of a secret vote to its decrypted ballots.
+
+    JSON has bytes in Base64.
 
     - marks: each content of an inner envelope, and how many envelopes had it
     - added, removed: how the codes differ from the sealed ones, as in `voters.jsonl`

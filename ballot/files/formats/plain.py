@@ -1,4 +1,4 @@
-"""Elections in files that have ballots and names, but no rules."""
+"""Builds an election for files that have ballots and names, but no rules."""
 
 from __future__ import annotations
 

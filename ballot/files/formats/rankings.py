@@ -1,4 +1,4 @@
-"""Elections in files that list the candidates of each ballot in order.
+"""Builds an election from files that list each ballot's candidates in order.
 
 The formats differ in how a line looks. What such a ballot means for each counting method, and how
 candidates are named, is the same for all of them.
@@ -101,8 +101,8 @@ def ranked_dataset(
             problem = f"the ballots rank candidates, but {method} needs scores"
             raise FileError(file, None, f"{problem}; choose another --method")
         contest = with_best_score(contest, given.best_score)
-        if fault := definition_problem(Definition("title", contest)):
-            raise FileError(file, None, f"{fault}; use smaller scores")
+        if reason := definition_problem(Definition("title", contest)):
+            raise FileError(file, None, f"{reason}; use smaller scores")
     place = lru_cache(CELLS_MAX)(lambda cell: _place(cell, ids, given.names))
     choices = Choices()
     problems: dict[str, str] = {}

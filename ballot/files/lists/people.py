@@ -61,7 +61,7 @@ _FEWER_COLUMNS = "delete the columns that a vote does not need"
 
 
 class _TooLarge(FileError):
-    """No other separator and no other sheet makes this a list that can be read."""
+    """The list exceeds a limit, so trying another separator or sheet cannot help."""
 
 
 class PersonRow(NamedTuple):

@@ -1,4 +1,4 @@
-"""What a single cell of a table says: a number, a mark, no choice, or a text."""
+"""Classifies a table cell as a number, a mark, no choice, or text."""
 
 from __future__ import annotations
 

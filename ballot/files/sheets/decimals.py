@@ -1,4 +1,4 @@
-"""Numbers of votes with decimals, as spreadsheets have them: 85.25, 85,25, or 1.250,5."""
+"""Parses decimal numbers as spreadsheets write them: 85.25, 85,25, or 1.250,5."""
 
 from __future__ import annotations
 

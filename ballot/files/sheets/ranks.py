@@ -1,4 +1,4 @@
-"""Reads the usual line of a table with a rank in each column, without a look at each cell."""
+"""A fast path for table rows that have a plain rank in each column."""
 
 from __future__ import annotations
 

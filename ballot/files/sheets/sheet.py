@@ -1,4 +1,4 @@
-"""The rows of a table in a text or a workbook. Nobody needs all rows of a large one in memory.
+"""Streams the rows of a text table or workbook, so that large ones need little memory.
 
 Most files with a million ballots have few different ones. So equal lines are added up before they
 are split into cells, and a text is read again whenever somebody needs its lines.
@@ -45,7 +45,7 @@ Lines: TypeAlias = tuple[Sequence[int], list[str]]
 
 
 class Sheet:
-    """A table.
+    """A table from a text file or a workbook, read row by row.
 
     `rows` has the cells of all rows, and `lines` the line of each one. A large table has only the
     first rows there, the last ones, and a sample of the others. Empty lines are no rows. `hidden`

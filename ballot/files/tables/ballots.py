@@ -96,7 +96,7 @@ class TableBallots:
         self._no_names: set[str] = set()
         """Cells that are known to name nobody, such as ranks."""
         self._problems: dict[str, str] = {}
-        """The faults of lines, by their text."""
+        """The problems of lines, by their text."""
         self._unit = 1
         """By share, numbers of ballots are votes, in parts of `VOTE`."""
         column, rows = reading.count, reading.sheet.rows
@@ -197,8 +197,8 @@ class TableBallots:
         if self._unit == 1:
             return msgspec.structs.replace(data, read=self._description(data.count, read))
         definition = msgspec.structs.replace(data.definition, roll="shares")
-        if fault := definition_problem(definition):
-            raise FileError(self._file, line, fault)
+        if reason := definition_problem(definition):
+            raise FileError(self._file, line, reason)
         heads = plain_dataset(self._file, "", contest, members).choices
         return msgspec.structs.replace(
             data,

@@ -1,4 +1,4 @@
-"""Comment lines and Markdown fences around a table, which are neither headings nor ballots."""
+"""Recognises comment lines and Markdown fences around a table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Headings of columns: they name a candidate, a number of ballots, a sum, or a fact about voters.
+"""Classifies column headings: a candidate, a number of ballots, a sum, or data about voters.
 
 A candidate can have any name, also Ward or Times. So these words are only a reason to ask.
 """

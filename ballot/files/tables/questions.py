@@ -18,7 +18,7 @@ Shape = Literal["grid", "ranking", "cell", "long", "tally", "turned", "words", "
 
 
 class ReadOptions(msgspec.Struct, frozen=True):
-    """Statements of a person about a table: `ballot count --read`.
+    """The user's instructions for reading a table: `ballot count --read`.
 
     Columns are named by their heading, or by their number if they have none.
     """
@@ -173,7 +173,10 @@ class UnreadableTable(ValueError):
 
 
 class AmbiguousTable(FileError):
-    """A table has several meanings, with other winners. `doubt` has the question and answers."""
+    """A table has several interpretations with different winners.
+
+    `doubt` has the question and answers.
+    """
 
     def __init__(self, file: Path, doubt: Doubt) -> None:
         self.doubt = doubt

@@ -1,4 +1,4 @@
-"""The possible meanings of the columns and lines of a table of ballots, by their cells.
+"""Infers the possible roles of a table's columns and rows from their cells.
 
 Cells decide what is possible. Headings only say which possibility comes first, and which doubts are
 worth a question. A `Reading` is one complete meaning of a table. `marked_columns.py` finds those
@@ -52,7 +52,7 @@ _YEARS = re.compile(r"(?:(?:19|20)\d\d\s*[;,>]?\s*)+")
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """One complete meaning of a table. Columns are numbered from 0, lines from 1.
+    """One complete interpretation of a table. Columns are numbered from 0, lines from 1.
 
     - shape: one of `shapes.SHAPES`; a turned table has a turned sheet instead
     - headings: those of all columns, from the line `heading`; 0 if there is none
@@ -106,7 +106,7 @@ class Reading(msgspec.Struct, frozen=True):
 
 
 class SourceTable:
-    """The rows of a sheet that say something, each with a cell in all columns.
+    """The non-empty rows of a sheet, each with a cell in every column.
 
     Of a large table, it is a sample with the first and the last rows.
     """

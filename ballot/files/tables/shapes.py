@@ -1,4 +1,4 @@
-"""Shapes that the cells cannot prove. They are counted if a person names them, else offered."""
+"""Table layouts that cannot be inferred from the cells, so the user must name them."""
 
 from __future__ import annotations
 

@@ -132,7 +132,7 @@ def load_table(
 
 
 class _TableFile:
-    """Reads one file, again and again with other values of `--read`."""
+    """Reads one file, repeatedly if different values of `--read` must be tried."""
 
     def __init__(self, file: Path, method: str, seats: int, told: ReadOptions) -> None:
         self._file, self._method, self._seats = file, method, seats

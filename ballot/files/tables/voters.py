@@ -1,4 +1,4 @@
-"""Columns about voters: who has answered, and when."""
+"""Recognises columns about voters: who has answered, and when."""
 
 from __future__ import annotations
 

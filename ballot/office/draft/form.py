@@ -1,4 +1,4 @@
-"""The ballot paper as officers write it in a form, and the elections that it means."""
+"""Converts the officers' form for a ballot paper into definitions of elections."""
 
 from __future__ import annotations
 
@@ -439,7 +439,7 @@ def _whole_quorum(clause: str, *, by_share: bool) -> str:
         text = later("For a fixed quorum such as {number}, choose “at least”.")
         raise BadDraft(say(text, number=row.part))
     if row is None or row.of:
-        return clause  # `majorities.fault` says what is wrong
+        return clause  # `majorities.problem` says what is wrong
     if by_share:
         text = later("Choose whether the quorum of {value} counts votes or members.")
         raise BadDraft(say(text, value=row.part))

@@ -1,4 +1,4 @@
-"""Reminders that leave by themselves, some hours before the close."""
+"""Automatic reminders, which are sent some hours before a vote closes."""
 
 from __future__ import annotations
 

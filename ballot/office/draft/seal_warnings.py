@@ -1,4 +1,4 @@
-"""What officers should know before they seal a vote: what cannot work, or not as they expect.
+"""Warns officers of likely mistakes before they seal a vote.
 
 All of it is possible, and some of it is meant. So pages show it, and forbid nothing.
 """

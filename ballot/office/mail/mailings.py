@@ -1,4 +1,4 @@
-"""Mails to many members at once: who gets them, and when they are written.
+"""Chooses the recipients of bulk emails, and queues the emails when they are due.
 
 The history of the vote says who has sent what to how many. So the site first saves what an officer
 wants to send, then tells the cluster, and writes the mails when the cluster has recorded it. That

@@ -1,4 +1,4 @@
-"""When the next mail may leave, so that the site keeps the limit of its mail provider.
+"""Paces outgoing emails to stay within the provider's rate limit.
 
 Providers count the mails of an hour, and many throw the rest away without a word. Mails leave at
 once if all that wait fit into the rest of the hour, and evenly otherwise. A part of each hour is

@@ -106,7 +106,7 @@ FROM_HELP = "MAIL_FROM: expected the address of the sender, such as Lake Club <v
 
 
 class MailServer(msgspec.Struct, frozen=True, kw_only=True):
-    """The server through which mails leave, and their sender. `tls`: from the first byte on."""
+    """The SMTP server and the sender's address. `tls`: use TLS from the first byte."""
 
     host: str
     port: int
@@ -292,7 +292,7 @@ class MailSender:
 
 
 class _Alike:
-    """The last mails, if a server has refused them with the same words."""
+    """Consecutive emails that the server has rejected with the same reply."""
 
     def __init__(self) -> None:
         self.words, self.ids, self.mails = "", set[int](), list[Mail]()

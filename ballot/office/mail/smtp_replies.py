@@ -1,4 +1,4 @@
-"""What an answer of a mail server means: who has the fault, the sender, the address or the mail.
+"""Classifies an SMTP error by its cause, such as the sender, the address or the message.
 
 RFC 5321 has the reply codes, RFC 3463 the enhanced ones, such as 5.1.1. Many servers send no
 enhanced codes, or use them in their own way. So their words count, too.

@@ -1,4 +1,4 @@
-"""Mails to officers: another one asks for something, and needs a second one.
+"""Emails officers when a request needs their confirmation.
 
 Each officer gets one mail for each request, without codes, and with a link that has no token. Who
 has had it stands in the store, so a restart sends nothing again. A mail that still waits when its

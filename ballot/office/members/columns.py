@@ -1,4 +1,4 @@
-"""The use of each column in a list of members: as the site finds it, or as an officer chooses."""
+"""Assigns a role to each column of a member list, automatically or as an officer chooses."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ MEMBER_ID_CHARS_MAX = 80
 
 
 def check_problems(wrong: Sequence[tuple[int, str]]) -> None:
-    """Raises OfficeError with the faults of a list, so that officers see all of them at once.
+    """Raises OfficeError with the problems of a list, so that officers see all of them at once.
 
     `wrong` has each line with what is wrong with it, in whole sentences.
     """
@@ -105,8 +105,8 @@ def members_of(people: People, notes: list[str], *, repeats: bool = False) -> li
             wrong.append((line, f"{problem}{more}"))
             continue
         name = name.replace(f"<{address}>", "").strip()
-        if fault := length_problem(name):
-            wrong.append((line, fault))
+        if too_long := length_problem(name):
+            wrong.append((line, too_long))
             continue
         if not (address or any(map(str.isalnum, name))):
             wrong.append((line, say("Both the name and the email address are missing.")))

@@ -1,4 +1,4 @@
-"""Lines with the same name and address, in a vote by share.
+"""Handles owners of several shares: rows with the same name and address.
 
 They can be one owner of several flats, or father and son. Only officers know.
 """

@@ -1,4 +1,4 @@
-"""The key of a community, and its signatures under counts.
+"""Signs counts with a community's key, and verifies such signatures.
 
 The signed text is the line `ballot-count/1`, and then one line of JSON: all fields of the count
 without `signature`, and `key` and `status` of the election. The JSON is in UTF-8, its names are

@@ -1,9 +1,9 @@
-"""Checks who has sent a request to the officers' pages, and which votes this officer gets.
+"""Authenticates requests to the officers' pages, and checks which votes the officer may access.
 
 `check_access` runs before every route of the site. Below `/office`, it lets only officers through,
 and to the path of a vote only the officers of this vote. So a new route needs no check of its own.
 It gets the dependency `officer`, and with the path of a vote also `visit`. A route that everybody
-may open says so with the option `needs_officer=False`. With `reads_state=True`, the check also asks for
+may open says so with the option `needs_officer=False`. With `reads_state=True`, it also asks for
 the ballots of the members, and `visit.read_state` returns this answer instead of asking again.
 """
 
@@ -75,7 +75,10 @@ class NotSignedIn(HTTPException):
 
 
 class NotAdmitted(OfficeError):
-    """An officer does not get a vote now. The page may show only its title, and the `reason`."""
+    """An officer may not access a vote at present.
+
+    The page may show only its title, and the `reason`.
+    """
 
     def __init__(self, officer: SignedInOfficer, vote: StoredVote, reason: OfficeError) -> None:
         super().__init__(str(reason))
@@ -190,7 +193,9 @@ async def check_access(request: Request[Any, Any, Any]) -> None:
     request.scope["user"] = officer = await signed_in(request, office)
     if "facility" in (parts := request.path_params):
         key = f"{parts['facility']}/{parts['id']}"
-        request.scope["auth"] = await office.admitted(officer, key, reads_state=opt.get("reads_state", False))
+        request.scope["auth"] = await office.admitted(
+            officer, key, reads_state=opt.get("reads_state", False)
+        )
 
 
 async def checked_officer(request: Request[SignedInOfficer, Any, Any]) -> SignedInOfficer:

@@ -1,4 +1,4 @@
-"""What the API of a site answers. Pages show the same values.
+"""The response types of a site's HTTP API. Pages show the same values.
 
 Before an election closes, the answers have no results, and no number that changes with each ballot:
 positions in the log would show when somebody votes.

@@ -1,4 +1,4 @@
-"""What a site knows of the elections. It reads the copies in its own data centre.
+"""Keeps a site's view of all elections up to date. It reads the copies in its own data centre.
 
 The reader asks for changes at intervals, the longest unread election first. So many elections cause
 no more requests than a few. Before a route runs, `fresh` reads what its request must see.
@@ -56,9 +56,9 @@ READS_AT_ONCE = 32
 FINAL_POLL_SECONDS = 30.0
 """For an election whose status cannot change any more. Its own pages still read it each time."""
 WAKES_PER_SECOND = 4
-"""Dormant elections that are read for the lists, if the site does not know them. Each starts a process."""
+"""Uncached dormant elections that are read for the lists. Each starts a process."""
 OWN_COPY_SECONDS = 600.0
-"""How often the own copy of a dormant election is tried, if only another community has described it."""
+"""How often the local dormant copy is tried, if only another community has described it."""
 READ_SECONDS_MAX = 1.0
 """How long one copy may take to answer."""
 COPIES_ASKED_MAX = 3
@@ -108,7 +108,7 @@ class KnownElection(msgspec.Struct):
     changes: list[Change] = []
     """The history of a finished election up to `position`, once somebody has asked for it."""
     winners: bytes = b""
-    """What lists show of the final result, encoded by `Counts`. It is kept with a dormant election."""
+    """What lists show of the final result, encoded by `Counts`. `DormantCache` saves it."""
     noted_at: float = LONG_AGO
     """When it can last have changed through this site."""
     silent_at: float = LONG_AGO
@@ -180,7 +180,7 @@ class KnownElection(msgspec.Struct):
         return self.closed and self.stats.status != "voided"
 
     def check_totals_public(self) -> None:
-        """Raises PermissionDeniedException unless everybody may see its figures and ballots."""
+        """Raises PermissionDeniedException unless everybody may see its totals and ballots."""
         if not has_public_totals(self.sealed):
             raise PermissionDeniedException(ONLY_OFFICERS)
 
@@ -420,7 +420,7 @@ class ClusterReader:
         return POLL_SECONDS
 
     async def read_dormant(self, now: int) -> float:
-        """Reads a few dormant elections that the site has not read to their end, apart from `step`."""
+        """Reads a few dormant elections whose final state is unknown, apart from `step`."""
         began = time.monotonic()
         if began < self._woke_at + POLL_SECONDS:
             return self._woke_at + POLL_SECONDS - began
@@ -579,7 +579,7 @@ class ClusterReader:
             self.remember(known)
 
     def remember(self, known: KnownElection) -> None:
-        """Keeps a dormant election for the next start of the site, if the own copy has described it."""
+        """Caches a dormant election for the next start, if the local copy has described it."""
         if known.slept is not None and known.is_at_rest and self._has_own(known):
             dormant = DormantElection(known.node, known.sealed, known.stats, known.winners)
             self._dormant_cache.save(known.key, known.slept, dormant)

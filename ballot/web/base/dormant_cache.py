@@ -1,4 +1,4 @@
-"""The file in which a site keeps what its lists show of elections that sleep.
+"""Caches summaries of dormant elections on disk, so that a site lists them without their copies.
 
 With it, a site that starts wakes none of them. The file only saves work: without it, the site reads
 each dormant election once more. So a problem with the file is reported once, and stops nothing.
@@ -33,7 +33,10 @@ LOAD = "select content, winners from sleepers where election = ? and stamp = ?"
 
 
 class DormantElection(msgspec.Struct, frozen=True):
-    """An election as the copy on `node` has described it. `winners`: see `KnownElection`."""
+    """The cached summary of a dormant election, from the copy on `node`.
+
+    `winners`: see `KnownElection`.
+    """
 
     node: str
     definition: Definition
@@ -47,7 +50,9 @@ def dormant_cache_path(disk_dir: Path, community: str) -> Path:
 
 
 class DormantCache:
-    """Each entry is valid for one log, which the id of its last entry names, and one version.
+    """Reads and writes the SQLite cache of dormant elections.
+
+    Each entry is valid for one version and one log, identified by the id of its last entry.
 
     Without a `file`, nothing is kept. The file appears with the first dormant election.
     """

@@ -1,4 +1,4 @@
-"""Makes each response show what the site has confirmed before the request.
+"""Read-your-writes consistency: a response shows all that the site confirmed before the request.
 
 `FreshReads` stands before all routes. It brings the `ClusterReader` up to date, so routes only read
 what the reader knows:
@@ -72,7 +72,7 @@ def noting(reader: ClusterReader, app: Any) -> Any:
 
 
 class FreshReads:
-    """Shares the questions to the cluster between the requests of a process."""
+    """Shares queries to the cluster between concurrent requests of a process."""
 
     def __init__(self, reader: ClusterReader) -> None:
         self._reader = reader

@@ -1,4 +1,4 @@
-"""Protects a site: an ASGI application around that of the site.
+"""ASGI middleware that rejects bad requests and adds security headers.
 
 It refuses requests for another host, from pages of other sites, and those that are too large. Other
 sites may only read the API, and show the page `frame` in their own. It repairs personal links that

@@ -1,4 +1,4 @@
-"""Work that a site gives to other processes, so that it always answers at once.
+"""Runs slow work in other processes, so that a site stays responsive.
 
 A large election needs seconds and much memory, but a site must stay small. So each job is a plain
 function that runs as an `otp` task, in a new process of the site's node: see `site_node`.
@@ -83,7 +83,7 @@ class CountError(ServiceUnavailableException):
 
 
 class SharedWork(Generic[T]):
-    """Work of one kind. It runs once for all who wait for it, and the latest results are kept.
+    """Runs a job once for all concurrent callers, and caches the latest results.
 
     At most `at_once` pieces run at the same time. `most` limits the results that are kept, and
     `bytes_max` their sizes. The last one stays, whatever its size.

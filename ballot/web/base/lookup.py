@@ -1,4 +1,4 @@
-"""The elections and answers that several routes of a site need."""
+"""Looks up elections and builds API responses for several routes."""
 
 from __future__ import annotations
 

@@ -68,7 +68,7 @@ NO_ANSWER = later(
 
 
 class OfficeProcess:
-    """Runs the process, and forwards requests to it."""
+    """Runs the process with the officers' pages, and forwards requests to it."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings

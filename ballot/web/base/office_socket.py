@@ -1,4 +1,4 @@
-"""Passes requests from the process of a site that listens to the one with the officers' pages.
+"""The socket protocol between a site's listening process and the one with the officers' pages.
 
 Each request has a Unix socket of its own, on which both sides write parts of it: the fields and
 messages of ASGI. The first process has parsed the request already, so the other one does not parse
@@ -41,7 +41,7 @@ class Head(msgspec.Struct, frozen=True, tag=True):
 
 
 class Start(msgspec.Struct, frozen=True, tag=True):
-    """The beginning of an answer."""
+    """The start of an HTTP response."""
 
     status: int
     headers: tuple[Header, ...]
@@ -74,7 +74,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Asked(msgspec.Struct, frozen=True, tag=True):
-    """Keys of votes, each with the mail address of somebody who has lost the link."""
+    """Requests to resend lost links: the key of a vote and an email address for each."""
 
     links: frozenset[tuple[str, str]]
 

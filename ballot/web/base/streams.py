@@ -59,7 +59,7 @@ def client_address(scope: Any) -> str:
 
 
 class TooManyReaders(ServiceUnavailableException):
-    """All places are taken."""
+    """The site has reached its limit of open event streams."""
 
     detail = "Too many programs are following changes; try again later or use another site."
 
@@ -163,7 +163,7 @@ class Channel:
 
 
 class EventStream(Response[None]):
-    """An answer that goes on until the reader or the site ends it."""
+    """A streaming response that lasts until the reader or the site ends it."""
 
     def __init__(self, stream: Application) -> None:
         super().__init__(None, media_type="text/event-stream")

@@ -1,4 +1,4 @@
-"""What the live map shows, and what happened between two of its states."""
+"""The state of the live map, and descriptions of the changes between two states."""
 
 from __future__ import annotations
 

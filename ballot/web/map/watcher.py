@@ -53,7 +53,7 @@ T = TypeVar("T")
 
 
 class Seen(msgspec.Struct, frozen=True):
-    """The answer of a copy."""
+    """The state that a copy reported when it was polled."""
 
     phase: str
     epoch: int
@@ -96,7 +96,7 @@ class MapWatcher:
         self._answered: dict[str, float] = {}
 
     async def step(self, now: int) -> float:
-        """Looks once. The next look comes sooner while no copy writes."""
+        """Polls once. The next poll comes sooner while no copy writes."""
         state = await self.poll()
         waits = state is not None and not (state.writer or state.asleep)
         return PAUSE_POLL_SECONDS if waits else self._poll_seconds

@@ -1,4 +1,4 @@
-"""The backup of a vote, and how officers go on with it at the site of another community.
+"""The pages that back up a vote, and restore it at another community's site.
 
 Everybody can open the page that loads a backup. So the site first checks the link, which the form
 sends first, then reads the file, and computes one passphrase at a time.
@@ -46,7 +46,10 @@ _LINK = re.compile(rb'name="token"\r\n(?:[^\r\n]+\r\n)*\r\n([^\r\n]*)\r\n')
 
 
 class BackupForm(msgspec.Struct, frozen=True):
-    """Locks a backup. Programs need not send the passphrase `again`."""
+    """The form with the passphrase for a new backup.
+
+    Programs need not send the passphrase `again`.
+    """
 
     passphrase: str = ""
     again: str | None = None

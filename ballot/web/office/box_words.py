@@ -1,4 +1,4 @@
-"""Paper ballots in words, the same for the officer who enters them and the one who agrees."""
+"""Describes paper ballots identically for the officer who enters them and the one who confirms."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The jobs that read a file which somebody has chosen on a page. That can need much memory.
+"""Reads uploaded files in separate processes, because that can need much memory.
 
 The browser sends the file again with each answer and correction, so no site keeps one.
 """

@@ -31,7 +31,7 @@ from ballot.web.secret.key_file import has_all_keys
 
 
 class Office(OfficeAccess):
-    """The needs of all pages of officers."""
+    """The services that all officers' pages depend on."""
 
     def __init__(
         self,
@@ -94,7 +94,10 @@ class Office(OfficeAccess):
 
 
 class Visit:
-    """An officer on a page about one vote. Routes get it as the dependency `visit`."""
+    """The context of an officer's request for a page about one vote.
+
+    Routes get it as the dependency `visit`.
+    """
 
     def __init__(
         self,

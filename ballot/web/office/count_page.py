@@ -1,4 +1,4 @@
-"""The page that counts a file: for officers at `/office/count`, and on the own computer.
+"""The page that counts an uploaded file, at `/office/count` or on the user's own computer.
 
 The count runs in a process of its own, with limits of time and memory.
 """

@@ -1,4 +1,4 @@
-"""What officers download of a closed vote: its minutes, and the export of each question."""
+"""The officers' downloads for a closed vote: its minutes, and the export of each question."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ NOWHERE = Record(0, "", (), "pending", None, 0, "")
 
 
 class SentDraft(msgspec.Struct, frozen=True):
-    """A button of the page, and the `texts` of the draft: see `draft_of`."""
+    """The submitted draft form, with the pressed button and the `texts`: see `draft_of`."""
 
     action: str = ""
     revision: int = NO_NUMBER

@@ -1,4 +1,4 @@
-"""Exact figures and ballots for officers, also those of a vote by share."""
+"""Gives officers the exact totals and ballots, even those of a vote by share."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from ballot.web.results.exports import Exports
 
 
 class ExactResults(Exports):
-    """Refuses no election. A route gets it through `for_officers` only."""
+    """Provides results and exports whether or not their totals are public.
+
+    A route gets it through `for_officers` only.
+    """
 
     def __init__(self, reader: ClusterReader, counts: Counts) -> None:
         super().__init__(reader, counts)

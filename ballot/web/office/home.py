@@ -1,4 +1,4 @@
-"""The officers' pages: who is there, and the list of their votes.
+"""The officers' home page: signing in, and the list of votes.
 
 An officer has a personal link, `/office#TOKEN`. Browsers never send the part after `#`, so it does
 not stand in the logs of servers. The script of the page takes it out of the address line and sends

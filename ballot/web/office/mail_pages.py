@@ -1,4 +1,4 @@
-"""The officers' pages of the mails: what members get, and what has become of it."""
+"""The officers' pages for writing emails to members and tracking their delivery."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A list of members that a browser has sent, and what the page asks about it.
+"""Parses an uploaded member list, and finds what the officer must clarify.
 
 Until an officer has answered, nothing is saved: the page has the list, and sends it again.
 """

@@ -1,4 +1,4 @@
-"""The officers' page of ballots on paper: who gets one, and what was in the box."""
+"""The officers' page for issuing paper ballots and entering the contents of the ballot box."""
 
 from __future__ import annotations
 

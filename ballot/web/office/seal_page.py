@@ -1,4 +1,4 @@
-"""The officers' page of a vote that is not sealed: what it will ask, and what may be a mistake."""
+"""The page on which officers review a draft and its warnings before sealing it."""
 
 from __future__ import annotations
 

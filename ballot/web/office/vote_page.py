@@ -1,4 +1,4 @@
-"""The officers' page of one vote: where it stands, what comes next, and what waits for somebody."""
+"""The officers' main page of a vote: its status, the next step, and pending requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a vote waits for, or what stops it, apart from its officers: keys, envelopes, the audit."""
+"""Explains to officers what blocks a vote: keys, unopened envelopes, or a failed audit."""
 
 from __future__ import annotations
 

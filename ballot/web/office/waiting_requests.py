@@ -1,4 +1,4 @@
-"""Requests of one officer, in words for the others.
+"""Describes an officer's pending requests to the officers who can confirm them.
 
 The second officer agrees to what the page has shown. So the page has each request of each question,
 and cuts nothing off. Its form sends back a hash of the request and its words: see `as_shown`.

@@ -1,4 +1,9 @@
-"""The pages and the API that everybody can read."""
+"""The pages and the API that everybody can read.
+
+Start with `page_routes` for HTML, which renders through `election_pages`, or with `api_routes` for
+JSON, which `openapi` describes. `histories` serves the changes of an election to programs that
+follow it.
+"""
 
 from ballot.report.html import Templates
 from ballot.web import base

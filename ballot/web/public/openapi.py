@@ -12,7 +12,7 @@ BYTES = "application/octet-stream"
 
 
 class Description(JsonRenderPlugin):
-    """Serves the description."""
+    """Serves the OpenAPI document."""
 
     def render(self, request: Request[Any, Any, Any], openapi_schema: dict[str, Any]) -> bytes:
         """Returns it as JSON."""

@@ -203,7 +203,10 @@ async def election_map(
 
 
 class Framed(msgspec.Struct, frozen=True):
-    """An election on the small page. `text` says who won, or why there is no result."""
+    """An election on the page that other sites embed in a frame.
+
+    `text` says who won, or why there is no result.
+    """
 
     title: str
     status: str

@@ -1,4 +1,4 @@
-"""What readers must know beside a result: ballots may be missing, or voting closed too early."""
+"""Warnings beside a result: ballots may be missing, or voting closed too early."""
 
 from __future__ import annotations
 

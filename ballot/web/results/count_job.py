@@ -1,4 +1,4 @@
-"""The jobs that count an election, and make what readers get of its result."""
+"""The jobs that count an election and render its result."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class ResultPages(msgspec.Struct, frozen=True):
 
 
 class Counted(msgspec.Struct, frozen=True):
-    """The public result, and how it was counted. The site gets no other figures from a count.
+    """The public result, and how it was counted. The site gets no other totals from a count.
 
     - answer: that of the API, as JSON. `digest` is the hash of the result in it
     - correction: the part of `answer` with the corrected result, if there is one

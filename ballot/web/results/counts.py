@@ -1,4 +1,4 @@
-"""The results that a site has counted. Other processes count, and make the pages."""
+"""Counts elections on demand, and caches the results. Other processes count, and make the pages."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class _KeptResult(msgspec.Struct, frozen=True):
 
 
 class _Won(msgspec.Struct, frozen=True):
-    """The winners with these ballots. None if they could not be counted.
+    """The cached winners for one set of ballots. None if they could not be counted.
 
     `headline` is for this `status` of the election, in the `language` of the site. A small
     `answer` of the API is here, for others.

@@ -1,4 +1,4 @@
-"""Downloads with the exact figures or the ballots of an election.
+"""Downloads with the exact totals or the ballots of an election.
 
 Public routes get them only from `Exports`, which refuses those of a vote by share.
 """
@@ -33,7 +33,7 @@ class Exports:
         )
 
     def admit(self, known: KnownElection) -> None:
-        """Raises PermissionDeniedException unless the reader may have exact figures."""
+        """Raises PermissionDeniedException unless the reader may have exact totals."""
         known.check_totals_public()
 
     async def table(self, known: KnownElection) -> bytes:

@@ -1,4 +1,4 @@
-"""Asks the sites of the other communities for their counts, and compares them with the own one.
+"""Fetches the counts of the other communities, and compares them with this site's count.
 
 Another site may be broken, or lie. So its answer has limits, another process reads its result, and
 pages show no text from it.

@@ -1,4 +1,4 @@
-"""What a community must remember of envelopes: their keys, and what it has said about them.
+"""Stores a community's keys for envelopes, and what it has reported about them.
 
 It is in `envelopes-CA.sqlite`, beside the file of the officers. Who has this file before the result
 is final, and also that of a community of the other pair, can connect voters with choices. So only
@@ -88,7 +88,10 @@ def _beginnings(opening: Opening) -> dict[Step, str]:
 
 
 class KeyFile:
-    """The file, open. Its methods raise KeyFileError, for example if the disk is full."""
+    """Reads and writes a community's database of keys.
+
+    Its methods raise KeyFileError, for example if the disk is full.
+    """
 
     def __init__(self, file: Path) -> None:
         """Opens the file, and creates it if necessary."""

@@ -1,4 +1,4 @@
-"""The work of a site for secret ballots: it makes keys, and opens envelopes after the close.
+"""Generates a site's keys for secret votes, and opens the envelopes after the close.
 
 It looks at what the log says, and does what comes next. So a site that is killed goes on where it
 was, and nothing depends on a message that can be lost. See `ballot.election.opening` for the rules.
@@ -62,7 +62,7 @@ from ballot.web.secret.key_file import (
 from ballot.web.secret.open_job import CLOSED_EARLY, Opened, open_envelopes
 
 POLL_SECONDS = 0.5
-"""The pause between two looks at all secret elections."""
+"""The pause between two polls of all secret elections."""
 KEYS_SECONDS = 10.0
 """How often a site asks the others for their public keys, while an election needs them."""
 SEND_SECONDS_MAX = 10.0
@@ -84,7 +84,10 @@ class MessageError(Exception):
 
 
 class Opener:
-    """Does the work of one community, and knows which elections take no ballots here."""
+    """Makes keys and opens envelopes for one community.
+
+    It also knows which elections accept no ballots at this site.
+    """
 
     def __init__(
         self, reader: ClusterReader, signer: Signer, file: KeyFile, sites: Mapping[str, str]
@@ -112,7 +115,7 @@ class Opener:
         self._said: dict[str, str] = {}
 
     async def step(self, now: int) -> float:
-        """Looks once at all secret elections, and does what comes next for each."""
+        """Polls all secret elections, and does what comes next for each."""
         secret = [each for each in self._reader.elections() if each.sealed.holders]
         known = [each for each in secret if not each.closed]
         try:
@@ -252,7 +255,7 @@ class Opener:
             self._say(key, error.detail)
         except KeyFileError as error:
             self._say("", str(error))
-        except Exception:  # a fault of one election must not stop the others
+        except Exception:  # an error in one election must not stop the others
             self._say(key, traceback.format_exc())
 
     async def _audited(self, known: KnownElection, shown: Opening | None) -> Audited | None:

@@ -1,4 +1,9 @@
-"""The pages on which members vote."""
+"""The pages on which members vote.
+
+Start with `vote_routes`, which passes a request to `ballot_page`, or to `secret_page` if the
+browser encrypts the ballot. `ballot_form` converts between ballots and HTML forms, and
+`voter_texts` has the wording. `bundle/` has the source of the encryption script.
+"""
 
 from ballot.report.html import Templates
 from ballot.web import base

@@ -1,4 +1,4 @@
-"""A ballot as a form: what a page shows, and what a browser sends.
+"""Converts between a ballot and the fields of its HTML form.
 
 The field `q1` has the chosen candidates of the first question. For ranks and scores, `q1.heron` has
 the number of a candidate.

@@ -123,7 +123,7 @@ class WriterClient:
 
 
 class Fate(msgspec.Struct, frozen=True):
-    """The fate of the ballot for one question. `sure` is false without an answer."""
+    """The outcome of casting the ballot for one question. `sure` is false without an answer."""
 
     title: str
     text: str
@@ -199,7 +199,7 @@ def note_of(contest: m.Contest, marks: int, blank: str) -> str:
 
 
 class BallotPage:
-    """The questions of one paper, and what a request says about them.
+    """Handles one request to the ballot page, for all questions of a vote.
 
     `is_counted` returns whether the site has the result of an election.
     """

@@ -96,7 +96,10 @@ class SecretQuestion(msgspec.Struct, frozen=True):
 
 
 class SecretBallotPage(BallotPage):
-    """The questions of a secret vote. `keys` are those of the envelopes, by question."""
+    """Handles one request to the ballot page of a secret vote.
+
+    `keys` are those of the envelopes, by question.
+    """
 
     def __init__(
         self,
