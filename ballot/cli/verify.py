@@ -196,7 +196,7 @@ class _Communities(msgspec.Struct):
     with_ballots: list[str] = []
     differs: dict[str, list[str]] = {}
     missing: list[str] = []
-    problems: list[str] = []
+    problems: list[str] = msgspec.field(default_factory=list, name="faults")
     total: int = COMMUNITIES
     alone: bool = False
 
