@@ -24,7 +24,7 @@ SLOW = {
     "otp.replication.progress": ("COMMIT_SECONDS", 2.0),
     "ballot.web.base.cluster_reader": ("POLL_SECONDS", 5.0),
     "ballot.office.background": ("WATCH_SECONDS", 3600.0),
-    "ballot.web.office_server": ("NEWS_SECONDS", 3600.0),
+    "ballot.web.office_server": ("SEND_KEYS_SECONDS", 3600.0),
 }
 
 def exec_module(loader, module, run=SourceFileLoader.exec_module):
