@@ -1,6 +1,6 @@
 """The world of an election that sleeps whenever it is void or certified.
 
-Copies, `SleepScheduler`, `Sleepers` and `Directory` are those of the product. In addition to the
+Copies, `SleepScheduler`, `DormantElections` and `Directory` are real. In addition to the
 guarantees in `history`:
 
 S1  While the record says that the log sleeps, it ends with that entry.
@@ -19,7 +19,7 @@ from typing import Any, cast
 
 from ballot import waking
 from ballot.actors.sleep_scheduler import SleepScheduler
-from ballot.cluster.dormant_elections import Sleepers
+from ballot.cluster.dormant_elections import DormantElections
 from ballot.cluster.versions import LEVEL
 from ballot.requests import IsInJournal, MaySleep, Outcome
 from otp.copies.copy_requests import Changes, ClusterNodes
@@ -125,7 +125,7 @@ class SleepManager:
     def __init__(self, world: SleepWorld, node: str) -> None:
         self.world, self.node = world, node
         self.directory = Directory(node, place=world.place, copies=5, quiet=0.0)
-        self.sleepers = Sleepers(node, self.directory, 0.0)
+        self.sleepers = DormantElections(node, self.directory, 0.0)
         self.sleepers.levels = dict.fromkeys(NODES, LEVEL)
 
     def may_sleep(self) -> tuple[str, ...] | None:
