@@ -22,7 +22,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
     text = "folder for the files; created with mode 0700 if missing"
     parser.add_argument("folder", metavar="DIR", type=Path, help=text)
     text = "name of a node that needs a certificate; can be repeated"
-    parser.add_argument("--node", action="append", default=[], metavar="NAME", help=text)
+    parser.add_argument("--node", action="append", metavar="NAME", help=text)
     text = f"number of days until the nodes' certificates expire (default: {DAYS})"
     parser.add_argument("--days", type=int, default=DAYS, help=text)
     text = (
@@ -37,7 +37,7 @@ def _arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(arguments: argparse.Namespace) -> None:
-    nodes = list(dict.fromkeys(arguments.node))
+    nodes = list(dict.fromkeys(arguments.node or ()))
     if not nodes and (arguments.renew or not arguments.renew_authority):
         raise UsageError("--node is required: name each node that needs a certificate")
     if nodes and arguments.renew_authority and not arguments.renew:

@@ -99,3 +99,9 @@ def test_tagged_and_nested_structs_are_pinned():
     missing = Counter(map(shape, structs)) - pinned
     lines = sorted(f"{shape(cls)}  # {cls.__name__}" for cls in structs if shape(cls) in missing)
     assert not lines, "Add to tests/pinned/structs.txt:\n" + "\n".join(lines)
+
+
+def test_pinned_keys_are_still_in_the_source():
+    files = Path(otp.__file__).parent.rglob("*.py")
+    source = "".join(file.read_text(encoding="utf-8") for file in files)
+    assert [key for key in entries("keys.txt") if f'"{key}"' not in source] == []
