@@ -47,7 +47,7 @@ def _commands(
         if isinstance(action, argparse._SubParsersAction):
             summaries = {each.dest: each.help or "" for each in action._choices_actions}
             for name, command in action.choices.items():
-                yield f"{prefix} {name}", summaries[name], command
+                yield f"{prefix} {name}", summaries.get(name, ""), command
                 yield from _commands(command, f"{prefix} {name}")
 
 

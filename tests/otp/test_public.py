@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import inspect
 import pydoc
 import re
@@ -20,6 +21,22 @@ def test_the_overview_has_all_public_names_and_no_others() -> None:
     assert set(otp.__all__) <= words
     unknown = {w for w in words if re.fullmatch(r"[A-Z]\w*[a-z][A-Z]\w*", w)} - set(otp.__all__)
     assert not unknown
+
+
+def test_type_checkers_see_the_same_names_as_programs() -> None:
+    exported = {
+        alias.asname
+        for statement in ast.walk(ast.parse(inspect.getsource(otp)))
+        if isinstance(statement, ast.ImportFrom)
+        for alias in statement.names
+        if alias.asname == alias.name
+    }
+    assert exported == set(otp.__all__)
+
+
+def test_dir_hides_private_packages() -> None:
+    listed = {name for name in dir(otp) if not name.startswith("__")}
+    assert listed - {"testing", "web"} == set(otp.__all__)
 
 
 @pytest.mark.parametrize("name", sorted(otp.__all__))
