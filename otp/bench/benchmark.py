@@ -36,7 +36,10 @@ NOT_REACHED = "not measured before the interruption"
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """`done` of `total` kills are over. `doing` may be a wait: for `seconds`, because of `why`."""
+    """A progress report of a running benchmark.
+
+    `done` of `total` kills are over. `doing` may be a wait: for `seconds`, because of `why`.
+    """
 
     done: int
     total: int
@@ -46,7 +49,7 @@ class Progress(msgspec.Struct, frozen=True):
 
 
 class _Interrupted(Exception):
-    """`interrupt` was called."""
+    """Ends a benchmark early, after a call to `interrupt`."""
 
 
 class Benchmark:
@@ -149,7 +152,7 @@ class Benchmark:
             raise StartError(who="the tree", reason="\n    ".join((problem, *output)))
 
     def _may_wait(self) -> bool:
-        self._tell("stopping the tree")
+        self._emit_progress("stopping the tree")
         return self._interrupts < 2
 
     def _start(self) -> None:
@@ -184,7 +187,7 @@ class Benchmark:
         self._waited += max(0.0, min(time.time(), turn.at) - begun)
         pid = next((row.pid for row in self._confirm() if row.path == path), 0)
         doing = f"killing {short(path)}"
-        self._tell(doing)
+        self._emit_progress(doing)
         self._read(CALM_SECONDS, doing)
         self._read_arrived()
         if recovery.changed_at != begun or not recovery.is_ready:
@@ -293,9 +296,9 @@ class Benchmark:
         if report is not None:
             self._recovery.add(report, is_restart=self._pace.add(report))
         elif seconds >= TICK_SECONDS and doing:
-            self._tell(doing, wait, why)
+            self._emit_progress(doing, wait, why)
 
-    def _tell(self, doing: str, wait: float = 0.0, why: str = "") -> None:
+    def _emit_progress(self, doing: str, wait: float = 0.0, why: str = "") -> None:
         done = self._total - sum(self._remaining.values())
         self._show(Progress(done, self._total, doing, wait, why))
 

@@ -1,4 +1,4 @@
-"""Finds what a tree would take from a running node or another server, before any child starts."""
+"""Detects whether a benchmark's tree needs resources that a running node or server uses."""
 
 from __future__ import annotations
 

@@ -40,7 +40,10 @@ class Forecast(msgspec.Struct, frozen=True):
 
 
 class Pace:
-    """The restarts on one node. A budget is a supervisor, or with `give_up` each child."""
+    """Tracks restart budgets, to schedule kills without exhausting them.
+
+    Each supervisor has a budget, or with `give_up` each child.
+    """
 
     def __init__(self, plan: Plan) -> None:
         self._places = plan.places

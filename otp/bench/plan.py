@@ -27,7 +27,9 @@ class Place(msgspec.Struct, frozen=True):
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """`tree` is for the node. `places` has all below its root, with each replica, in start order.
+    """The tree that a benchmark runs, and the children in it.
+
+    `places` has everything below the root, including each replica, in start order.
 
     `targets` are the children to kill, and `left_out` has the reason for each of the others.
     """
@@ -63,8 +65,8 @@ def make_plan(tree: WireSupervisor, wanted: Sequence[str] = ()) -> Plan:
 
 def stable_for(plan: Plan, path: str) -> float:
     """Returns the `stable_for` that a child sets or inherits, or 0 if the tree sets none."""
-    for one in with_parents(path):
-        update = (plan.places[one].spec if one in plan.places else plan.tree).update
+    for ancestor in with_parents(path):
+        update = (plan.places[ancestor].spec if ancestor in plan.places else plan.tree).update
         if update is not None and update.stable_for is not None:
             return update.stable_for
     return 0.0

@@ -40,7 +40,7 @@ OUTPUT_LINES, OUTPUT_LINES_READ, LINE_CHARS_MAX = 10, 200, 300
 
 
 class PrivateNode:
-    """A node in `folder`. Call `launch`, and in any case `stop`."""
+    """An isolated node with its files in `folder`. After `launch`, always call `stop`."""
 
     def __init__(self, plan: Plan, tree: Supervisor, folder: str) -> None:
         options = tree.node or NodeOptions()
@@ -116,9 +116,9 @@ class PrivateNode:
             files = log_files.latest_logs(self._logs, path, OUTPUT_LINES) if path else []
             found = log_files.last_lines(self._logs, files, OUTPUT_LINES_READ)
             lines = (
-                f"{short(one.path)} | {strip_control_sequences(one.line, colours=False)}"
-                for one in found
-                if one.stream != "report"
+                f"{short(entry.path)} | {strip_control_sequences(entry.line, colours=False)}"
+                for entry in found
+                if entry.stream != "report"
             )
             return [line[:LINE_CHARS_MAX] for line, _ in groupby(lines)][-OUTPUT_LINES:]
         return []

@@ -1,4 +1,4 @@
-"""Judges the reports after a kill, or after the start: whether the tree is ready, and since when.
+"""Decides from a node's reports when its tree is ready, after the start or a kill.
 
 Pure. All times are those of the node's reports, so the delay until they are read does not count.
 """
@@ -32,7 +32,7 @@ _ON_THE_WAY = ("starting", "unready", "waiting", "restarting", "stopping", "unki
 
 
 class Recovery:
-    """Follows the tree from the time `since`, when `victim` was killed, if there is one.
+    """Tracks a tree until it is ready, from its start or the kill of `victim` at `since`.
 
     `problem` says why the tree does not recover, and `culprit` is the child whose output explains
     it. `ready_at` is the time of the last start, and `changed_at` that of the last start or exit.
@@ -140,7 +140,7 @@ class Recovery:
         self.problem = self.problem or f"{problem}{last}"
 
     def measured(self) -> Kill:
-        """Returns the figures of a tree that is ready again."""
+        """Returns the stats of a tree that is ready again."""
         spawned_at = self._spawned_at
         exits = [at for at in self._exits if at <= spawned_at] or [spawned_at]
         stopping = exits[-1] - exits[0]

@@ -21,7 +21,7 @@ _NO_READY = "(no `ready`: counts as up as soon as it starts)"
 
 
 class Kill(msgspec.Struct, frozen=True):
-    """One measurement.
+    """The measured recovery from one kill.
 
     - `seconds`: from `kill -9` until the last child is ready again.
     - `stopping_seconds`: the part of that time spent waiting for siblings that the strategy stops.
@@ -94,8 +94,8 @@ class BenchResult(msgspec.Struct, frozen=True):
     def _table(self) -> Iterator[str]:
         rows = [_HEADINGS, *map(_cells, self.children.values())]
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        for path, *figures, remark in rows if self.children else ():
-            right = (cell.rjust(width) for cell, width in zip(figures, widths[1:], strict=False))
+        for path, *cells, remark in rows if self.children else ():
+            right = (cell.rjust(width) for cell, width in zip(cells, widths[1:], strict=False))
             yield "   ".join((path.ljust(widths[0]), *right, remark)).rstrip()
 
     def _notes(self) -> Iterator[str]:
@@ -127,8 +127,8 @@ def _cells(child: ChildResult) -> tuple[str, ...]:
         remarks.append("(failed: see below)")
     elif not child.has_ready:
         remarks.append(_NO_READY)
-    figures = ("-" if seconds is None else time_text(seconds) for seconds in times)
-    return child.path, str(child.killed), *figures, " ".join(filter(None, remarks))
+    cells = ("-" if seconds is None else time_text(seconds) for seconds in times)
+    return child.path, str(child.killed), *cells, " ".join(filter(None, remarks))
 
 
 def child_result(

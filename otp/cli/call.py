@@ -1,4 +1,4 @@
-"""`otp call` and `otp shell`."""
+"""`otp call` and `otp shell`: call the processes of a node from a terminal."""
 
 from __future__ import annotations
 

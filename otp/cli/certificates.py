@@ -1,4 +1,4 @@
-"""A test authority and node certificates (cryptography, loaded on demand).
+"""Creates a certificate authority, and signs TLS certificates for nodes.
 
 For tests and small clusters: everyone who can read ca.key can create nodes. Needs the package
 `cryptography` (the extra `certs`).
@@ -206,10 +206,10 @@ def _write(
     folder: Path, name: str, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey
 ) -> None:
     plain = serialization.NoEncryption()
-    pem, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
+    pem, key_format = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
     for kind, data in (
         ("pem", certificate.public_bytes(pem)),
-        ("key", key.private_bytes(pem, form, plain)),
+        ("key", key.private_bytes(pem, key_format, plain)),
     ):
         # O_EXCL: never overwrite a file that another process has just created.
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL

@@ -1,4 +1,4 @@
-"""`otp certs`."""
+"""`otp certs`: creates the TLS certificates with which nodes authenticate each other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`otp completion`: the shell calls `otp completion SHELL -- WORD ..` at each TAB."""
+"""`otp completion`: tab completion for shells.
+
+The shell calls `otp completion SHELL -- WORD ..` at each TAB.
+"""
 
 from __future__ import annotations
 

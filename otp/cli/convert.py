@@ -1,4 +1,4 @@
-"""`otp import`."""
+"""`otp import`: converts another process manager's configuration, using `importers`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`otp start`, `otp stop`, `otp restart`.
+"""`otp start`, `otp stop` and `otp restart`: control the children of a node, or stop the node.
 
 They have the semantics of OTP: a stopped child stays stopped, the strategy is not applied, and
 `max_restarts` does not count them. A restart is an update, which the node carries out.
@@ -89,10 +89,10 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
     arguments.run_dir = run_dir(arguments)
     with closing(ControlConnection.of(arguments.run_dir)) as control:
 
-        def show(news: ChildNews) -> None:
-            path, state, pid = news.path, news.state, news.pid
-            if news.why:
-                complain(0, f"otp {arguments.command}: {path}: {news.why}")
+        def show(event: ChildNews) -> None:
+            path, state, pid = event.path, event.state, event.pid
+            if event.why:
+                complain(0, f"otp {arguments.command}: {path}: {event.why}")
             line = f"{path}: {state}{f', pid {pid}' if pid else ''}"
             print_answer(arguments, {"path": path, "state": state, "pid": pid}, line)
 

@@ -1,4 +1,4 @@
-"""`otp logs` and `otp events`."""
+"""`otp logs` and `otp events`: print or follow the output of children and a node's reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`otp status`, `otp tree`, `otp ps`, `otp stack`, `otp kill`, `otp signal`."""
+"""Commands that inspect and signal the processes of a node.
+
+They are `otp status`, `otp tree`, `otp ps`, `otp stack`, `otp kill` and `otp signal`.
+"""
 
 from __future__ import annotations
 
@@ -77,13 +80,13 @@ def _status(arguments: argparse.Namespace) -> int:
 def _without_repeats(warnings: list[NodeWarning]) -> Iterator[str]:
     """Children often share a record store, whose problem and remedy are shown only once."""
     first: dict[str, str] = {}
-    for one in warnings:
-        text = one.text
-        if one.kind == "record_store":
-            path = first.setdefault(text.replace(one.path, ""), one.path)
-            if path != one.path:
+    for warning in warnings:
+        text = warning.text
+        if warning.kind == "record_store":
+            path = first.setdefault(text.replace(warning.path, ""), warning.path)
+            if path != warning.path:
                 text = f"its record store has the same problem as that of {path}"
-        yield f"{one.path}: {text}"
+        yield f"{warning.path}: {text}"
 
 
 def _why(row: ProcessInfo) -> str:
@@ -100,13 +103,18 @@ def _stack(arguments: argparse.Namespace) -> int:
     with closing(ControlConnection.of(run_dir(arguments))) as control:
         found = read_stacks(control, arguments.paths)
     code = OK
-    for one in found:
-        title = f"{one.row.path}, pid {one.pid} {view.key_text(one.row)}".rstrip()
-        if one.problem:
-            code = complain(FAILURE, f"otp stack: {title}: {one.problem}")
+    for worker in found:
+        title = f"{worker.row.path}, pid {worker.pid} {view.key_text(worker.row)}".rstrip()
+        if worker.problem:
+            code = complain(FAILURE, f"otp stack: {title}: {worker.problem}")
         else:
-            answer = {"path": one.row.path, "pid": one.pid, "key": one.row.key, "stack": one.stack}
-            print_answer(arguments, answer, title, one.stack)
+            answer = {
+                "path": worker.row.path,
+                "pid": worker.pid,
+                "key": worker.row.key,
+                "stack": worker.stack,
+            }
+            print_answer(arguments, answer, title, worker.stack)
     return code
 
 

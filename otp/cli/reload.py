@@ -1,4 +1,4 @@
-"""`otp diff`, `otp reload` and `otp scale`."""
+"""`otp diff`, `otp reload` and `otp scale`: preview and apply changes to a running tree."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from otp.client.fixed_options import option_notes
 from otp.core.importer import restore_python_path
 from otp.spec.diff import parse_count
 
-_SHOWN: dict[Kind, tuple[str, str, str]] = {
+_CHANGE_STYLES: dict[Kind, tuple[str, str, str]] = {
     "add": ("+", "good", "added"),
     "remove": ("-", "bad", "stopped and removed"),
     "restart": ("~", "busy", "restarted"),
@@ -58,13 +58,13 @@ _SHOWN: dict[Kind, tuple[str, str, str]] = {
 def render(diff: Sequence[DiffLine], paint: Paint = plain) -> list[str]:
     """The diff as text; the last line is a summary."""
     width = max(len(line.path) for line in diff)
-    shown = []
+    output = []
     for line in diff:
-        sign, style, words = _SHOWN[line.change]
+        sign, style, words = _CHANGE_STYLES[line.change]
         fields = ", ".join(f"{name} {text}" for name, text in line.fields.items())
         text = one_line(f"{words}: {fields}" if fields else words, None)
-        shown.append(paint(f"{sign} {line.path.ljust(width)}  {text}", style))
-    return [*shown, summary(diff)]
+        output.append(paint(f"{sign} {line.path.ljust(width)}  {text}", style))
+    return [*output, summary(diff)]
 
 
 def summary(diff: Sequence[DiffLine]) -> str:

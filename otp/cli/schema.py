@@ -1,4 +1,4 @@
-"""`otp schema`.
+"""`otp schema`: prints the JSON Schema of supervisors.yaml, for editors.
 
 The schema is derived from the structs in `spec.tree`, and from the rules beside their fields. Some
 errors are only found by `otp check`.

@@ -1,4 +1,4 @@
-"""FILE and a running node, for `otp diff` and `otp reload`: which node, and which tree for it."""
+"""Finds the node and loads the tree that FILE refers to, for `otp diff` and `otp reload`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`otp wait` and `otp cancel`."""
+"""`otp wait` and `otp cancel`: follow or abort a running deploy, restart or reload."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def _wait(arguments: argparse.Namespace) -> int:
         infos = _chosen(arguments, control)
         for info in [one for one in infos if not one.has_ended] or infos[-1:]:
             seconds = max(arguments.timeout - int(time.monotonic() - begun), 0.0)
-            end = follow(control, info, seconds, lambda news: None)
+            end = follow(control, info, seconds, lambda event: None)
             print_answer(arguments, as_json(end), describe(end, time.time()))
             notes = notes_of(end, node_options(arguments))
             complain(OK, *(f"otp wait: {text}" for text in notes))

@@ -104,10 +104,10 @@ Reported = TypeVar("Reported", bound=Report)
 
 CANCEL_SECONDS_MAX = 0.2
 """The longest delay until a cancelled `expect` stops waiting."""
-QUESTION_TURN_SECONDS = 4.0
-"""How long a question to a supervisor waits for earlier requests before it is sent anyway."""
-QUESTION_THREADS_MAX = 64
-"""How many questions can be in flight at once. Further ones wait."""
+QUERY_TURN_SECONDS = 4.0
+"""How long a query to a supervisor waits for earlier requests before it is sent anyway."""
+QUERY_THREADS_MAX = 64
+"""How many queries can be in flight at once. Further ones wait."""
 
 
 def _controls(
@@ -125,7 +125,7 @@ def _controls(
 def _asks(
     method: Callable[Concatenate[Node, P], T],
 ) -> Callable[Concatenate[AsyncNode, P], Coroutine[Any, Any, T]]:
-    """Like `_controls`, for a question, which must be answered even if earlier requests hang."""
+    """Like `_controls`, for a query, which must be answered even if earlier requests hang."""
 
     @functools.wraps(method)
     async def asks(self: AsyncNode, /, *arguments: P.args, **keywords: P.kwargs) -> T:
@@ -133,11 +133,11 @@ def _asks(
         lock = self._control_lock
         with ExitStack() as turn:
             with suppress(TimeoutError):
-                async with asyncio.timeout(QUESTION_TURN_SECONDS):
+                async with asyncio.timeout(QUERY_TURN_SECONDS):
                     await lock.acquire()
                     turn.callback(lock.release)
             # The loop's default executor is small, and hung requests may have filled it.
-            async with self._question_threads:
+            async with self._query_threads:
                 thread = ThreadPoolExecutor(1, "otp-question")
                 turn.callback(thread.shutdown, wait=False)
                 return await _in_thread(lambda: method(self._node, *arguments, **keywords), thread)
@@ -168,7 +168,7 @@ class AsyncNode(AsyncNames):
     def __init__(self, node: Node) -> None:
         self._node = node
         self._control_lock = asyncio.Lock()
-        self._question_threads = asyncio.Semaphore(QUESTION_THREADS_MAX)
+        self._query_threads = asyncio.Semaphore(QUERY_THREADS_MAX)
         forked.add(self)
         self.client = AsyncClient(socket_in(node.run_dir, "mailroom.sock"))
         self.client.exit_reason = node.client.exit_reason
@@ -183,7 +183,7 @@ class AsyncNode(AsyncNames):
     def after_fork(self) -> None:
         """In a forked child, forgets who was using the parent's control connection."""
         self._control_lock = asyncio.Lock()
-        self._question_threads = asyncio.Semaphore(QUESTION_THREADS_MAX)
+        self._query_threads = asyncio.Semaphore(QUERY_THREADS_MAX)
 
     @property
     def pid(self) -> int:

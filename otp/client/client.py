@@ -528,10 +528,12 @@ class Client:
     def _remember(self, channel: Channel) -> None:
         """Lets `close` find a connection, and closes those of threads that have finished."""
         with self._lock:
-            finished = [one for one, thread in self._channels.items() if not thread.is_alive()]
-            for one in finished:
-                del self._channels[one]
-                one.close()
+            finished = [
+                unused for unused, thread in self._channels.items() if not thread.is_alive()
+            ]
+            for unused in finished:
+                del self._channels[unused]
+                unused.close()
             self._channels[channel] = threading.current_thread()
 
     def _keep(self, channel: Channel) -> None:
@@ -553,8 +555,8 @@ forked: weakref.WeakSet[Any] = weakref.WeakSet()
 
 def _after_fork() -> None:
     with contextlib.ExitStack() as stack:  # each runs, also if another one raises
-        for one in list(forked):
-            stack.callback(one.after_fork)
+        for inherited in list(forked):
+            stack.callback(inherited.after_fork)
 
 
 if hasattr(os, "register_at_fork"):  # Windows cannot fork

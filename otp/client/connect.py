@@ -37,7 +37,7 @@ def connect(name: str | None = None, *, run_dir: str | os.PathLike[str] | None =
 
 
 class ConnectedNode(Node):
-    """Follows a node across restarts. It replaces dead connections before it sends a request."""
+    """A handle that stays usable when its node restarts. It reconnects before a request."""
 
     def __init__(self, run_dir: str, successor: Successor, is_guessed: bool) -> None:
         self._is_guessed = is_guessed

@@ -29,8 +29,8 @@ from otp.core.transport import peer_pid
 
 CONTROL_SECONDS_MAX = 30.0
 """How long a node may be silent, unless a request has its own timeout."""
-QUESTION_SECONDS_MAX = 30.0
-"""The longest wait for a supervisor to answer a question. Nodes of 0.3.0 have no limit."""
+QUERY_SECONDS_MAX = 30.0
+"""The longest wait for a supervisor to answer a query. Nodes of 0.3.0 have no limit."""
 TURN_SECONDS = 1.0
 """A request that waits for a child lets other threads use the connection after this time."""
 PING_SECONDS = 0.05
@@ -43,7 +43,7 @@ decode_report = msgspec.msgpack.Decoder(AnyReport).decode
 cancelled: ContextVar[threading.Event | None] = ContextVar("cancelled", default=None)
 """Once this event is set, the request of the current thread stops waiting for a child."""
 
-# Even a question to a supervisor can be queued behind the start or stop of a child.
+# Even a query to a supervisor can be queued behind the start or stop of a child.
 _WAITS_FOR_CHILD = SupervisorRequest | StopChild | StopNode
 _PING = KillProcess("zygote", 0)  # sends no signal, and costs the same in a tree of any size
 
@@ -86,13 +86,13 @@ class ControlConnection:
 
         Without a `timeout`, a request that may have to wait for a child does so while the node
         answers. Only the node knows the limits of all children involved, and it enforces them.
-        A question to a supervisor waits at most `QUESTION_SECONDS_MAX`.
+        A query to a supervisor waits at most `QUERY_SECONDS_MAX`.
         """
         what = type(request).__name__
         is_patient = not timeout and isinstance(request, _WAITS_FOR_CHILD)
         seconds = TURN_SECONDS if is_patient else timeout or CONTROL_SECONDS_MAX
-        is_question = is_patient and isinstance(request, SupervisorQuery)
-        if is_question:
+        is_query = is_patient and isinstance(request, SupervisorQuery)
+        if is_query:
             seconds = PING_SECONDS  # or the turns of several threads would add up beyond the limit
         ref = next(self._channel.refs)
         frame = in_one_piece(envelope(CALL, to, "", ref, request))
@@ -105,7 +105,7 @@ class ControlConnection:
                 self._receive(ref, sent_at + seconds)
                 self._is_usable = True
             while is_patient and self._replies[ref] is None:
-                if is_question and time.monotonic() - sent_at > QUESTION_SECONDS_MAX:
+                if is_query and time.monotonic() - sent_at > QUERY_SECONDS_MAX:
                     raise NoReplyInTime(
                         f"{what}: the supervisor {to} has not replied in time; "
                         "`otp ps` shows which child is still starting or stopping"

@@ -54,8 +54,12 @@ def option_notes(
     wanted = {"listen": options.listen, "peers": options.peers, "preload": tuple(options.preload)}
     changed = [field for field, value in wanted.items() if value and value != runs[field]]
     # Nodes store absolute paths, but older ones store them as given.
-    forms = [options, with_paths(options, os.path.abspath), with_paths(options, os.path.realpath)]
-    fixed = [fixed_options(form) for form in forms]
+    variants = [
+        options,
+        with_paths(options, os.path.abspath),
+        with_paths(options, os.path.realpath),
+    ]
+    fixed = [fixed_options(variant) for variant in variants]
     known = [field for field in fixed[0] if field in declared.fixed]  # an older node lacks some
     changed += [name for name in known if all(one[name] != declared.fixed[name] for one in fixed)]
     changed += _changed_places(Origin.of(declared.fixed), options)

@@ -34,7 +34,7 @@ class ListKeys(Request[KeyPage], frozen=True, tag="otp.ListKeys"):
 
 
 class StatePage(KeyPage, frozen=True):
-    """The same, with the encoded state of each key."""
+    """Sorted keys of one shard, with the encoded state of each."""
 
     states: list[bytes]
 
@@ -48,7 +48,10 @@ class ListStates(Request[StatePage], frozen=True, tag="otp.ListStates"):
 
 
 class Listing:
-    """Yields keys, or with a class, keys with their objects. It holds one page of each shard."""
+    """Iterates over the keys of a durable child, holding one page of each shard.
+
+    Given a class, it yields the keys with their objects.
+    """
 
     def __init__(self, path: str, timeout: float, cls: Any = None, after: str = "") -> None:
         self._path = path

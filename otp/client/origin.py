@@ -19,7 +19,9 @@ _KEY = "origin"
 
 
 class Origin(msgspec.Struct, frozen=True):
-    """All paths keep their links, except `first`, which is the folder of the first release.
+    """The paths from which a node has loaded its tree and its code.
+
+    Symbolic links are left unresolved, except in `first`, the folder of the first release.
 
     `source` is FILE of `otp run` as seen from `cwd`, and `tree` is --tree. A node of `otp.start`
     has neither. `path` is the module search path. `executable` and the versions describe the

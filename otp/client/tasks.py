@@ -1,4 +1,4 @@
-"""Calls and tasks of a program, over a connection that a thread of its own writes and reads.
+"""Runs a program's calls and tasks over a connection that a background thread serves.
 
 Python runs signal handlers in the main thread only. So an exception in one of them, such as Ctrl-C,
 never interrupts this thread, which would leave half a message in the connection.
@@ -80,7 +80,7 @@ class ThreadCall(PendingCall):
 
 
 class CallThread:
-    """Sends the calls that `next_call` returns, and settles them.
+    """A background thread that sends the calls from `next_call`, and delivers their results.
 
     `wake` makes it ask for calls. It ends when `is_done` is True. If an exception ends it, all
     unfinished calls fail, and its owner needs a new thread for later calls.

@@ -19,17 +19,19 @@ def expiry_text(what: str, ends: float, now: float) -> str:
     return f"{what} expires on {utc_minute(ends)}: renew it before then"
 
 
-def _warns_from(one: Validity) -> float:
-    return one.ends - min((one.ends - one.begins) * WARNING_SHARE, WARNING_SECONDS_MAX)
+def _warns_from(validity: Validity) -> float:
+    return validity.ends - min(
+        (validity.ends - validity.begins) * WARNING_SHARE, WARNING_SECONDS_MAX
+    )
 
 
 def certificate_problems(certificates: Certificates, now: float) -> Iterator[tuple[float, str]]:
     """Yields the start time and the text of each warning."""
-    for depth, one in enumerate(certificates.chain):
-        if (since := _warns_from(one)) <= now:
+    for depth, validity in enumerate(certificates.chain):
+        if (since := _warns_from(validity)) <= now:
             what = "the certificate authority" if depth else "the node's certificate"
             command = "otp certs --renew-authority" if depth else "otp certs --renew"
-            yield since, f"{expiry_text(what, one.ends, now)}, for example with `{command}`"
+            yield since, f"{expiry_text(what, validity.ends, now)}, for example with `{command}`"
     if problem := certificates.problem:
         effect = "the node keeps its earlier certificate, and could not start again"
         yield 0.0, f"{problem}; until you fix the files, {effect}"

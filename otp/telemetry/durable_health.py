@@ -29,7 +29,7 @@ REPORTS = "reports: "
 
 
 class ShardHealth(msgspec.Struct, frozen=True):
-    """One shard. `writer` is a node, or None. If it is `busy`, the figures may be older.
+    """The health of one shard. `writer` is a node, or None. If `busy`, the stats may be stale.
 
     `complete` has the nodes with a complete copy, and `missing` says why the others have none.
     """
@@ -66,7 +66,9 @@ class ShardHealth(msgspec.Struct, frozen=True):
 
 
 class Health(msgspec.Struct, frozen=True):
-    """A durable child. `note` is a problem of its records, such as an etcd that does not reply.
+    """The health of a durable child and its shards.
+
+    `note` is a problem of its record store, such as an etcd that does not reply.
 
     `note_since` and `overdue_since` say when the front first saw that problem, or are 0.
     """
@@ -169,7 +171,7 @@ class Health(msgspec.Struct, frozen=True):
 
 
 class GetHealth(Request[Health], frozen=True, tag="otp.GetHealth"):
-    """Asks a front, which asks all copies. It needs no record store, and waits only briefly."""
+    """Asks a front for the health of all copies. It needs no record store, and waits briefly."""
 
 
 class PingShard(Request[object], frozen=True, tag="otp.PingShard"):
@@ -179,11 +181,14 @@ class PingShard(Request[object], frozen=True, tag="otp.PingShard"):
 
 
 class StoreHealth(msgspec.Struct, frozen=True):
-    """`problem` is why the store cannot name a new writer. `is_lost`: waiting will not help."""
+    """The health of a record store.
+
+    `problem` is why the store cannot name a new writer. `is_lost`: waiting will not help.
+    """
 
     problem: str = ""
     is_lost: bool = False
 
 
 class CheckStore(Request[StoreHealth], frozen=True, tag="otp.CheckStore"):
-    """Makes `records` try its store now, since `Health.note` may be seconds old."""
+    """Asks `records` to probe the record store now, since `Health.note` may be seconds old."""

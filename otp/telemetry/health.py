@@ -1,4 +1,4 @@
-"""Judges whether a node gets its work done. Pure.
+"""Derives a node's health warnings from its processes, updates and metrics. Pure.
 
 `otp status`, `otp top`, the dashboard and the metrics all show the verdict of `judge`. A new kind
 of warning needs a rule in `KINDS` and a row in the table of docs/otp/logs-and-metrics.md.
@@ -61,12 +61,12 @@ class Facts(msgspec.Struct, frozen=True):
     calls: Sequence[CallStats] = ()
     releases: ReleaseInfo = ReleaseInfo()
     certificates: Certificates = Certificates()
-    misfits: Mapping[str, str] = {}
+    mismatches: Mapping[str, str] = {}
     """Like `store_errors`, for classes that do not fit their data."""
 
 
 class LastComparison:
-    """Remembers which release the files on disk are, since reading them often would be costly."""
+    """Caches which release matches the files on disk, since reading them is expensive."""
 
     def __init__(self) -> None:
         self._compared = ReleaseInfo()
@@ -239,7 +239,7 @@ def _overdue_calls(facts: Facts) -> Findings:
         yield path, since.get(path, 0.0), f"{calls} overdue; see `otp durable {path} --overdue`"
 
 
-def _counted(metric: str, one: str, many: str, rest: str) -> Callable[[Facts], Findings]:
+def _counted(metric: str, singular: str, plural: str, rest: str) -> Callable[[Facts], Findings]:
     """Returns the rule for a gauge of durable shards. PATH in `rest` stands for the child."""
 
     def rule(facts: Facts) -> Findings:
@@ -247,7 +247,7 @@ def _counted(metric: str, one: str, many: str, rest: str) -> Callable[[Facts], F
             yield (
                 path,
                 0.0,
-                f"{count:.0f} {one if count == 1 else many} {rest.replace('PATH', path)}",
+                f"{count:.0f} {singular if count == 1 else plural} {rest.replace('PATH', path)}",
             )
 
     return rule
@@ -262,9 +262,11 @@ def _members(facts: Facts, name: str) -> Iterator[tuple[str, str, float]]:
         yield path, names, max(one.value for one in own)
 
 
-def _class_misfits(facts: Facts) -> Findings:
+def _class_mismatches(facts: Facts) -> Findings:
     for path in _sums(facts, "durable_shard_class_misfit"):
-        text = facts.misfits.get(path) or f"its class may not fit its data; see `otp logs {path}`"
+        text = (
+            facts.mismatches.get(path) or f"its class may not fit its data; see `otp logs {path}`"
+        )
         yield path, 0.0, f"{text}. {MISMATCH_ADVICE.format(path)}"
 
 
@@ -324,7 +326,7 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
         "failed calls were",
         "discarded at the limit; see `otp logs PATH`, then retry or drop the others",
     ),
-    "class_misfit": _class_misfits,
+    "class_misfit": _class_mismatches,
     "unreadable_key": _counted(
         "unreadable_keys",
         "key",

@@ -1,7 +1,7 @@
 """Sends the lines of children to journald or syslog, and never waits for them.
 
 Each line is one datagram. If the socket of syslog is a stream, a zero byte ends each line, as in
-glibc. While the daemon is slow or away, lines wait in a limited queue. When the
+glibc. While the daemon is slow or unreachable, lines wait in a limited queue. When the
 queue is full, lines are lost and counted, and the count is reported when the daemon is back.
 """
 
@@ -34,7 +34,7 @@ LAST_BYTES_MAX = 8 * 1024 * 1024
 SENDS_MAX = 1_000
 """Datagrams that are sent in a row, before other work of the process."""
 RETRY_SECONDS = 1.0
-"""Pause before the next connection to a daemon that is away, and before it counts as back."""
+"""Pause before the next connection to an unreachable daemon, and before it counts as back."""
 SYSLOG_LINE_BYTES_MAX = 8_000
 """Longer lines are cut into several for syslog: rsyslog and syslog-ng expect at most 8 KB."""
 PRIORITIES: dict[Stream, int] = {"stdout": 6, "stderr": 4}
@@ -187,7 +187,7 @@ class LogDaemon:
                     raise
         raise AssertionError("the second attempt returns or raises")
 
-    # ------------------------------------------------------------ a daemon that is away
+    # ------------------------------------------------------------ an unreachable daemon
 
     def _failed(self, why: str) -> None:
         """Reports a problem, once until the daemon has recovered."""

@@ -167,6 +167,8 @@ class _Place(NamedTuple):
 
 
 class _OpenFile:
+    """A log file that is open for appending."""
+
     def __init__(self, place: _Place, folder: int, reader: int) -> None:
         self.path, self.max_bytes, self.files = place.file, place.max_bytes, place.files
         self.raw, self.user = place.format == "raw", place.user

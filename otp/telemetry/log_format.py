@@ -1,4 +1,4 @@
-"""A log line as JSON, as text in a file, or for a terminal."""
+"""Formats log lines as JSON, as text for a file, or for a terminal."""
 
 from __future__ import annotations
 
@@ -191,12 +191,12 @@ def strip_control_sequences(text: str, *, colours: bool) -> str:
     if text.isprintable():
         return text
     parts = _ESCAPE.split(text.rstrip("\r").rpartition("\r")[2])
-    parts[0::2] = [_shown(part) for part in parts[0::2]]
+    parts[0::2] = [_escape_controls(part) for part in parts[0::2]]
     parts[1::2] = [part if colours and _COLOUR.fullmatch(part) else "" for part in parts[1::2]]
     return "".join(parts) + (_RESET if any(parts[1::2]) else "")
 
 
-def _shown(text: str) -> str:
+def _escape_controls(text: str) -> str:
     return _DIRECTION.sub(lambda mark: f"\\u{ord(mark[0]):04x}", _CONTROL.sub("?", text))
 
 

@@ -291,7 +291,7 @@ class Logger:
         self._reactor.read(Descriptor(pipe.fd), lambda: self._readable(pipe))
 
     def _readable(self, pipe: _Pipe) -> None:
-        if self._shown.full and not self._stalled and pipe.logged:
+        if self._destination.full and not self._stalled and pipe.logged:
             self._pause(pipe)
         else:
             self._read(pipe)
@@ -349,7 +349,7 @@ class Logger:
     # ------------------------------------------------------------ a slow reader of our stdout
 
     @property
-    def _shown(self) -> NonBlockingStream | LogDaemon:
+    def _destination(self) -> NonBlockingStream | LogDaemon:
         """The output that shows the lines of children."""
         return self._daemon or self._stdout
 
@@ -362,11 +362,11 @@ class Logger:
 
     def _start_stall_timer(self) -> None:
         """Resumes all children after a time in which the reader of stdout took nothing."""
-        written = self._shown.written
+        written = self._destination.written
 
         def check() -> None:
             self._stall_timer = None
-            if self._paused and self._shown.written == written:
+            if self._paused and self._destination.written == written:
                 self._stalled = True
                 self._resume()
             elif self._paused:

@@ -127,10 +127,10 @@ class NonBlockingStream:
             self.flush()
 
 
-def is_same_file(one: int, other: int) -> bool:
+def is_same_file(descriptor: int, other: int) -> bool:
     """Returns whether two descriptors write to the same file, such as after `2>&1`."""
     with contextlib.suppress(OSError):
-        return os.path.samestat(os.fstat(one), os.fstat(other))
+        return os.path.samestat(os.fstat(descriptor), os.fstat(other))
     return False
 
 

@@ -1,4 +1,4 @@
-"""What browsers get each second: the lines of their page that have changed."""
+"""Keeps the dashboard current by sending browsers only the changed lines of their page."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PAGES_MAX = 20
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True):
-    """These lines replace `removed` ones, from the line `at`."""
+    """An edit to a page: its lines replace `removed` lines, starting at line `at`."""
 
     at: int
     removed: int
@@ -34,6 +34,8 @@ class Update(msgspec.Struct, frozen=True):
 
 
 class _Page(msgspec.Struct):
+    """A cached page, with its recent versions and the updates from them."""
+
     text: str = ""
     made_at: float = float("-inf")
     is_making: bool = False
@@ -42,7 +44,7 @@ class _Page(msgspec.Struct):
 
 
 class LivePages:
-    """Pages by name. Threads share it, and only one of them makes a page at a time."""
+    """A thread-safe cache of pages by name. Only one thread renders a page at a time."""
 
     def __init__(self) -> None:
         self._pages: dict[str, _Page] = {}

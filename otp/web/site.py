@@ -66,7 +66,7 @@ class ButtonRequest(msgspec.Struct, frozen=True):
 
 
 class Monitor:
-    """The node, as the pages show it. Threads share it."""
+    """Gives the dashboard's pages access to the node. Threads share it."""
 
     def __init__(self, config: DashboardConfig) -> None:
         self._config = config

@@ -1,1 +1,4 @@
-"""`otp bench`: the command, and its progress bar."""
+"""The command line of `otp bench`.
+
+Start at `command`, which runs `otp.bench` and prints the result. `progress` draws the progress bar.
+"""

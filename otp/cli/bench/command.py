@@ -1,4 +1,4 @@
-"""`otp bench`."""
+"""`otp bench`: measures how fast a tree recovers from kills, and prints the result."""
 
 from __future__ import annotations
 
@@ -80,8 +80,8 @@ def _bench(arguments: argparse.Namespace) -> int:
         if picture:
             with open(picture, "w", encoding="utf-8") as file:
                 file.write(plot.svg(result, f"Recovery of {tree.id}", arguments.max))
-    shown = [] if arguments.json else result.problems()  # the table has them
-    complain(OK, *(f"otp bench: {problem}" for problem in problems if problem not in shown))
+    in_table = [] if arguments.json else result.problems()  # the table has them
+    complain(OK, *(f"otp bench: {problem}" for problem in problems if problem not in in_table))
     return SIGNAL_EXIT + signals[0] if signals else DOWN if problems else OK
 
 

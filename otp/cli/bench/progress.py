@@ -17,13 +17,16 @@ _CLEAR = "\r\033[K"
 
 
 class ProgressBar:
-    """Draws only when it is told to: a thread of its own would compete with the restarts."""
+    """Shows the progress of a benchmark.
+
+    It draws only when called: a thread of its own would compete with the restarts.
+    """
 
     def __init__(self) -> None:
         self._is_terminal = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
         self._cells = "█░" if "utf" in (sys.stderr.encoding or "").lower() else "#-"
         self._said: set[str] = set()
-        self._shown = ""
+        self._last_line = ""
 
     def show(self, progress: Progress) -> None:
         """Replaces the bar. Without a terminal, names each reason for a wait once."""
@@ -41,8 +44,8 @@ class ProgressBar:
             self._draw("")
 
     def _draw(self, line: str) -> None:
-        if line != self._shown:
-            self._shown = line
+        if line != self._last_line:
+            self._last_line = line
             sys.stderr.write(f"{_CLEAR}{line}")
             sys.stderr.flush()
 

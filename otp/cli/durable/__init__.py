@@ -1,5 +1,8 @@
 """`otp durable`: inspects, repairs and backs up durable children.
 
+Start here, with the arguments. The actions are in `shards`, `calls`, `check`, `files`, `erase` and
+`init`, and `child` has what they share.
+
 Only the module of the chosen action is imported, so that short ones start fast.
 """
 

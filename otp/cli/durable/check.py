@@ -1,4 +1,4 @@
-"""Tries a class against the data of a running child, and reports or overrides its own check."""
+"""Checks whether a class fits a running child's data, and reports or accepts a mismatch."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ def check(arguments: argparse.Namespace) -> None:
         cls = _imported(arguments.check)
         call = partial(child.client.call, timeout=child.seconds)
         report = check_running(cls, child.target.address, children, call).report
-        misfit = "" if report.errors else child.ask(GetHealth()).misfit
-    if misfit:  # calls that have saved the defaults hide a rename from this check
-        warn(one_line(f"the warning about the running class still stands: {misfit}", None))
+        mismatch = "" if report.errors else child.ask(GetHealth()).misfit
+    if mismatch:  # calls that have saved the defaults hide a rename from this check
+        warn(one_line(f"the warning about the running class still stands: {mismatch}", None))
     for path in stopped:
         warn(f"{path} is not running, so its calls were not checked")
     lines = [*map(str, report.problems), *(f"note: {note}" for note in report.notes)]
@@ -58,8 +58,8 @@ def accept(arguments: argparse.Namespace) -> None:
     with chosen_child(arguments) as child:
         call = partial(child.client.call, timeout=child.seconds)
         shards = child.shards()
-        figures = local_stats(call, [f"{child.target.address}/{number}" for number in shards])
-        classes = {one.cls for one in figures}
+        stats = local_stats(call, [f"{child.target.address}/{number}" for number in shards])
+        classes = {one.cls for one in stats}
         if classes == {""}:
             raise OtpError(OLDER_NODE)
         if len(classes) != 1:
@@ -68,7 +68,7 @@ def accept(arguments: argparse.Namespace) -> None:
         failures = []
         for number in shards:
             try:
-                child.ask(AcceptClass(number, figures[0].cls, overrides=True))
+                child.ask(AcceptClass(number, stats[0].cls, overrides=True))
             except OtpError as error:  # the other shards can still return to service
                 failures.append(f"shard {number} has not accepted the class: {error}")
         if failures:
@@ -79,7 +79,7 @@ def accept(arguments: argparse.Namespace) -> None:
     print_answer(arguments, {"accepted": True}, f"{arguments.path} has accepted its class")
 
 
-def warn_of_misfits(arguments: argparse.Namespace, children: Iterable[str]) -> None:
+def warn_of_mismatches(arguments: argparse.Namespace, children: Iterable[str]) -> None:
     """Reports the check that shards begin after an import. The data stays, whatever it finds."""
     with closing(client_of(arguments)) as client:
         for child in children:

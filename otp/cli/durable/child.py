@@ -44,7 +44,7 @@ def client_of(arguments: argparse.Namespace) -> Client:
 
 
 class OlderNode(OtpError):
-    """A front or shard does not know the request."""
+    """The node's version of otp is too old for a request to a front or shard."""
 
 
 class Child:

@@ -90,5 +90,5 @@ def _await_files(child: Child, positions: dict[int, int]) -> Health:
 def _waits(health: Health, number: int, position: int) -> Iterator[str]:
     shard = health.shards[number]
     yield from (f"node {node} {why}" for node, why in (shard.erasing | shard.missing).items())
-    if shard.erased < position or len(shard.complete) < health.copies:  # the figures are old
+    if shard.erased < position or len(shard.complete) < health.copies:  # the stats are old
         yield f"shard {number} has not confirmed it"

@@ -1,4 +1,4 @@
-"""Backups, exports and imports."""
+"""Backs up, restores, exports and imports the data of durable children."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import msgspec
 from otp.cli.command import (
     print_answer,
 )
-from otp.cli.durable.check import warn_of_misfits
+from otp.cli.durable.check import warn_of_mismatches
 from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
 from otp.client.control import durable
 from otp.client.control.older_nodes import declared_by
@@ -48,7 +48,7 @@ def load(arguments: argparse.Namespace) -> None:
     line = held if arguments.hold else f"imported {counts}"
     print_answer(arguments, msgspec.structs.asdict(counts), line)
     if not arguments.hold:
-        warn_of_misfits(arguments, [child.target.address])
+        warn_of_mismatches(arguments, [child.target.address])
 
 
 def back_up(arguments: argparse.Namespace) -> None:
@@ -70,7 +70,7 @@ def restore(arguments: argparse.Namespace) -> None:
     _print_summary(arguments, summary, f"restored the data of {summary.time:%Y-%m-%d %H:%M:%S %Z}")
     if summary.lacks_data:
         warn("this backup was made while data was missing; look for a *.kept-* file beside it")
-    warn_of_misfits(arguments, summary.children)
+    warn_of_mismatches(arguments, summary.children)
     if RunOptions.of(declared.fixed).only:
         warn(
             "this node runs with --only, so its other children and their schedules do not start "

@@ -40,7 +40,7 @@ def init(arguments: argparse.Namespace) -> None:
 
 
 def _create_and_accept(child: Child) -> str:
-    """Both are repeated: a node cannot know whether its group has data while etcd is away."""
+    """Both are repeated: a node cannot know whether its group has data while etcd is down."""
     child.ask(CreateData())
     problem: str = child.ask(AcceptData())
     return problem

@@ -1,4 +1,4 @@
-"""What all formats become: blocks of fields, comments and children, and their YAML."""
+"""The intermediate representation of an imported tree, and its output as commented YAML."""
 
 from __future__ import annotations
 
@@ -162,23 +162,23 @@ def _lines(block: Block, *, first: str) -> Iterator[str]:
     yield f"{first}{lines[0]}"
     yield from (f"{indent}{line}" for line in lines[1:])
     if block.children is not None:
-        shown = [child for child in block.children if not child.commented_out]
-        yield f"{indent}children:{'' if shown else ' []'}"
+        enabled = [child for child in block.children if not child.commented_out]
+        yield f"{indent}children:{'' if enabled else ' []'}"
         for child in block.children:
             yield from _lines(child, first=f"{indent}  - ")
 
 
 def _field(key: str, value: Any) -> Iterator[str]:
-    if not (isinstance(value, list) and any(isinstance(one, Script) for one in value)):
+    if not (isinstance(value, list) and any(isinstance(element, Script) for element in value)):
         yield f"{key}: {flow(value)}"
         return
     yield f"{key}:"
-    for one in value:
-        if isinstance(one, Script):
+    for element in value:
+        if isinstance(element, Script):
             yield "  - |-"
-            yield from (f"    {line}" for line in one.splitlines())
+            yield from (f"    {line}" for line in element.splitlines())
         else:
-            yield f"  - {flow(one)}"
+            yield f"  - {flow(element)}"
 
 
 def flow(value: Any) -> str:

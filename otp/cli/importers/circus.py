@@ -1,4 +1,4 @@
-"""circus.ini. Values are read as `circus.config.get_config` does."""
+"""Converts circus.ini to a tree. Values are read as `circus.config.get_config` does."""
 
 from __future__ import annotations
 
@@ -143,17 +143,17 @@ class _Watcher:
         self._names = {name.lower(): name for name in environ}
         self._users = users
         self._sockets = {
-            one.partition(":")[2].lower(): parser[one]
-            for one in parser.sections()
-            if one.startswith("socket:")
+            heading.partition(":")[2].lower(): parser[heading]
+            for heading in parser.sections()
+            if heading.startswith("socket:")
         }
         self._block = Block({"id": ids.make(name)})
         self._env: dict[str, str] = {}
-        for one in parser.sections():
-            kind, _, patterns = one.partition(":")
-            wanted = ["*"] if one == "env" else patterns.split(",")
+        for heading in parser.sections():
+            kind, _, patterns = heading.partition(":")
+            wanted = ["*"] if heading == "env" else patterns.split(",")
             if kind == "env" and any(fnmatch(name, pattern.strip()) for pattern in wanted):
-                self._env.update(parser.items(one))
+                self._env.update(parser.items(heading))
 
     def _warn(self, text: str) -> None:
         self._imported.warn(f"[{self._section}]", text, self._block)

@@ -1,4 +1,4 @@
-"""Commands that start a daemon and return, and how the same programs stay in the foreground.
+"""Recognises commands that daemonize, and suggests how to keep them in the foreground.
 
 Other tools let such a daemon run on. otp kills what a program leaves running, unless the child has
 `daemon: true`.
@@ -18,7 +18,9 @@ SHELLS = ("sh", "bash", "dash", "ash", "zsh")
 
 
 class Server(NamedTuple):
-    """A program with an option `stays` that keeps it in the foreground, or `leaves` for a daemon.
+    """A well-known server program, and the options that decide whether it daemonizes.
+
+    An option in `stays` keeps it in the foreground, and one in `leaves` makes it a daemon.
 
     `command` stays in the foreground.
     """

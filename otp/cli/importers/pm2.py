@@ -1,4 +1,7 @@
-"""PM2's ecosystem file: `{"apps": [{"name": .., "script": ..}]}`, or JavaScript that exports it."""
+"""Converts PM2's ecosystem file to a tree.
+
+The file has `{"apps": [{"name": .., "script": ..}]}`, or JavaScript that exports it.
+"""
 
 from __future__ import annotations
 
@@ -211,6 +214,8 @@ def text(value: Any) -> str:
 
 
 class _App:
+    """Converts one entry of `apps`."""
+
     def __init__(
         self,
         app: Mapping[str, Any],

@@ -1,4 +1,4 @@
-"""process-compose.yaml."""
+"""Converts process-compose.yaml to a tree."""
 
 from __future__ import annotations
 
@@ -235,6 +235,8 @@ def _mapping(value: Any) -> dict[str, Any]:
 
 
 class _Process:
+    """Converts one entry of `processes`."""
+
     def __init__(
         self,
         project: Mapping[str, Any],

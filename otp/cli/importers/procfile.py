@@ -1,4 +1,4 @@
-"""Procfile, as foreman and honcho run it: `name: command`, one process type on each line."""
+"""Converts a Procfile of foreman or honcho to a tree. Each line is `name: command`."""
 
 from __future__ import annotations
 

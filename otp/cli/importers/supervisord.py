@@ -1,4 +1,7 @@
-"""supervisord.conf. Values are read as `supervisor.options.ServerOptions` does."""
+"""Converts supervisord.conf to a tree.
+
+Values are read as `supervisor.options.ServerOptions` does.
+"""
 
 from __future__ import annotations
 
@@ -132,7 +135,7 @@ class _Expansions(dict[str, Any]):
 
 
 class _Ordered(NamedTuple):
-    """supervisord starts by priority, then by name."""
+    """A converted section and its place in the start order: by priority, then by name."""
 
     priority: int
     name: str
@@ -140,6 +143,8 @@ class _Ordered(NamedTuple):
 
 
 class _SupervisordImport:
+    """Converts all sections of one configuration."""
+
     def __init__(self, parser: configparser.RawConfigParser, environ: Mapping[str, str]) -> None:
         self._parser, self._environ = parser, environ
         self._root = Block({"id": "supervisord", **RESTARTS}, [NOTE], [])
@@ -161,10 +166,10 @@ class _SupervisordImport:
     def convert(self) -> Imported:
         programs: dict[str, _Ordered] = {}
         memmon = [
-            one
-            for one in self._parser.sections()
-            if one.startswith("eventlistener:")
-            and "memmon" in self._parser.get(one, "command", fallback="")
+            listener
+            for listener in self._parser.sections()
+            if listener.startswith("eventlistener:")
+            and "memmon" in self._parser.get(listener, "command", fallback="")
         ]
         for section in memmon:
             self._read_memmon(section)
@@ -193,7 +198,9 @@ class _SupervisordImport:
         if not blocks:
             raise ValueError("no [program:..] section")
         assert self._root.children is not None
-        self._root.children += [one.block for one in sorted(blocks, key=lambda one: one[:2])]
+        self._root.children += [
+            listener.block for listener in sorted(blocks, key=lambda listener: listener[:2])
+        ]
         return self._imported
 
     def _read_memmon(self, section: str) -> None:
@@ -300,8 +307,8 @@ class _SupervisordImport:
             if len(pair) == 3 and pair[1] == "=" and _NAME.fullmatch(pair[0]):
                 variables[pair[0]] = pair[2].strip("'\"")
             elif pair:
-                shown = "".join(pair)
-                self._warn(section, f"environment: {shown!r} is not KEY=value; ignored")
+                pair_text = "".join(pair)
+                self._warn(section, f"environment: {pair_text!r} is not KEY=value; ignored")
         return variables
 
     # ------------------------------------------------------------ one program
@@ -322,10 +329,11 @@ class _SupervisordImport:
         processes = [self._process(name, number, count) for number in range(start, start + count)]
         block = processes[0]
         if count > 1:
-            processes.sort(key=lambda one: str(one.fields["id"]))
+            processes.sort(key=lambda process: str(process.fields["id"]))
             block = processes[0]  # all have the same comments
             below = [
-                msgspec.structs.replace(one, comments=[], commented_out=False) for one in processes
+                msgspec.structs.replace(process, comments=[], commented_out=False)
+                for process in processes
             ]
             fields = {"id": self._ids.make(name), **RESTARTS}
             block = at_once(Block(fields, block.comments, below, block.commented_out))

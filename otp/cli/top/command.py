@@ -1,4 +1,4 @@
-"""`otp top`. `top_view` documents its keys, `top_screen` draws it in a terminal."""
+"""The command line of `otp top`. `layout` documents its keys, and `screen` draws it."""
 
 from __future__ import annotations
 
@@ -42,8 +42,13 @@ def _top(arguments: argparse.Namespace) -> None:
     lines = ["".join(text for text, _ in line).rstrip() for line in screen[:-2]]
     updates = [as_json(update.info) for update in snapshot.updates]
     calls = [
-        {"path": path, "per_second": one.per_second, "waiting": one.open, "oldest": one.oldest}
-        for path, one in snapshot.calls.items()
+        {
+            "path": path,
+            "per_second": stats.per_second,
+            "waiting": stats.open,
+            "oldest": stats.oldest,
+        }
+        for path, stats in snapshot.calls.items()
     ]
     answer = {"at": snapshot.at, "processes": rows, "updates": updates}
     print_answer(arguments, answer | {"warnings": snapshot.warnings(), "calls": calls}, *lines)

@@ -1,4 +1,4 @@
-"""The screen of `otp top`, and its keys.
+"""Lays out the screen of `otp top`, and maps key presses to actions.
 
 Keys of `otp top`:
 
@@ -178,7 +178,7 @@ WIDTHS = (10, 7, 6, 4, 5, 6)
 """Widths of all columns except the first and the last."""
 CALL_HEADINGS = ("CALLS/S", "WAITING", "OLDEST")
 CALL_COLUMNS_MIN = 100
-"""In a narrower terminal, the figures of calls share the last column."""
+"""In a narrower terminal, the stats of calls share the last column."""
 RELEASE_COLUMNS_MIN = 120
 """In a narrower terminal, the last column names a release that differs from the title's."""
 RELEASE_CHARS_MAX = 24
@@ -256,8 +256,8 @@ def _log_pane(state: State, columns: int, lines: int) -> list[Line]:
         return []
     # A third of the screen, but the table, the title and the foot keep 5 lines.
     rows = min(max(3, lines // 3), lines - 5) - 1
-    shown = state.log[-rows:] if rows else []
-    texts = [_fit(f" {one_line(text, None)}", columns) for text in shown]
+    visible = state.log[-rows:] if rows else []
+    texts = [_fit(f" {one_line(text, None)}", columns) for text in visible]
     empty = [""] * (rows - len(texts))
     title = _fit(f" log of {state.log_of}", columns)
     return [[(title, "head")], *([(text, "plain")] for text in [*texts, *empty])]
@@ -325,8 +325,8 @@ def _row(state: State, row: Row, widths: tuple[int, int, int], columns: int, now
     notes = [f"+pid {info.second_pid}" if info.second_pid else "", key_text(info), info.last_exit]
     calls = state.snapshot.calls_of(info)
     if of_calls := _call_headings(state, columns):
-        for figure, title in zip(calls, of_calls, strict=True):
-            rest += f" {_fit(figure, len(title), right=True)}"
+        for cell, title in zip(calls, of_calls, strict=True):
+            rest += f" {_fit(cell, len(title), right=True)}"
     else:
         notes.insert(0, calls.in_brief())
     if release:

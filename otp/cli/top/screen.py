@@ -43,7 +43,7 @@ KEYS = {
     curses.KEY_ENTER: "enter",
     curses.KEY_BACKSPACE: "backspace",
 }
-"""Names of special keys; `top_view.press` documents and handles all keys."""
+"""Names of special keys; `layout.press` documents and handles all keys."""
 CHARACTERS = {
     "\n": "enter",
     "\r": "enter",
@@ -57,7 +57,7 @@ REDRAW = "\x0c"
 
 
 class Top:
-    """The screen and its keys."""
+    """Runs the interactive view: draws the screen and handles key presses."""
 
     def __init__(self, run_dir: str, tree_lines: Sequence[str]) -> None:
         self._run_dir = run_dir

@@ -1,4 +1,4 @@
-"""Deploys and rollbacks, for the commands and for programs."""
+"""Prepares a deploy or rollback, and asks the node to run it in `otp.updates`."""
 
 from __future__ import annotations
 

@@ -144,11 +144,11 @@ def _values(before: Any, after: Any) -> str:
     if kind in (LogFile, UpdateConfig):
         before, after = before or kind(), after or kind()
     if isinstance(before, msgspec.Struct) and type(before) is type(after):
-        shown = (
+        differences = (
             f"{field} {_difference(getattr(before, field), getattr(after, field))}"
             for field in differing(before, after)
         )
-        return ", ".join(shown)
+        return ", ".join(differences)
     if isinstance(before, dict) or isinstance(after, dict):
         keys = {key for key in {*before, *after} if before.get(key) != after.get(key)}
         return f"changed: {', '.join(sorted(map(str, keys)))}"
@@ -163,8 +163,8 @@ def _difference(before: Any, after: Any) -> str:
     same = sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(old, new, strict=False)))
     cut = same - SAME_CHARS_MAX if max(len(old), len(new)) > VALUE_CHARS_MAX else 0
     start = "..." if cut > 0 else ""
-    shown = (one_line(start + text[max(cut, 0) :], VALUE_CHARS_MAX) for text in (old, new))
-    return " -> ".join(shown)
+    excerpts = (one_line(start + text[max(cut, 0) :], VALUE_CHARS_MAX) for text in (old, new))
+    return " -> ".join(excerpts)
 
 
 def _text(value: Any) -> str:

@@ -49,10 +49,10 @@ class PathFilter:
     def _entries(self, path: str) -> list[Entry]:
         is_internal = "/" in path and short_path(path) == path
         return [
-            Entry(one, self._short(one), (), "internal" if is_internal else "child")
-            if "/" in one
-            else Entry(one, "", (), "internal" if is_internal else "root")
-            for one in with_parents(path)
+            Entry(ancestor, self._short(ancestor), (), "internal" if is_internal else "child")
+            if "/" in ancestor
+            else Entry(ancestor, "", (), "internal" if is_internal else "root")
+            for ancestor in with_parents(path)
         ]
 
 

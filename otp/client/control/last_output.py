@@ -33,8 +33,10 @@ def with_last_output(problem: str, run_dir: str, path: str, since: float) -> str
         lines = _read(found.log_dir, path, since)
     except OSError:  # unreadable logs must not hide the problem
         return problem
-    shown = " | ".join(one_line(line, LINE_CHARS_MAX) for line in _failed_run(lines)[-LINES_SHOWN:])
-    return f"{problem}; last output: {shown}" if shown else problem
+    excerpt = " | ".join(
+        one_line(line, LINE_CHARS_MAX) for line in _failed_run(lines)[-LINES_SHOWN:]
+    )
+    return f"{problem}; last output: {excerpt}" if excerpt else problem
 
 
 def _read(folder: str, path: str, since: float) -> list[LogLine]:

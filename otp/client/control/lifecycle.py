@@ -23,7 +23,7 @@ from otp.client.control.limits import (
 from otp.client.control.older_nodes import stop_and_start
 from otp.client.control.running_code import notes_for_start
 from otp.client.control.selection import Selection, children_of, find, find_all, root_of
-from otp.client.control.updates import OLDER_NODE, OnNews, carry_out, new_update
+from otp.client.control.updates import OLDER_NODE, OnEvent, carry_out, new_update
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text
 from otp.core.errors import Disconnected, NoProcess, OtpError, SupervisorError, Undecodable
@@ -66,7 +66,7 @@ class Lifecycle:
         self,
         control: ControlConnection,
         seconds: float,
-        on_change: OnNews = lambda news: None,
+        on_change: OnEvent = lambda event: None,
         on_cancel: Callable[[], None] = lambda: None,
         *,
         new_code: bool = False,
@@ -258,25 +258,25 @@ class Lifecycle:
     def _update(
         self, groups: list[list[Selection]], *, rolling: bool, pause: float | None
     ) -> set[str]:
-        """Has the node restart these groups: see `Update`. Returns the paths with news."""
+        """Has the node restart these groups: see `Update`. Returns the paths with events."""
         if not (groups := [group for group in groups if group]):
             return set()
         for group in groups:
             for child in group:
                 if child.row.key is None:
                     _check_restartable(child)
-        told: set[str] = set()
+        reported: set[str] = set()
 
-        def on_news(news: ChildNews) -> None:
-            told.add(news.path)
-            self._on_change(news)
+        def on_event(event: ChildNews) -> None:
+            reported.add(event.path)
+            self._on_change(event)
 
         addresses = tuple(tuple(child.address for child in group) for group in groups)
         update = new_update(restart=addresses, rolling=rolling, pause=pause)
         request = UpdateCode(update, self._skip_data_check) if self._new_code else update
         begun = time.time()
         try:
-            end = carry_out(self._control, request, self._seconds, on_news, self._on_cancel)
+            end = carry_out(self._control, request, self._seconds, on_event, self._on_cancel)
             if end.problem:
                 failed = end.child if end.state == "failed" else ""
                 raise OtpError(with_last_output(end.problem, self._control.run_dir, failed, begun))
@@ -287,9 +287,9 @@ class Lifecycle:
                 rolling=rolling,
                 pause=pause or 0.0,
                 seconds=self._seconds,
-                on_news=on_news,
+                on_event=on_event,
             )
-        return told
+        return reported
 
     def _ask(self, request: object, to: str, path: str) -> ChildInfo:
         try:

@@ -11,7 +11,7 @@ import msgspec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX, STABLE_SECONDS
 from otp.client.control.selection import Selection
-from otp.client.control.updates import OnNews, carry_out, new_update
+from otp.client.control.updates import OnEvent, carry_out, new_update
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import Disconnected, OtpError, SupervisorError, Undecodable
 from otp.core.messages import Request
@@ -40,7 +40,7 @@ def stop_and_start(
     rolling: bool,
     pause: float,
     seconds: float,
-    on_news: OnNews,
+    on_event: OnEvent,
 ) -> None:
     """Restarts children as `Update` does, but without trials and rollbacks. Raises OtpError."""
     deadline = time.monotonic() + seconds
@@ -61,15 +61,15 @@ def stop_and_start(
         row, is_over = group[0].row, False
         if rolling and row.reload_signal and row.pid:
             control.ask(KillProcess(row.process, row.reload_signal))
-            on_news(ChildNews(row.path, "reloading", row.pid))
+            on_event(ChildNews(row.path, "reloading", row.pid))
         else:
             for child in reversed(group):
                 ask(TerminateChild(child.id), child)
-                on_news(ChildNews(child.row.path, "stopped"))
+                on_event(ChildNews(child.row.path, "stopped"))
             for child in group:
                 info: ChildInfo = ask(RestartChild(child.id), child)
                 is_over = info.state == "undefined"
-                on_news(ChildNews(child.row.path, "finished" if is_over else "started", info.pid))
+                on_event(ChildNews(child.row.path, "finished" if is_over else "started", info.pid))
         if rolling and not is_over:
             _watch_programs(control, row.path)
         deadline += pause + STABLE_SECONDS
@@ -98,6 +98,8 @@ class _GetBytes(Request[msgspec.Raw], frozen=True, tag="otp.GetDeclared"):
 
 
 class _Sent(msgspec.Struct, frozen=True):
+    """The tree in a reply to `GetDeclared`, still encoded."""
+
     tree: msgspec.Raw
 
 
@@ -187,9 +189,9 @@ def _unknown(value: Any, field: str, known: dict[str, set[str]]) -> Iterator[str
             yield from _unknown(item, field, known)
     elif isinstance(value, msgspec.Struct):
         fields = known.get(str(value.__struct_config__.tag or field))
-        for one in _fields_of(type(value)):
-            inner = getattr(value, one.name)
-            if fields is None or one.name in fields:
-                yield from _unknown(inner, one.name, known)
-            elif inner not in (one.default, {}):
-                yield f"{field} as a list" if field == "env_file" else one.name
+        for field_info in _fields_of(type(value)):
+            inner = getattr(value, field_info.name)
+            if fields is None or field_info.name in fields:
+                yield from _unknown(inner, field_info.name, known)
+            elif inner not in (field_info.default, {}):
+                yield f"{field} as a list" if field == "env_file" else field_info.name

@@ -1,4 +1,7 @@
-"""The jobs of the short-lived process that has the interpreter, path and variables of a release."""
+"""Loads and checks a tree with the code of a new release, on behalf of `release_tree`.
+
+It runs in a short-lived process with the interpreter, path and variables of that release.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,10 @@ class ReleaseTree(msgspec.Struct, frozen=True):
 
 
 class Reading(NamedTuple):
-    """`code` is the new release. `environ` is the node's environment, `shell` the caller's."""
+    """The inputs for reading a node's tree again during a deploy.
+
+    `code` is the new release. `environ` is the node's environment, `shell` the caller's.
+    """
 
     declared: Declared
     origin: Origin
@@ -141,11 +147,13 @@ def verify(tree: WireSupervisor, preload: tuple[str, ...], code: Code) -> list[P
         except LookupError as error:
             return [Problem(str(error))]
     return [
-        Problem(text, path=path) for path, spec, above in workers for text in _misfits(spec, above)
+        Problem(text, path=path)
+        for path, spec, above in workers
+        for text in _worker_problems(spec, above)
     ]
 
 
-def _misfits(spec: WireChild, above: WireSupervisor) -> Iterator[str]:
+def _worker_problems(spec: WireChild, above: WireSupervisor) -> Iterator[str]:
     try:
         target, args, _ = pickling.loads(spec.payload)
     except Exception as error:  # unpickling can raise anything

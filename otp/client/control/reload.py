@@ -226,8 +226,8 @@ def compare(
         return is_older or is_restarted(old, change, runs=runs, finished=finished, stays=stays)
 
     notes += finished_jobs(old, changes, restarts)
-    shown = lines(old, new, changes, restarts)
-    return Diff(sent, new, shown, notes, declared, tree.node)
+    diff_lines = lines(old, new, changes, restarts)
+    return Diff(sent, new, diff_lines, notes, declared, tree.node)
 
 
 # ---------------------------------------------------------------- spelling
@@ -245,11 +245,11 @@ def spelled_like(old: WireSupervisor, new: WireSupervisor, folder: str) -> WireS
         ways.add(absolute())
     real = {way: os.path.realpath(way) for way in ways}
 
-    def forms(path: str) -> set[str]:
+    def variants(path: str) -> set[str]:
         return {path, *(rebased(path, way, target) for way, target in real.items())}
 
     def is_same(path: str, other: str) -> bool:
-        return bool(forms(path) & forms(other))
+        return bool(variants(path) & variants(other))
 
     def child(was: WireChild, now: WireChild) -> WireChild:
         if is_same(was.cwd, now.cwd):

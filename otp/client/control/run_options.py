@@ -19,7 +19,10 @@ _KEY = "run"
 
 
 class RunOptions(msgspec.Struct, frozen=True):
-    """`only` has paths below the root; without any, all children start."""
+    """The options of `otp run` that change the tree.
+
+    `only` has paths below the root; without any, all children start.
+    """
 
     only: tuple[str, ...] = ()
     watch: bool = False

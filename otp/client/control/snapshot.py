@@ -33,7 +33,7 @@ class Usage(msgspec.Struct, frozen=True):
     memory: int = 0
 
 
-class ShownUpdate(msgspec.Struct, frozen=True):
+class UpdateDisplay(msgspec.Struct, frozen=True):
     """An update, and its line in `otp status` at the time of the snapshot."""
 
     info: UpdateInfo
@@ -64,7 +64,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     rows: tuple[ProcessInfo, ...] = ()
     usage: dict[int, Usage] = {}
     problem: str = ""
-    updates: tuple[ShownUpdate, ...] = ()
+    updates: tuple[UpdateDisplay, ...] = ()
     metrics: tuple[Metric, ...] = ()
     calls: dict[str, CallStats] = {}
     releases: ReleaseInfo = ReleaseInfo()
@@ -85,7 +85,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
         return "" if name == self.releases.running or row.type == "zygote" else name
 
     def calls_of(self, row: ProcessInfo) -> CallDisplay:
-        """The figures of a child's calls. Those of a pool are in the row of its supervisor."""
+        """The stats of a child's calls. Those of a pool are in the row of its supervisor."""
         calls = self.calls.get(row.path)
         if calls is None or row.type not in ("worker", "supervisor"):  # the node may share a path
             return CallDisplay()
@@ -95,7 +95,7 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
         oldest = f"{calls.oldest * 1000:.0f}ms" if calls.oldest < 1 else span(calls.oldest)
         return CallDisplay(rate, str(calls.open), oldest)
 
-    def unfinished_updates(self) -> list[ShownUpdate]:
+    def unfinished_updates(self) -> list[UpdateDisplay]:
         """The updates that run or wait. Failed ones are among the warnings."""
         return [update for update in self.updates if not update.info.has_ended]
 

@@ -68,7 +68,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     has_all_shards = True
     metrics: list[Metric] = []
     store_errors = {}
-    misfits = {}
+    mismatches = {}
     for target, health in _durable_health(control, everything, rows):
         path = target.row.path
         if isinstance(health, OtpError):
@@ -77,7 +77,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
             problems = health.problems()
             metrics += health.metrics(target.address)
             store_errors[path] = health.note
-            misfits[path] = health.misfit
+            mismatches[path] = health.misfit
         has_all_shards &= not problems
         problems.append(store_errors.get(path, ""))
         durable += [{"path": path, "problem": problem} for problem in problems if problem]
@@ -85,7 +85,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     failed_jobs = [*filter(has_failed_run, rows)]
     infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
-    facts = Facts(now, everything, updates, metrics, store_errors, calls, releases, tls, misfits)
+    facts = Facts(now, everything, updates, metrics, store_errors, calls, releases, tls, mismatches)
     warnings = judge(facts)
     warnings = concerning(warnings, [row.path for row in named])
     is_ok = has_all_shards and not (down or (jobs and failed_jobs))
@@ -93,7 +93,7 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
 
 
 def call_stats(control: ControlConnection) -> list[CallStats]:
-    """Returns the figures of the children that have been called. Raises OtpError."""
+    """Returns the stats of the children that have been called. Raises OtpError."""
     try:
         return list(control.ask(GetCallStats(), timeout=ANSWER_SECONDS_MAX))
     except Undecodable:  # the node is too old to count calls

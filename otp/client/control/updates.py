@@ -29,7 +29,7 @@ from otp.telemetry.health import noun_for
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection
 
-OnNews = Callable[[ChildNews], None]
+OnEvent = Callable[[ChildNews], None]
 OnProgress = Callable[[UpdateInfo], None]
 WATCH_SECONDS_MAX = 3600.0
 """Without a timeout, a command asks the node again after this time."""
@@ -62,7 +62,7 @@ def carry_out(
     control: ControlConnection,
     request: Update | UpdateCode | Deploy | Rollback,
     seconds: float,
-    on_news: OnNews = lambda news: None,
+    on_event: OnEvent = lambda event: None,
     on_cancel: Callable[[], None] = lambda: None,
     on_progress: OnProgress = lambda info: None,
 ) -> UpdateInfo:
@@ -74,7 +74,7 @@ def carry_out(
     id = request.update.id if isinstance(request, UpdateCode) else request.id
     try:
         info = control.ask(request, timeout=ANSWER_SECONDS_MAX)
-        return follow(control, info, seconds, on_news, on_progress)
+        return follow(control, info, seconds, on_event, on_progress)
     except Undecodable:
         if isinstance(request, UpdateCode):  # a fallback would restart the old code
             raise OtpError(f"--new-code is not possible: {OLDER_NODE}") from None
@@ -90,7 +90,7 @@ def follow(
     control: ControlConnection,
     info: UpdateInfo,
     seconds: float,
-    on_news: OnNews,
+    on_event: OnEvent,
     on_progress: OnProgress = lambda info: None,
 ) -> UpdateInfo:
     """Returns the end of an update. Raises OtpError after `seconds` plus trials and pauses."""
@@ -112,8 +112,8 @@ def follow(
             text = f"{info.child or title(info)}: not finished after {seconds:g} s"
             raise OtpError(f"{text}; the node continues; see `otp wait`") from error
         seen += len(info.news)
-        for news in info.news:
-            on_news(news)
+        for event in info.news:
+            on_event(event)
         on_progress(info)
     return info
 

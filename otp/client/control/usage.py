@@ -1,4 +1,4 @@
-"""What `otp top` and the dashboard read: processes, their CPU and memory, and their last lines."""
+"""Samples processes, their CPU and memory, and their logs, for `otp top` and the dashboard."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import closing
 
 from otp.client.control.running_code import releases_of
-from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, ShownUpdate, Usage
+from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, UpdateDisplay, Usage
 from otp.client.control.status import call_stats, certificates_of
 from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
@@ -105,12 +105,12 @@ def _metrics(control: ControlConnection) -> tuple[Metric, ...]:
         return ()
 
 
-def _updates(control: ControlConnection) -> tuple[ShownUpdate, ...]:
+def _updates(control: ControlConnection) -> tuple[UpdateDisplay, ...]:
     """The updates that run, then those that wait, then those that have failed."""
     infos = list_updates(control, ANSWER_SECONDS_MAX)
     states = ("running", "waiting", "failed")
-    shown = (info for state in states for info in infos if info.state == state)
-    return tuple(ShownUpdate(info, describe(info, time.time())) for info in shown)
+    ordered = (info for state in states for info in infos if info.state == state)
+    return tuple(UpdateDisplay(info, describe(info, time.time())) for info in ordered)
 
 
 def last_lines(run_dir: str, path: str) -> list[str]:

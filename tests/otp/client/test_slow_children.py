@@ -90,7 +90,7 @@ def test_with_asyncio_a_start_lets_others_pass_and_can_be_cancelled(gate, monkey
 
 
 def test_questions_end_while_a_supervisor_is_blocked(gate, monkeypatch):
-    monkeypatch.setattr(aio, "QUESTION_TURN_SECONDS", 0)
+    monkeypatch.setattr(aio, "QUERY_TURN_SECONDS", 0)
     monkeypatch.setattr(aio, "CONTROL_SECONDS_MAX", 600)
     script = f"trap 'echo $$ >> {gate.name}.arrived' TERM; echo up; while :; do sleep 0.1; done"
     child = otp.ChildSpec(
@@ -107,7 +107,7 @@ def test_questions_end_while_a_supervisor_is_blocked(gate, monkeypatch):
             try:
                 assert (await node.get_childspec("/", "slow")).id == "slow"
                 # The client has its own limit, since an older node would never answer.
-                monkeypatch.setattr(control_connection, "QUESTION_SECONDS_MAX", 0)
+                monkeypatch.setattr(control_connection, "QUERY_SECONDS_MAX", 0)
                 with pytest.raises(otp.OtpError, match="still starting or stopping"):
                     await node.which_children()
                 assert not stop.done()

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from otp.client.aio import QUESTION_TURN_SECONDS
+from otp.client.aio import QUERY_TURN_SECONDS
 from otp.core import requests as r
 from otp.core.messages import KILLED
 from otp.core.tree import WireChild, WireSupervisor
@@ -38,7 +38,7 @@ class Tree:
         self.runner.request("/", request, answers.append)
         return answers
 
-    def wait(self, seconds=29 - QUESTION_TURN_SECONDS):
+    def wait(self, seconds=29 - QUERY_TURN_SECONDS):
         for (delay, action), _ in self.reactor.after.call_args_list:
             if delay <= seconds:
                 action()

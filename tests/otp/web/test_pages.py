@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from otp.client.control.snapshot import NodeSnapshot, ShownUpdate, Usage
+from otp.client.control.snapshot import NodeSnapshot, UpdateDisplay, Usage
 from otp.core.requests import ProcessInfo, UpdateInfo
 from otp.web.pages import Selected, buttons, log_line, render, table
 
@@ -111,7 +111,7 @@ def test_a_log_line_keeps_its_time(line: str, shown: str) -> None:
 
 def test_an_update_is_shown_above_the_table_and_on_the_pages_of_its_children() -> None:
     info = UpdateInfo("1", ("root/pool",), "failed", child="root/pool/w1", problem="<b>")
-    node = NodeSnapshot(70.0, ROWS, updates=(ShownUpdate(info, "root/pool: update failed: <b>"),))
+    node = NodeSnapshot(70.0, ROWS, updates=(UpdateDisplay(info, "root/pool: update failed: <b>"),))
     above = render(node, None, 70.0).partition("<table>")[0]
     assert '<a href="/?child=root/pool/w1">root/pool</a>\n<span>update failed: &lt;b&gt;' in above
     assert "update failed" in render(node, Selected("root/pool/w1", [], "", "key"), 70.0)

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from otp.cli.top.layout import FILTER_CHARS_MAX, KEYS_LINE, Action, State, press, render
-from otp.client.control.snapshot import NodeSnapshot, ShownUpdate, Usage
+from otp.client.control.snapshot import NodeSnapshot, UpdateDisplay, Usage
 from otp.client.control.view import ASCII_LINES
 from otp.core.requests import ProcessInfo, UpdateInfo
 
@@ -271,7 +271,7 @@ def test_a_child_with_two_processes_has_their_sum() -> None:
 def test_updates_and_failed_jobs_leave_room_for_the_table(lines: int, shown: int) -> None:
     job = replace(row("root/job"), state="undefined", restart="never", autostart=False)
     rows = (*PROCESSES[:4], replace(job, last_exit="crash: exit code 1"))
-    updates = (ShownUpdate(UpdateInfo("", (), "running"), "root/a: updating"),) * 4
+    updates = (UpdateDisplay(UpdateInfo("", (), "running"), "root/a: updating"),) * 4
     screen = screen_of(NodeSnapshot(1.0, rows, updates=updates), lines)
     expected = {
         1: ["root/a: updating"],
