@@ -49,7 +49,10 @@ class Alarm:
     def __init__(
         self, command: Sequence[str], node: str, reactor: Reactor, fault: Callable[[str], None]
     ) -> None:
-        self._command, self._node, self._reactor, self._fault = command, node, reactor, fault
+        self._command = command
+        self._node = node
+        self._reactor = reactor
+        self._fault = fault
         self._waiting = deque[Event]()
         self._pid = 0
         self._limit: Timer | None = None

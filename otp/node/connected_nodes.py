@@ -31,7 +31,8 @@ class ConnectedNodes:
         send: Callable[[str, Message], None],
         configured: Iterable[str],
     ) -> None:
-        self._report, self._send = report, send
+        self._report = report
+        self._send = send
         self._known = set(configured)  # and those that have been connected
         self._watchers: dict[str, None] = {}
         self._problems: dict[str, set[str]] = {}

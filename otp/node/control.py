@@ -86,7 +86,8 @@ class ControlServer:
         handle: Callable[[ControlClient, str, Any, Respond], None],
         mailroom_is_behind: Callable[[], bool],
     ) -> None:
-        self._reactor, self._handle = reactor, handle
+        self._reactor = reactor
+        self._handle = handle
         self._mailroom_is_behind = mailroom_is_behind
         self._waiting_since: float | None = None
         self._poll: Timer | None = None

@@ -123,10 +123,13 @@ class GroupTable:
         if node == self._node:
             return []
         members_there = self._by_node.setdefault(node, _Members())
-        joined, left = update.joined, update.left
+        joined = update.joined
+        left = update.left
         if update.whole:  # compare with the known members
-            before, now = Counter(members_there.all()), Counter(update.joined)
-            joined, left = list((now - before).elements()), list((before - now).elements())
+            before = Counter(members_there.all())
+            now = Counter(update.joined)
+            joined = list((now - before).elements())
+            left = list((before - now).elements())
         left = [membership for membership in left if members_there.remove(*membership)]
         for membership in joined:
             members_there.add(*membership)

@@ -51,7 +51,10 @@ class LaneBroker:
         worker: Callable[[str], ChildProcess | None],
         send: Callable[[Control], bool],
     ) -> None:
-        self._node, self._spawner, self._worker, self._send = node, spawner, worker, send
+        self._node = node
+        self._spawner = spawner
+        self._worker = worker
+        self._send = send
         self._dials: dict[int, tuple[ChildProcess, int]] = {}
         self._numbers = itertools.count(1)
 
@@ -130,7 +133,8 @@ class LaneBroker:
 
     def mailroom_exited(self) -> None:
         """The connections that the mailroom was making are lost."""
-        dials, self._dials = self._dials, {}
+        dials = self._dials
+        self._dials = {}
         for process, ref in dials.values():
             self._refuse(process, ref, Failure("disconnected", "the mailroom exited"))
 

@@ -112,7 +112,11 @@ class _Entry:
     __slots__ = ("key", "kind", "node", "owner", "pid", "target")
 
     def __init__(self, kind: int, key: Key, target: str, *, pid: str, node: str) -> None:
-        self.kind, self.key, self.target, self.pid, self.node = kind, key, target, pid, node
+        self.kind = kind
+        self.key = key
+        self.target = target
+        self.pid = pid
+        self.node = node
         self.owner = key[0]
 
     def message(self, exited: str, reason: Reason) -> Down | Exit:
@@ -290,9 +294,12 @@ class LinkService:
         traps: Callable[[str], bool],
         kill: Callable[[str, Reason], None],
     ) -> None:
-        self._node, self._whereis = node, addresses.whereis
-        self._send, self._overflowed = send, overflowed
-        self._traps, self._kill = traps, kill
+        self._node = node
+        self._whereis = addresses.whereis
+        self._send = send
+        self._overflowed = overflowed
+        self._traps = traps
+        self._kill = kill
         self._links = Links(node)
         self._serial = 0
         self._unconfirmed: dict[str, deque[tuple[int, bytes]]] = {}
@@ -355,7 +362,10 @@ class LinkService:
 
     def _handle(self, envelope: Envelope) -> None:
         """A process of any node adds or removes a monitor or link, or sends an exit signal."""
-        kind, frm, ref, to = envelope.kind, envelope.frm, envelope.ref, envelope.to
+        kind = envelope.kind
+        frm = envelope.frm
+        ref = envelope.ref
+        to = envelope.to
         here = self._whereis(to)
         if kind == MONITOR:
             if envelope.body == KILL_WITH_TARGET and frm in self._unconfirmed:
@@ -375,7 +385,8 @@ class LinkService:
 
         Raises ValueError for an invalid frame.
         """
-        frm, ref = envelope.frm, envelope.ref
+        frm = envelope.frm
+        ref = envelope.ref
         if envelope.kind == DEMONITOR:
             self._perform(self._links.end(frm, ref, None))
         elif envelope.kind in (DOWN, EXIT):
@@ -419,7 +430,9 @@ class LinkService:
 
     def _exit_signal(self, envelope: Envelope, here: str | None) -> None:
         """An exit signal that a process sent itself. `killed` cannot be trapped."""
-        reason, frm, to = _decode_reason(envelope.body), envelope.frm, envelope.to
+        reason = _decode_reason(envelope.body)
+        frm = envelope.frm
+        to = envelope.to
         if here is None and node_of(to) not in ("", self._node):
             self._send(Post(_encode(Envelope(EXIT_SIGNAL, to, frm, body=envelope.body))))
         elif here is not None and reason == KILLED:

@@ -54,7 +54,8 @@ class _CapturedOutput:
     """The reading ends of a child's stdout and stderr."""
 
     def __init__(self, process: ChildProcess, fds: tuple[int, int]) -> None:
-        self.process, self.fds = process, fds
+        self.process = process
+        self.fds = fds
         self.exited = False
 
     def close(self) -> None:
@@ -72,7 +73,9 @@ class LoggerManager:
         spawner: Spawner,
         fault: Callable[[str], None],
     ) -> None:
-        self._config, self._spawner, self._fault = config, spawner, fault
+        self._config = config
+        self._spawner = spawner
+        self._fault = fault
         self._logs = config.logs or LogConfig("inherit")
         self._captures_all = self._logs.output != "inherit"
         self.capturing = self._captures_all or _needs_capture(config.root)
@@ -131,7 +134,8 @@ class LoggerManager:
             self._replace("it does not read its control messages")
 
     def _replace(self, why: str) -> None:
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None:
             self._fault(f"killing the logger: {why}")
             self._spawner.kill(process)
@@ -159,7 +163,8 @@ class LoggerManager:
         """Drop the first unfinished report if it has crashed several loggers."""
         if not self._waiting:
             return
-        serial, crashes = self._waiting[0].serial, 1
+        serial = self._waiting[0].serial
+        crashes = 1
         if serial == self._crashed_on[0]:
             crashes += self._crashed_on[1]
         self._crashed_on = serial, crashes
@@ -201,7 +206,8 @@ class LoggerManager:
             self._start(process)
 
     def _capture(self, captured: _CapturedOutput) -> None:
-        process, spec = captured.process, captured.process.spec
+        process = captured.process
+        spec = captured.process.spec
         user = spec.limits.user if spec.limits else None
         message = CaptureOutput(
             process.serial,
@@ -237,7 +243,8 @@ class LoggerManager:
 
         A report about the process of a `key` goes to the log that all keys of its child share.
         """
-        node, style = self._config.name, self._config.log
+        node = self._config.name
+        style = self._config.log
         line = format_report(report, node, style) if style != "none" else ""
         text = report_text(report).removeprefix(f"{report.path}: ")
         at = report.at

@@ -74,8 +74,11 @@ class NameService:
         is_reserved: Callable[[str, str], bool],
         see_data: Callable[[SeeData], int],
     ) -> None:
-        self._node, self._topologies = node, frozenset(topologies)
-        self._addresses, self._send, self._send_signal = addresses, send, send_signal
+        self._node = node
+        self._topologies = frozenset(topologies)
+        self._addresses = addresses
+        self._send = send
+        self._send_signal = send_signal
         self._has_worker = has_worker
         self._is_reserved = is_reserved
         self._registries = KeyRegistry()
@@ -143,7 +146,9 @@ class NameService:
         if len(request.value.body) > VALUE_BYTES_MAX:
             size = len(request.value.body)
             raise ValueError(f"the value has {size} bytes; the limit is {VALUE_BYTES_MAX}")
-        registry, key, unique = request.registry, request.key, request.unique
+        registry = request.registry
+        key = request.key
+        unique = request.unique
         holder = self._registries.register(frm, registry, key, request.value, unique=unique)
         if unique and not holder:
             address = wire_address(Via(registry, key))

@@ -24,7 +24,8 @@ class WatcherProcess:
     """Runs `otp.cli.watch` for `otp run --watch`. `fault` is called if it fails."""
 
     def __init__(self, config: NodeConfig, fault: Callable[[str], None]) -> None:
-        self._config, self._fault = config, fault
+        self._config = config
+        self._fault = fault
         self._pid = 0
 
     def start(self) -> None:
@@ -56,7 +57,8 @@ class Reloads:
     """Runs `otp reload` at SIGHUP, one at a time. `done` gets the text of the error, or ""."""
 
     def __init__(self, config: NodeConfig, done: Callable[[str], None]) -> None:
-        self._config, self._done = config, done
+        self._config = config
+        self._done = done
         self._pid = 0  # of a running `otp reload`
         self._errors: IO[bytes]
         self._again = False

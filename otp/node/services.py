@@ -16,9 +16,11 @@ from otp.core.system.safe_paths import remove_file
 from otp.core.tree import ChildKind, HealthConfig, MetricsConfig, WireChild, WireSupervisor, walk
 from otp.supervisor.spawner import ChildProcess
 
-RESTARTS_MAX, RESTARTS_SECONDS = 20, 10.0
+RESTARTS_MAX = 20
+RESTARTS_SECONDS = 10.0
 """The restart intensity of mailroom and logger."""
-OPTIONAL_RESTARTS_MAX, OPTIONAL_RESTARTS_SECONDS = 5, 60.0
+OPTIONAL_RESTARTS_MAX = 5
+OPTIONAL_RESTARTS_SECONDS = 60.0
 """The same for exporter and dashboard. Another program may have taken their port, for example."""
 MAILROOM_SHUTDOWN_SECONDS = 1.0
 """The time for a stopping mailroom to deliver its last messages."""

@@ -38,7 +38,9 @@ class MemoryGuard:
         spawner: Spawner,
         measure: Callable[[Sequence[int], int], int] = used,
     ) -> None:
-        self._reactor, self._spawner, self._measure = reactor, spawner, measure
+        self._reactor = reactor
+        self._spawner = spawner
+        self._measure = measure
         self._watched: dict[int, ChildProcess] = {}
         self._timer: Timer | None = None
 

@@ -64,7 +64,9 @@ class Schedules:
         report: Callable[[Report], None],
         last_runs: LastRuns,
     ) -> None:
-        self._reactor, self._supervisors, self._report = reactor, supervisors, report
+        self._reactor = reactor
+        self._supervisors = supervisors
+        self._report = report
         self._last_runs = last_runs
         self._checked = _minute()
 
@@ -73,7 +75,8 @@ class Schedules:
         self._reactor.after(60 - time.time() % 60, self._check)
 
     def _check(self) -> None:
-        before, now = self._checked, _minute()
+        before = self._checked
+        now = _minute()
         jump = now - before
         if jump > 0 or -jump > CLOCK_JUMP_MINUTES_MAX:
             self._checked = now
