@@ -47,18 +47,22 @@ class Alarm:
     """Runs the command once for each alarm, one after the other."""
 
     def __init__(
-        self, command: Sequence[str], node: str, reactor: Reactor, fault: Callable[[str], None]
+        self,
+        command: Sequence[str],
+        node: str,
+        reactor: Reactor,
+        report_problem: Callable[[str], None],
     ) -> None:
         self._command = command
         self._node = node
         self._reactor = reactor
-        self._fault = fault
+        self._report_problem = report_problem
         self._waiting = deque[Event]()
         self._pid = 0
         self._limit: Timer | None = None
 
     def report(self, report: Report) -> None:
-        """Looks at a report of the node."""
+        """Runs the command if this report calls for an alarm."""
         event = alarm_of(report) if self._command else None
         if event is not None and event not in self._waiting and len(self._waiting) < WAITING_MAX:
             self._waiting.append(event)
@@ -68,24 +72,24 @@ class Alarm:
         if self._pid or not self._waiting:
             return
         event = self._waiting.popleft()
-        told = {"OTP_NODE": self._node, "OTP_PATH": event.path, "OTP_REASON": event.reason}
+        variables = {"OTP_NODE": self._node, "OTP_PATH": event.path, "OTP_REASON": event.reason}
         try:
             self._pid = os.posix_spawnp(
                 self._command[0],
                 [*self._command],
-                {**os.environ, **told},
+                {**os.environ, **variables},
                 file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)],
                 setpgroup=0,
                 setsigmask=[],
                 setsigdef=[signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE],
             )
         except OSError as error:
-            self._fault(f"cannot run {self._command[0]} (on_give_up): {error.strerror}")
+            self._report_problem(f"cannot run {self._command[0]} (on_give_up): {error.strerror}")
             return
         self._limit = self._reactor.after(SECONDS_MAX, self._kill)
 
     def _kill(self) -> None:
-        self._fault(f"{self._command[0]} was killed after {SECONDS_MAX:g} s (on_give_up)")
+        self._report_problem(f"{self._command[0]} was killed after {SECONDS_MAX:g} s (on_give_up)")
         with suppress(ProcessLookupError):
             os.killpg(self._pid, signal.SIGKILL)
 
@@ -97,7 +101,7 @@ class Alarm:
         if self._limit is not None:
             self._limit.cancel()
         if code := os.waitstatus_to_exitcode(status):
-            self._fault(f"{self._command[0]} exited with {code} (on_give_up)")
+            self._report_problem(f"{self._command[0]} exited with {code} (on_give_up)")
         self._next()
 
     def finish(self) -> None:

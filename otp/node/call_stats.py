@@ -1,4 +1,4 @@
-"""The node's side of the figures of calls: it names each series, and fetches them on request."""
+"""Fetches call statistics from the mailroom, and chooses the path under which calls are counted."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from otp.core.requests import CallStats
 from otp.supervisor.supervisor import Respond, SupervisorRunner
 
 MAILROOM_SECONDS_MAX = 1.0
-"""The wait for the mailroom's figures. The status must work even while the mailroom is frozen."""
+"""The wait for the mailroom's stats. The status must work even while the mailroom is frozen."""
 
 
 def series_of(address: str, supervisors: SupervisorRunner) -> str:
@@ -29,8 +29,8 @@ def series_of(address: str, supervisors: SupervisorRunner) -> str:
     return f"{supervisors.tree.id}/{address}".rstrip("/")
 
 
-class FigureRequests:
-    """Answers `GetCallStats`. Concurrent requests share one question to the mailroom."""
+class CallStatsRequests:
+    """Answers `GetCallStats`. Concurrent requests share one query to the mailroom."""
 
     def __init__(self, reactor: Reactor, send: Callable[[Control], bool]) -> None:
         self._reactor = reactor
@@ -39,7 +39,7 @@ class FigureRequests:
         self._timer: Timer | None = None
 
     def ask(self, respond: Respond) -> None:
-        """Responds with the current figures, or with none if the mailroom does not answer."""
+        """Responds with the current stats, or with none if the mailroom does not answer."""
         self._waiting.append(respond)
         if self._timer is not None:
             return
@@ -48,7 +48,7 @@ class FigureRequests:
         else:
             self.received([])
 
-    def received(self, figures: list[CallStats]) -> None:
+    def received(self, stats: list[CallStats]) -> None:
         """Passes the mailroom's answer on."""
         if self._timer is not None:
             self._timer.cancel()
@@ -56,4 +56,4 @@ class FigureRequests:
         waiting = self._waiting
         self._waiting = []
         for respond in waiting:
-            respond(figures)
+            respond(stats)

@@ -1,4 +1,4 @@
-"""Which other nodes are connected, and who wants to know."""
+"""Tracks which other nodes are connected, and notifies the workers that monitor them."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ _decode_request: Callable[[bytes], Any] = msgspec.msgpack.Decoder(
 
 
 class ReportHistory:
-    """The last reports, encoded."""
+    """Keeps the latest reports, encoded, for clients that connect later."""
 
     def __init__(self) -> None:
         self._bodies: deque[bytes] = deque()

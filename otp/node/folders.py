@@ -1,4 +1,4 @@
-"""Tells from which release folder each process runs, also in a tree without `release`."""
+"""Finds the release folder that each process runs from, even in a tree without `release`."""
 
 from __future__ import annotations
 

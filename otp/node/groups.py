@@ -20,7 +20,7 @@ MEMBERSHIPS_MAX = 100_000
 
 
 class GroupUpdate(msgspec.Struct, frozen=True):
-    """Sent to another node: the changes, or all members of the sender if `whole` is set."""
+    """Tells another node about changed group members, or about all of them if `whole` is set."""
 
     joined: list[tuple[str, str]] = []
     left: list[tuple[str, str]] = []

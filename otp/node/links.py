@@ -125,10 +125,10 @@ class _Entry:
             return Down(self.key[1], self.target, reason)
         return Exit(exited, reason)
 
-    def links(self, one: str, other: str) -> bool:
+    def links(self, process: str, other: str) -> bool:
         """Whether this is a link between these two processes, in either direction."""
         ends = (self.owner, self.pid or self.target)
-        return self.kind == LINK and ends in ((one, other), (other, one))
+        return self.kind == LINK and ends in ((process, other), (other, process))
 
     def removal(self) -> Envelope:
         """Tells the other node that the owner has removed the entry, or has exited."""
@@ -163,10 +163,12 @@ class Links:
         """Remove a monitor."""
         return self._remove([(frm, ref)])
 
-    def unlink(self, one: str, target: str, pid: str | None) -> list[Effect]:
+    def unlink(self, process: str, target: str, pid: str | None) -> list[Effect]:
         """Remove the links between two processes."""
-        keys = self._by_process.get(one, {})
-        return self._remove([key for key in keys if self._entries[key].links(one, pid or target)])
+        keys = self._by_process.get(process, {})
+        return self._remove(
+            [key for key in keys if self._entries[key].links(process, pid or target)]
+        )
 
     def _add(self, kind: int, key: Key, target: str, pid: str | None) -> list[Effect]:
         if key in self._entries:
@@ -244,10 +246,10 @@ class Links:
         kind = DOWN if isinstance(message, Down) else EXIT
         return [Envelope(kind, f"node@{entry.node}", *entry.key, body=_encode(message))]
 
-    def _drop_links(self, one: str, other: str) -> None:
+    def _drop_links(self, process: str, other: str) -> None:
         """Both processes may have linked to each other. OTP counts that as one link."""
-        for key in list(self._by_process.get(one, ())):
-            if self._entries[key].links(one, other):
+        for key in list(self._by_process.get(process, ())):
+            if self._entries[key].links(process, other):
                 self._drop(key)
 
     def _drop(self, key: Key) -> _Entry | None:
@@ -277,7 +279,7 @@ LOOKUPS_MAX = 100_000
 
 
 class LinkService:
-    """The links and monitors of a node's processes.
+    """Handles requests for links and monitors, and delivers exit signals.
 
     `send` sends a message to the mailroom. `overflowed` is called for a worker with too many unread
     signals. `traps` returns whether a process gets signals as messages; `kill` kills a process for

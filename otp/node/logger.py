@@ -1,4 +1,4 @@
-"""The node's side of its logger process.
+"""Manages the logger process, and passes it the output of the children.
 
 The node makes the pipes for the output of each child. It keeps their reading ends until the child
 is reaped and the logger has read everything. So a logger can crash without losing a line that it
@@ -71,11 +71,11 @@ class LoggerManager:
         reactor: Reactor,
         config: NodeConfig,
         spawner: Spawner,
-        fault: Callable[[str], None],
+        report_problem: Callable[[str], None],
     ) -> None:
         self._config = config
         self._spawner = spawner
-        self._fault = fault
+        self._report_problem = report_problem
         self._logs = config.logs or LogConfig("inherit")
         self._captures_all = self._logs.output != "inherit"
         self.capturing = self._captures_all or _needs_capture(config.root)
@@ -137,7 +137,7 @@ class LoggerManager:
         process = self._process
         self._process = None
         if process is not None:
-            self._fault(f"killing the logger: {why}")
+            self._report_problem(f"killing the logger: {why}")
             self._spawner.kill(process)
 
     def _receive(self, frame: bytes) -> bool:
@@ -150,7 +150,7 @@ class LoggerManager:
                 while self._waiting and self._waiting[0].serial <= serial:
                     self._waiting.popleft()
             case LoggerProblem(text):
-                self._fault(text)
+                self._report_problem(text)
             case LineMatched(serial):
                 captured = self._captured.get(serial)
                 if captured is not None and captured.process.health is not None:
@@ -170,7 +170,9 @@ class LoggerManager:
         self._crashed_on = serial, crashes
         if crashes >= CRASHES_MAX:
             path = self._waiting.popleft().path
-            self._fault(f"dropped a report about {path!r}: {crashes} loggers crashed on it")
+            self._report_problem(
+                f"dropped a report about {path!r}: {crashes} loggers crashed on it"
+            )
 
     # ------------------------------------------------------------ output of children
 

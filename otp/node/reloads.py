@@ -1,4 +1,4 @@
-"""Commands that the node runs to take over changed files: `otp reload`, and the watcher.
+"""Applies changed files to a running node, by starting `otp reload` or the file watcher.
 
 They read the file that the node was started from, which the node itself never does.
 """
@@ -21,11 +21,11 @@ def _command(config: NodeConfig, module: str, *words: str) -> list[str]:
 
 
 class WatcherProcess:
-    """Runs `otp.cli.watch` for `otp run --watch`. `fault` is called if it fails."""
+    """Runs the file watcher of `otp run --watch`, and calls `report_problem` if it fails."""
 
-    def __init__(self, config: NodeConfig, fault: Callable[[str], None]) -> None:
+    def __init__(self, config: NodeConfig, report_problem: Callable[[str], None]) -> None:
         self._config = config
-        self._fault = fault
+        self._report_problem = report_problem
         self._pid = 0
 
     def start(self) -> None:
@@ -36,7 +36,7 @@ class WatcherProcess:
         try:
             self._pid = os.posix_spawn(command[0], command, os.environ, setsid=True)
         except OSError as error:
-            self._fault(f"cannot watch files: {error}; restart the node")
+            self._report_problem(f"cannot watch files: {error}; restart the node")
 
     def stop(self) -> None:
         """Kills the watcher. The node reaps it like an orphan."""
@@ -48,7 +48,7 @@ class WatcherProcess:
         """Handles the exit of any child of the node."""
         if pid == self._pid:
             self._pid = 0
-            self._fault(
+            self._report_problem(
                 "the watcher exited, so file changes no longer trigger restarts; restart the node"
             )
 

@@ -32,7 +32,7 @@ from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
 
 
 class Replacements:
-    """The `Replacer` of a node.
+    """Holds a worker's messages during an update, and hands them over: see `Replacer`.
 
     `send` reaches the mailroom. `announce` tells it that a worker of a pool or a key takes calls.
     `series_of` returns the path under which the calls to an address are counted.
@@ -85,11 +85,11 @@ class Replacements:
         self._send(order)
 
     @contextlib.contextmanager
-    def holding_group(self, pid: str, address: str, name: str, shown: str) -> Iterator[None]:
+    def holding_group(self, pid: str, address: str, name: str, display_path: str) -> Iterator[None]:
         names = [one for one in (address, name) if one]
         addresses = (*names, *(f"{one}@{self._node}" for one in names))
         series = self._series_of(address)
-        order = HoldMessages(pid, addresses, address, shown, series, with_keys=True)
+        order = HoldMessages(pid, addresses, address, display_path, series, with_keys=True)
         self._group_holds.append(order)
         self._send(order)
         try:
@@ -168,7 +168,7 @@ class Replacements:
         if was_large:
             return_free_memory()
 
-    # ------------------------------------------------------------ news about processes
+    # ------------------------------------------------------------ events of processes
 
     def spawned(self, process: ChildProcess) -> None:
         """Notes a successor."""
@@ -190,12 +190,12 @@ class Replacements:
                 replacement.new = None
             replacement.changed()
 
-    def drained(self, news: WorkerDrained) -> None:
+    def drained(self, event: WorkerDrained) -> None:
         """Takes the mailroom's answer to `DrainWorker`."""
         for replacement in self._current:
-            if replacement.old.pid == news.process and replacement.goal == news.goal:
+            if replacement.old.pid == event.process and replacement.goal == event.goal:
                 replacement.goal = 0
-                replacement.stage = news.goal
+                replacement.stage = event.goal
                 if replacement in self._holds and not replacement.has_exited:
                     self.hold(replacement)  # its last messages may have registered more keys
                 replacement.changed()

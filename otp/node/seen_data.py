@@ -1,4 +1,7 @@
-"""Remembers which data each durable child had, outside its folder: see `otp.durable.missing`."""
+"""Remembers which data each durable child had, so that a lost data folder is noticed.
+
+The record is kept outside that folder: see `otp.durable.missing`.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +18,15 @@ ID_CHARS_MAX = 64
 
 
 class SeenData:
-    """Its file maps "ID CHILD" to the time in milliseconds since which the child has that data."""
+    """Records the identity of each durable child's data across restarts of the node.
 
-    def __init__(self, config: NodeConfig, fault: Callable[[str], None]) -> None:
+    Its file maps "ID CHILD" to the time in milliseconds since which the child has that data.
+    """
+
+    def __init__(self, config: NodeConfig, report_problem: Callable[[str], None]) -> None:
         self._file = StateFile.of("data", config) if config.remembers_data else None
         self._seen = self._file.read(dict[str, int]) if self._file else {}
-        self._fault = fault
+        self._report_problem = report_problem
 
     def see(self, request: SeeData) -> int:
         """Returns the reply. Raises ValueError."""
@@ -43,7 +49,7 @@ class SeenData:
         try:
             self._file.write(self._seen)
         except OSError as error:
-            self._fault(
+            self._report_problem(
                 f"the node cannot remember that {child} has data ({error}), so it may not notice "
                 "a missing volume; set XDG_STATE_HOME to a writable folder, or use `protect`"
             )

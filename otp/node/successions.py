@@ -29,6 +29,8 @@ Entry = tuple[str, ...]
 
 
 class _Succession(msgspec.Struct):
+    """The entries that a new process may inherit, and its postponed requests for them."""
+
     new: str = ""
     has_exited: bool = False
     inheritable: set[Entry] = set()
@@ -36,9 +38,10 @@ class _Succession(msgspec.Struct):
 
 
 class Successions:
-    """`entries_of` lists the entries of a pid, and `remove` deletes them.
+    """Passes the group memberships and registry keys of replaced workers to their successors.
 
-    `perform` carries out a request for a pid.
+    `entries_of` lists the entries of a pid, and `remove` deletes them. `perform` carries out a
+    request for a pid.
     """
 
     def __init__(
@@ -58,22 +61,24 @@ class Successions:
 
     def begin(self, old: str, new: str = "") -> None:
         """Keeps the entries of `old` until `end`. Call it again for each successor."""
-        one = self._by_old.setdefault(old, _Succession())
+        succession = self._by_old.setdefault(old, _Succession())
         if new:
-            one.new = new
-            one.inheritable = self._entries_of(old)
-            one.postponed = {}
+            succession.new = new
+            succession.inheritable = self._entries_of(old)
+            succession.postponed = {}
 
     def end(self, old: str, *, is_replaced: bool) -> None:
         """Lists the successor instead of the old process, if there is one."""
-        if (one := self._by_old.pop(old, None)) is None:
+        if (succession := self._by_old.pop(old, None)) is None:
             return
-        if is_replaced or one.has_exited:
+        if is_replaced or succession.has_exited:
             self._remove(old)
-        for requests in one.postponed.values() if is_replaced else ():
+        if not is_replaced:
+            return
+        for requests in succession.postponed.values():
             for request in requests:
                 with contextlib.suppress(ValueError):  # a limit; the sender has its answer
-                    self._perform(request, one.new)
+                    self._perform(request, succession.new)
 
     def exited(self, pid: str) -> None:
         """Removes the entries of a process, unless a successor may want them."""
@@ -87,22 +92,22 @@ class Successions:
         old = next((old for old, one in self._by_old.items() if frm and one.new == frm), None)
         if old is None:
             return self._perform(request, frm)
-        one = self._by_old[old]
+        succession = self._by_old[old]
         match request:
-            case Register(registry=registry, key=key) if (registry, key) in one.inheritable:
-                one.postponed[registry, key] = [request]
+            case Register(registry=registry, key=key) if (registry, key) in succession.inheritable:
+                succession.postponed[registry, key] = [request]
                 return ""
-            case JoinGroup(group) if (group,) in one.inheritable:
-                one.postponed.setdefault((group,), []).append(request)
+            case JoinGroup(group) if (group,) in succession.inheritable:
+                succession.postponed.setdefault((group,), []).append(request)
                 return None
             case Unregister(registry, key):
-                one.postponed.pop((registry, key), None)
-            case LeaveGroup(group) if one.postponed.get((group,)):
-                one.postponed[group,].pop()
+                succession.postponed.pop((registry, key), None)
+            case LeaveGroup(group) if succession.postponed.get((group,)):
+                succession.postponed[group,].pop()
                 return True
-            case Members() | MonitorGroup() | Lookup() | KeysOf() if one.has_exited:
+            case Members() | MonitorGroup() | Lookup() | KeysOf() if succession.has_exited:
                 # It may call the pids that it finds, and a call to the old one would wait for it.
-                if _concerns(request, one.inheritable):
+                if _concerns(request, succession.inheritable):
                     self.end(old, is_replaced=True)
         return self._perform(request, frm)
 

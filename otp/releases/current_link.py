@@ -1,4 +1,7 @@
-"""Puts a release's folder in place of its link, so that a process never follows a later deploy."""
+"""Resolves and switches the symbolic link that points to the current release.
+
+A process gets its release's folder in place of the link, so it never follows a later deploy.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ _BEFORE_RELATIVE = r"""(?:^|(?<=[\s=:,;'"(<>|&]))(?:\./)?"""
 
 
 class ReleaseLink:
-    """The link of the option `release`. `cwd` and `search_path` are what children inherit."""
+    """Rewrites the paths of a child that lead through the link of the option `release`.
+
+    `cwd` and `search_path` are the working directory and the PATH that children inherit.
+    """
 
     def __init__(self, link: str, cwd: str, search_path: str) -> None:
         parent, self._name = os.path.split(link)
@@ -95,8 +101,8 @@ def _placed_probe(probe: WireProbe | None, place: Callable[[str], str]) -> WireP
     return probe and replace(probe, command=tuple(map(place, probe.command)))
 
 
-# ---------------------------------------------------------------- release link
-# Moves the link to the current release. A node that starts at any moment finds a whole one.
+# ---------------------------------------------------------------- switching the link
+# The switch is atomic, so a node that starts at any moment finds a complete release.
 
 
 def move_link(link: str, folder: str) -> str:

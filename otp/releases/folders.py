@@ -1,4 +1,4 @@
-"""Recognises the two usual layouts of a deploy: a folder for each release, and a link to one."""
+"""Recognises release folders, and tracks a node that was started inside a link to one."""
 
 from __future__ import annotations
 
@@ -89,7 +89,10 @@ def _real(path: str | Path) -> Path:
 
 
 class NodeFolder(msgspec.Struct, frozen=True):
-    """The node's folder as it was `typed`, and where that led. Both are empty without a link."""
+    """Gives children their working directory if the node was started inside a symbolic link.
+
+    `typed` is the path with the link, and `real` is where it led. Both are empty without a link.
+    """
 
     typed: str = ""
     real: str = ""

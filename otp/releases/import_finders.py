@@ -1,4 +1,4 @@
-"""Serves the saved sources of a release to `import`, under their real paths.
+"""Lets `import` load the saved sources of a release under their real paths, and caches bytecode.
 
 The finders replace Python's own for single folders. So the order of `sys.path`, namespace packages
 and the import hooks of libraries work as usual.
@@ -34,7 +34,7 @@ _iter_modules: Any = pkgutil.iter_importer_modules  # type: ignore[attr-defined]
 
 
 class SavedSources:
-    """The sources of this process. Raises OSError."""
+    """Reads the saved sources of the release that this process runs. Raises OSError."""
 
     def __init__(self, code: Code) -> None:
         self.code = code
@@ -196,7 +196,7 @@ class FolderFinder(FileFinder):
 
 
 class EditableFinder:
-    """Comes before the finders of editable installs, which read the disk directly."""
+    """Finds the saved modules of editable installs, whose own finders would read the disk."""
 
     def __init__(self, sources: SavedSources) -> None:
         self._sources = sources

@@ -1,4 +1,7 @@
-"""Ties this process to a release. A node without releases imports no more than this module."""
+"""Makes this process import its code from a saved release.
+
+The finders are loaded on demand, so a node without releases does not pay for them.
+"""
 
 from __future__ import annotations
 

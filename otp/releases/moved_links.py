@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from otp.core.tree import WireChild, WireProbe
 
 PATHS_MAX = 500
-"""How many possible links of one program the node looks at before each start."""
+"""How many possible links of one program the node checks before each start."""
 _BEGIN = re.compile(r"""(?:^|(?<=[\s=:,;'"`(<>|&@]))(?:-\w|//(?=/))?(?=[^\s=:,;'"`()<>|&])""")
 _END = re.compile(r"""[/\s:,;'"`)<>|&]|$""")
 _SEPARATOR = re.compile(r"""[\s:,;'"`)<>|&]|$""")
@@ -27,7 +27,7 @@ _FOLDER_OPTION = re.compile(r"(^|\W)(cd|-C|[\w-]*(dir|directory|path|root|prefix
 _INHERITED = ("PATH", "PYTHONPATH", "NODE_PATH", "CLASSPATH", "LD_LIBRARY_PATH", "VIRTUAL_ENV")
 """The node's own variables through which a program finds its code."""
 _SYSTEM = re.compile(r"(/usr(/local)?)?(/s?bin|/games)?")
-"""Folders that are in every PATH and never move. Looking at them would slow down each restart."""
+"""Folders that are in every PATH and never move. Checking them would slow down each restart."""
 
 
 def links_of(spec: WireChild, folder: str) -> dict[str, str]:
@@ -107,8 +107,8 @@ def _with_texts(spec: WireChild, change: Callable[[str, str], str]) -> WireChild
     def words(command: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(map(change, ("", *command), command))
 
-    def probe(one: WireProbe | None) -> WireProbe | None:
-        return one and replace(one, command=words(one.command))
+    def probe(check: WireProbe | None) -> WireProbe | None:
+        return check and replace(check, command=words(check.command))
 
     command = words(spec.command)
     env = {}

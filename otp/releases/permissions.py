@@ -21,7 +21,7 @@ _GROUP = 8
 
 
 class Barrier(msgspec.Struct, frozen=True, array_like=True):
-    """A file or folder on which not everybody has the right that an import `needs`."""
+    """The permissions of a file or folder that may keep some users from importing a source."""
 
     needs: int
     uid: int

@@ -34,7 +34,7 @@ _TICK_NS = 20 * 10**6  # twice the longest tick of the clock for file times
 
 
 class Scan:
-    """One pass over the files. Its methods raise CodeError at a limit, and OSError."""
+    """Collects a project's source files. Its methods raise CodeError at a limit, and OSError."""
 
     def __init__(self, roots: Iterable[str] = ()) -> None:
         self._began = time.time_ns()

@@ -1,4 +1,4 @@
-"""The folder of a run directory that holds saved sources and their bytecode.
+"""Stores saved sources and their bytecode in the run directory of a node.
 
 Each release is one file: the sizes of the next two parts, its `Index`, the digests of its sources,
 and the sources. The files last only as long as their node, so the format has no version.
@@ -29,7 +29,7 @@ _SIZES = struct.Struct("<QQ")
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True):
-    """The position of a source, counted from the first one."""
+    """Locates one source file in an archive, relative to the start of the first source."""
 
     start: int
     size: int
@@ -67,7 +67,7 @@ def write_release(file: str, index: Index, sources: Sequence[bytes]) -> None:
 
 
 class Archive:
-    """An open release. It stays readable if its file is removed. Raises OSError.
+    """Reads the file of a saved release, even after that file is removed. Raises OSError.
 
     The file is mapped, so sources that nobody imports cost no memory, and `close` leaves no trace
     of them in the process.

@@ -19,7 +19,10 @@ def is_task(spec: WireChild) -> bool:
 
 
 class ReleaseTable:
-    """A child runs `current`, unless it or a supervisor above it has one of the `pins`."""
+    """Maps children to releases, and keeps the history for rollbacks.
+
+    A child runs `current`, unless it or a supervisor above it has one of the `pins`.
+    """
 
     def __init__(self, first: Release) -> None:
         self.first = first
@@ -88,8 +91,7 @@ class ReleaseTable:
         return list(unused.values())
 
 
-# ---------------------------------------------------------------- known release
-# A release as its node knows it. Processes refer to one, and `releases/` manages them.
+# ---------------------------------------------------------------- one release
 
 
 class Release(msgspec.Struct, eq=False):

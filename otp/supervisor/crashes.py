@@ -1,4 +1,4 @@
-"""Counts how often each child has crashed in a row. Pure."""
+"""Counts how often each child has crashed in a row, to detect crash loops (pure)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SERIES_MAX = 10_000
 
 
 class Series(msgspec.Struct, frozen=True):
-    """Crashes in a row, the first at `since`.
+    """Counts the consecutive crashes of one child. `since` is the time of the first.
 
     The last one `is_pending` until the supervisor restarts the child or gives up. If it does
     neither, as after a failed trial or job, that crash is not part of a loop and does not count.
@@ -24,7 +24,7 @@ class Series(msgspec.Struct, frozen=True):
 
 
 class CrashHistory:
-    """The series of a whole tree, by path, so that they outlive a restart of their supervisor."""
+    """Keeps the crash counts of a tree by path, so that they survive a supervisor's restart."""
 
     def __init__(self) -> None:
         self._series: dict[str, Series] = {}
@@ -42,7 +42,7 @@ class CrashHistory:
             self.forget(path)
         if has_crashed:
             last = self._series.pop(path, Series(since=now))
-            self._series[path] = Series(last.count, last.since, is_pending=True)
+            self._series[path] = Series(count=last.count, since=last.since, is_pending=True)
             if len(self._series) > SERIES_MAX:
                 self.forget(next(iter(self._series)))
         elif path in self._series:
@@ -51,7 +51,7 @@ class CrashHistory:
     def confirm(self, path: str) -> None:
         """Counts the last exit, once, if it was a crash."""
         if (last := self.of(path)).is_pending:
-            self._series[path] = Series(last.count + 1, last.since)
+            self._series[path] = Series(count=last.count + 1, since=last.since)
 
     def forget(self, path: str) -> None:
         """Ends the series of a child."""

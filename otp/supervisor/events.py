@@ -224,7 +224,7 @@ class Call(msgspec.Struct, frozen=True):
 
 
 class Overdue(msgspec.Struct, frozen=True):
-    """A question has waited too long. If it still waits, it is answered from the current state."""
+    """A query has waited too long. If it still waits, it is answered from the current state."""
 
     call: Call
 

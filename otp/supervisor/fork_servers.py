@@ -40,7 +40,7 @@ _decode = msgspec.msgpack.Decoder(FromForkServer).decode
 
 
 class ForkServer:
-    """The successive processes that import one release, in the folder `cwd`."""
+    """Keeps a process running that has imported one release, so that workers can fork from it."""
 
     def __init__(
         self,

@@ -17,7 +17,7 @@ from otp.supervisor.state_file import StateFile
 
 
 class KeptStopped:
-    """The addresses of these children, such as `pool/w1`."""
+    """Remembers which children must stay stopped, by addresses such as `pool/w1`."""
 
     def __init__(self, file: StateFile) -> None:
         self._file = file

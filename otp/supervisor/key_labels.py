@@ -1,4 +1,4 @@
-"""The labels of the processes of a child with `per_key` (pure).
+"""Names the processes of a child with `per_key` for paths, logs and metrics (pure).
 
 A key is data, so a process is named by a number instead: `rooms/0`. Numbers are reused. Whatever
 is kept by path, such as metrics and crash counts, therefore cannot grow with the past keys.
@@ -12,7 +12,7 @@ from otp.core.text import KEY_DISPLAY_CHARS
 
 
 class KeyLabels:
-    """A key has a label from the request for its process until the exit of that process."""
+    """Assigns a label to each key, from the request for its process until that process exits."""
 
     def __init__(self) -> None:
         self._labels: dict[str, str] = {}
@@ -25,7 +25,7 @@ class KeyLabels:
         """Gives a key the preferred label if it is free, and otherwise the lowest free one."""
         taken = set(self._labels.values())
         candidates = itertools.chain([preferred], map(str, itertools.count()))
-        label = next(one for one in candidates if one not in taken)
+        label = next(candidate for candidate in candidates if candidate not in taken)
         self._labels[key] = label
         self._latest_keys[label] = key
         return label
@@ -38,7 +38,9 @@ class KeyLabels:
         """Returns the key that has this label, or had it last."""
         return self._latest_keys.get(label)
 
-    def shown(self, label: str) -> str | None:
-        """Returns that key, shortened if necessary."""
+    def display_key(self, label: str) -> str | None:
+        """Returns the key of this label for reports, shortened if necessary."""
         key = self.key_of(label)
-        return f"{key[:KEY_DISPLAY_CHARS]}..." if key and len(key) > KEY_DISPLAY_CHARS else key
+        if key is not None and len(key) > KEY_DISPLAY_CHARS:
+            return f"{key[:KEY_DISPLAY_CHARS]}..."
+        return key

@@ -19,9 +19,11 @@ _LISTEN = "0A"
 def on_port(hosts: Iterable[str], port: int) -> set[str]:
     """Returns the sockets that listen on this port of a numeric host, named as in /proc/PID/fd."""
     wanted = [ipaddress.ip_address(h.partition("%")[0]) for h in hosts if _may_be_taken(h, port)]
+    if not wanted:
+        return set()
     return {
         name
-        for bound, name in (_listening(port) if wanted else ())
+        for bound, name in _listening(port)
         for host in wanted
         if bound == host or bound.is_unspecified or host.is_unspecified
     }
@@ -55,18 +57,22 @@ def _listening(port: int) -> Iterator[tuple[ipaddress.IPv4Address | ipaddress.IP
 def outside_the_node(hosts: tuple[str, ...], port: int) -> set[str]:
     """As `on_port`, without the sockets of this process and of all below it."""
     sockets = on_port(hosts, port)
-    for pid in subtree(os.getpid()) if sockets else ():
+    if not sockets:
+        return set()
+    for pid in subtree(os.getpid()):
         sockets.difference_update(_open_files(pid))
         if not sockets:
-            break
-    return sockets and sockets & on_port(hosts, port)  # a child may have exited meanwhile
+            return set()
+    return sockets & on_port(hosts, port)  # a child may have exited meanwhile
 
 
 def owner(sockets: set[str]) -> str:
     """Names a process that has one of these sockets: "nginx (pid 812)"."""
-    pids = sorted(int(name) for name in os.listdir("/proc") if name.isdigit()) if sockets else ()
-    pid = next((pid for pid in pids if not sockets.isdisjoint(_open_files(pid))), 0)
-    return f"{running_name(pid) or 'a process'} (pid {pid})" if pid else "another process"
+    if sockets:
+        for pid in sorted(int(name) for name in os.listdir("/proc") if name.isdigit()):
+            if not sockets.isdisjoint(_open_files(pid)):
+                return f"{running_name(pid) or 'a process'} (pid {pid})"
+    return "another process"
 
 
 def _open_files(pid: int) -> Iterator[str]:

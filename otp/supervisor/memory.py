@@ -1,4 +1,4 @@
-"""Enforces `memory_max`.
+"""Stops or kills children that use more memory than their `memory_max`.
 
 Shared memory counts once (see `linux.memory_bytes`), so neither the zygote's memory, which all
 workers share, nor a pool of forked processes counts against a child.

@@ -25,12 +25,12 @@ from otp.releases.moved_links import forget_paths
 from otp.releases.table import Release, ReleaseTable, is_task
 from otp.spec.replicas import COUNT, INDEX
 from otp.supervisor.fork_servers import ForkServer
-from otp.supervisor.spawner import Spawner
+from otp.supervisor.spawner import ChildProcess, Spawner
 
 T = TypeVar("T")
 
-_OUTSIDE = (pickling.CLOUD, "otp.tasks.", "otp.durable.")
-"""The first module of a class from a script, of an executor, and of a front or its records."""
+_NOT_IN_RELEASES = (pickling.CLOUD, "otp.tasks.", "otp.durable.")
+"""Prefixes of modules that no release has: for classes from a script, and for otp's own workers."""
 
 
 def _leaves(tree: WireSupervisor) -> Iterator[WireChild]:
@@ -38,7 +38,10 @@ def _leaves(tree: WireSupervisor) -> Iterator[WireChild]:
 
 
 class Releases:
-    """The releases of one node. `is_declared` says whether a child with this address exists."""
+    """Manages the versions of the code that a node runs, and their fork servers.
+
+    `is_declared` says whether a child with this address exists.
+    """
 
     def __init__(
         self,
@@ -59,15 +62,19 @@ class Releases:
         """Empty if `release` is a plain folder, in which programs cannot be rolled back."""
         self._link = None
         if self.link:
-            self._link = ReleaseLink(self.link, self._cwd, os.environ.get("PATH", ""))
+            self._link = ReleaseLink(
+                self.link, cwd=self._cwd, search_path=os.environ.get("PATH", "")
+            )
         modules = self.modules_of(_leaves(config.root))
-        self.table = ReleaseTable(Release(code.name, code, modules, config.preload, config.setup))
+        self.table = ReleaseTable(
+            Release(code.name, code, modules=modules, preload=config.preload, setup=config.setup)
+        )
         self._in_zygote = None if code.python else self.table.first
         self._servers: dict[Release, ForkServer] = {}
         self._once: dict[int, Release] = {}  # by the identity of a spec
         self._holds = 0
         self._rereads = code.rereads
-        spawner.waits_again = lambda one: self._server(self.table.known[one.fork_server]).start()
+        spawner.waits_again = self._start_server_for
 
     # ------------------------------------------------------------ which child has which release
 
@@ -75,7 +82,9 @@ class Releases:
         """Whether a child with this declared spec gets its code from a release."""
         if spec.kind == "program":
             return self._link is not None and self._link.is_used_by(spec)
-        return is_task(spec) or (bool(spec.modules) and not spec.modules[0].startswith(_OUTSIDE))
+        if is_task(spec):
+            return True
+        return bool(spec.modules) and not spec.modules[0].startswith(_NOT_IN_RELEASES)
 
     def modules_of(self, specs: Iterable[WireChild]) -> tuple[str, ...]:
         """Returns the modules that a release imports for these children."""
@@ -107,7 +116,9 @@ class Releases:
     def zygote_modules(self, tree: WireSupervisor) -> tuple[str, ...]:
         """Returns the app's modules for a new zygote. Those of later releases are left out."""
         first = self._in_zygote
-        names = [] if first is None else [*first.preload, first.setup.partition(":")[0]]
+        names = []
+        if first is not None:
+            names = [*first.preload, first.setup.partition(":")[0]]
         for address, spec, _ in walk(tree):
             if isinstance(spec, WireChild) and self.of(spec, address) in (None, first):
                 names += spec.modules
@@ -125,7 +136,9 @@ class Releases:
             return self._link.placed(spec, release.code.folder)
         # Here a script moves the links, and may delete old folders while their code still runs.
         cwd = release.code.placed(spec.cwd)
-        return replace(spec, cwd=cwd) if cwd != spec.cwd and os.path.isdir(cwd) else spec
+        if cwd != spec.cwd and os.path.isdir(cwd):
+            return replace(spec, cwd=cwd)
+        return spec
 
     def fork_server(self, spec: WireChild, release: Release) -> str:
         """Returns the name of the fork server for a start, or nothing for the zygote."""
@@ -155,6 +168,9 @@ class Releases:
         if finds_otp:
             clean = importer.with_python_path(clean)
         return {os.fsencode(name): os.fsencode(value) for name, value in clean.items()}
+
+    def _start_server_for(self, process: ChildProcess) -> None:
+        self._server(self.table.known[process.fork_server]).start()
 
     def _server(self, release: Release) -> ForkServer:
         if release not in self._servers:
@@ -264,8 +280,10 @@ class Releases:
 
         def imported(problem: str) -> None:
             if not problem and release is not self.table.current:
-                fatal = (one for one in server.failed_imports if _is_fatal(one, release, specs))
-                problem = next((one.text for one in fatal), "")
+                for failed in server.failed_imports:
+                    if _is_fatal(failed, release, specs):
+                        problem = failed.text
+                        break
             then(problem)
 
         server.when_ready(imported)
@@ -292,7 +310,9 @@ class Releases:
         processes = self._spawner.processes.values()
         addresses = {process.address for process in processes}
         self.table.unpin_removed(lambda address: address in addresses or self._is_declared(address))
-        used = self.table.in_use(one.release for one in processes if one.release is not None)
+        used = self.table.in_use(
+            process.release for process in processes if process.release is not None
+        )
         for release in self._servers.keys() - used:
             self._servers.pop(release).stop()
         unused = self.table.forget_others(used)

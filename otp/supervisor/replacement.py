@@ -1,4 +1,4 @@
-"""The record of one replacement, which an update shares with the node's side of the mailroom."""
+"""The interface through which an update hands a worker's messages and state to a new process."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from otp.supervisor.spawner import ChildProcess
 
 
 class Replacement(msgspec.Struct, eq=False):
-    """A process, its successors, and the state between them."""
+    """Tracks the handover from an old process to its successor, for the update and the node."""
 
     old: ChildProcess
     is_successor: Callable[[ChildProcess], bool]
@@ -45,7 +45,7 @@ class Replacer(Protocol):
         """Makes new messages for the old process wait."""
 
     def holding_group(
-        self, pid: str, address: str, name: str, shown: str
+        self, pid: str, address: str, name: str, display_path: str
     ) -> AbstractContextManager[None]:
         """Makes new messages for a pool, or for the keys of a child, wait during the block."""
 

@@ -22,9 +22,9 @@ A larger jump sets the clock right, and starts nothing. Cron has the same rule."
 
 
 class LastRuns:
-    """When each job with `missed: run` was due last, also under an earlier node.
+    """Remembers when each job with `missed: run` was last due, across restarts of the node.
 
-    So it runs once after a time in which the machine was off or asleep, however long.
+    Such a job catches up with one run, however long the machine was off or asleep.
     """
 
     def __init__(self, file: StateFile) -> None:
@@ -51,7 +51,7 @@ class LastRuns:
 
 
 class Schedules:
-    """Looks at each full minute which children are due.
+    """Starts the scheduled jobs that are due, at each full minute.
 
     A child that still runs is not started again. Runs are missed while the node is down, apart from
     those of jobs with `missed: run`.
@@ -122,7 +122,7 @@ class Schedules:
 
 
 def _key(address: str, child: WireChild) -> str:
-    """Returns where the last time of a job stands. Another schedule begins anew."""
+    """Returns the key of a job in the state file. A changed schedule has no last run."""
     return f"{address} {child.schedule} {child.timezone}"
 
 

@@ -27,7 +27,7 @@ class ListenError(OSError):
 
 
 class HeldSockets:
-    """All held sockets of a node.
+    """Keeps the listening sockets of children open while their processes restart.
 
     `users` has the address of each socket, with those of the children that were started with it.
     `is_used` says whether a process has the socket with an address.

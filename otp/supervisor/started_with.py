@@ -1,4 +1,4 @@
-"""The variables that a process was started with, and where the links in its paths led.
+"""Compares a running process with a fresh start, and rebuilds its spec for a rollback.
 
 An env file is read at each start, and a path may lead through a link to the latest release. So two
 processes of one spec can differ.
@@ -27,7 +27,7 @@ def for_start(spec: WireChild, node: str) -> tuple[WireChild, str]:
 
 def real_folder(spec: WireChild) -> str:
     """Returns where the `cwd` of a child leads now."""
-    return spec.cwd and os.path.realpath(spec.cwd)
+    return os.path.realpath(spec.cwd) if spec.cwd else ""
 
 
 def what_changed(process: ChildProcess, new: WireChild, *, after_signal: bool = False) -> str:
@@ -50,7 +50,9 @@ def what_changed(process: ChildProcess, new: WireChild, *, after_signal: bool = 
 def previous_version(process: ChildProcess) -> WireChild:
     """Returns a spec that starts a process like this one, whatever files and links say now."""
     spec = pinned(process.spec, process.folder, process.links)
-    env_file = spec.env_file and EnvFile("", spec.env_file.values)
+    env_file = None
+    if spec.env_file is not None:
+        env_file = EnvFile("", values=spec.env_file.values)
     return replace(spec, cwd=process.folder, env_file=env_file)
 
 

@@ -1,4 +1,4 @@
-"""Small files with the state that the next node with the same name and tree must know.
+"""Saves small pieces of state, such as the stopped children, across restarts of a node.
 
 Nodes without a name can belong to different projects, so each folder has files of its own. Such a
 node also inherits the entries of the file without a folder, and those of the other releases of its
@@ -26,14 +26,14 @@ UNNAMED = "local"
 
 
 class _OfFolder(msgspec.Struct):
-    """The file of one folder."""
+    """The content of a state file that belongs to one project folder."""
 
     folder: str
     content: list[str] | dict[str, int]
 
 
 class StateFile:
-    """A list or a mapping in the folder for state of systemd (`StateDirectory=`), or of the user.
+    """Stores a list or a mapping in systemd's `StateDirectory=`, or in the user's state folder.
 
     Without a node, there is no file, and nothing outlives this object. With a `folder`, new entries
     count only for nodes of that folder, and of other releases beside it.
@@ -123,7 +123,9 @@ class StateFile:
 def _entries_at(path: str, model: T) -> dict[str, int]:
     """Returns the entries in the file of a folder, if its content has the type of `model`."""
     found = _read(path, _OfFolder)
-    return _entries(found.content) if found and type(found.content) is type(model) else {}
+    if found is None or type(found.content) is not type(model):
+        return {}
+    return _entries(found.content)
 
 
 def _entries(content: list[str] | dict[str, int]) -> dict[str, int]:

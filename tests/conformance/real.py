@@ -66,7 +66,7 @@ class Processes:
             heartbeat=REST_SECONDS_MAX,
             zygote_ready=self._is_warm,
             zygote_exited=lambda lost: self._failed("the zygote exited"),
-            fault=self._failed,
+            report_problem=self._failed,
         )
         self._clear()
 

@@ -44,7 +44,7 @@ def spawner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Spawner
         heartbeat=1.0,
         zygote_ready=lambda: None,
         zygote_exited=lambda lost: None,
-        fault=lambda text: None,
+        report_problem=lambda text: None,
     )
     reactor.close()
 

@@ -15,7 +15,7 @@ from otp.core.requests import (
     TerminateChild,
     WhichChildren,
 )
-from otp.core.tree import Backoff, PoolConfig, WireChild, WireSupervisor
+from otp.core.tree import Backoff, DurableConfig, PoolConfig, WireChild, WireSupervisor
 from otp.supervisor.events import (
     AbandonProcess,
     Begin,
@@ -317,3 +317,28 @@ def test_killed_in_the_middle_all_of_them_are_orphans() -> None:
         AbandonProcess(2, "<12>"),
         SupervisorExited(KILLED),
     ]
+
+
+# ---------------------------------------------------------------- starts in a batch
+
+DURABLE = DurableConfig("data", shards=2, remember=60.0)
+
+
+def test_a_batch_starts_together_between_its_siblings() -> None:
+    machine = Shell("records", "0", "1", "front", durable=DURABLE)
+    assert names(machine.step(Begin())) == ["+1"]
+    assert names(machine.step(ProcessStarted(1, "<1>"))) == ["+2", "+3"]
+    assert names(machine.step(ProcessStarted(3, "<3>"))) == []
+    assert names(machine.step(ProcessStarted(2, "<2>"))) == ["+4"]
+
+
+def test_numbered_children_of_a_plain_supervisor_are_no_batch() -> None:
+    assert names(Shell("0", "1").step(Begin())) == ["+1"]
+
+
+@pytest.mark.parametrize(("durable", "error"), [(DURABLE, "disk full"), (None, "child:0")])
+def test_a_failed_start_names_no_internal_child(durable: DurableConfig | None, error: str) -> None:
+    machine = Shell("0", durable=durable)
+    machine.step(Begin())
+    effects = machine.step(StartFailed(1, Reason("crash", "disk full")))
+    assert effects == [SupervisorExited(Reason("shutdown", "failed_to_start_child"), error)]
