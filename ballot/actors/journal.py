@@ -37,7 +37,9 @@ from ballot.requests import (
 )
 from otp.copies.copy_requests import COPY_FILE, Changes, Wake
 from otp.copies.sleeping_files import read_mark
-from otp.copies.store import DAMAGED_SUFFIX, CopyReader, StoreCorrupt, StoreError
+from otp.copies.store import StoreCorrupt, StoreError
+from otp.copies.store_files import DAMAGED_SUFFIX
+from otp.copies.store_readers import CopyReader
 from otp.replication.messages import START, Entry, EntryId, Record, events_of, holders, intact
 
 INTERVAL_SECONDS: Final = 1.0

@@ -21,7 +21,8 @@ from ballot.requests import COORDINATION, MANAGER, GetNodeInfo, NodeInfo, copy_a
 from ballot.waking import may_wake
 from otp.copies.copy_requests import CasRecord, CheckRecord, EndReader, FilesDeleted, Sleeps
 from otp.copies.sleeping_files import HeldFiles, allow_open_files
-from otp.copies.store import CopyReader, StoreError
+from otp.copies.store import StoreError
+from otp.copies.store_readers import CopyReader
 from otp.replication.messages import Record
 from otp.replication.takeover import woken
 

@@ -37,7 +37,9 @@ from ballot.server.backup_file import (
 from ballot.server.folder import MAIL_FILE
 from otp.copies.copy_requests import COPY_FILE, Changes
 from otp.copies.records import Records
-from otp.copies.store import DAMAGED_SUFFIX, READ_BYTES, CopyReader, StoreCorrupt, StoreError
+from otp.copies.store import StoreCorrupt, StoreError
+from otp.copies.store_files import DAMAGED_SUFFIX
+from otp.copies.store_readers import READ_BYTES, CopyReader
 from otp.replication.messages import START, Entry, EntryId, follows, intact
 
 ROUNDS_MAX: Final = 50

@@ -29,7 +29,6 @@ from otp.copies.log_copy import CopyDismissed, CopyReplaced, CopyStopped, HostEf
 from otp.copies.log_user import Addresses, ErrorMessages
 from otp.copies.probe import is_opened_again_soon, refuse_if_fatal
 from otp.copies.store import (
-    DAMAGED_SUFFIX,
     Fenced,
     Store,
     StoreBusy,
@@ -37,8 +36,8 @@ from otp.copies.store import (
     StoreError,
     StoreFull,
     WrongCopy,
-    set_aside,
 )
+from otp.copies.store_files import DAMAGED_SUFFIX, set_aside
 from otp.core.errors import Stop
 from otp.core.messages import NOCONNECTION, Down, NodeLost, NodeUp, Reason, Request
 from otp.replication import events as r

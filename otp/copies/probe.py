@@ -19,7 +19,8 @@ from pathlib import Path
 
 from otp.copies.copy_requests import COPY_FILE
 from otp.copies.log_user import ErrorMessages
-from otp.copies.store import LOCK_NAME, Store, StoreCorrupt, StoreError, has_damaged_pages
+from otp.copies.store import LOCK_NAME, Store, StoreCorrupt, StoreError
+from otp.copies.store_files import has_damaged_pages
 
 PROBE_CPU_SECONDS_MIN = 3.0
 PROBE_BYTES_PER_SECOND = 1 << 20

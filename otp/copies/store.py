@@ -9,25 +9,45 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-import resource
 import shutil
-import tempfile
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
-from hashlib import sha256
 from pathlib import Path
-from typing import Final, NoReturn, TypeVar
+from typing import Final, NoReturn
 
 import lmdb
-import lmdb.verify
 import msgspec
 
 from otp.copies import disks
 from otp.copies.copy_requests import COPY_FILE
 from otp.copies.log_user import PLAIN, ErrorMessages
+from otp.copies.store_files import (
+    DAMAGE_ERRORS,
+    file_bytes,
+    free_bytes,
+    has_damaged_pages,
+    inode_of,
+    limits_file_size,
+    needed_bytes,
+)
+from otp.copies.store_format import (
+    CHANGES_KEY,
+    FIRST_KEY,
+    NAME_KEY,
+    STATE_KEY,
+    Meta,
+    decode_entry,
+    decode_id,
+    decode_meta,
+    decode_note,
+    encode,
+    pack,
+    position_key,
+    unpack,
+)
 from otp.replication.events import Save
 from otp.replication.local_copy import CopyState
 from otp.replication.messages import START, Entry, EntryId, follows, intact
@@ -41,9 +61,6 @@ MAP_BYTES_MAX: Final = 64 << 30
 FREE_BYTES_MIN: Final = 16 << 20
 """Free space that a new copy requires by default."""
 
-READ_BYTES: Final = 1 << 20
-"""Limit of what a `CopyReader` reads at once: meanwhile LMDB cannot use old pages again."""
-
 SHRINK_BYTES_MAX: Final = 4 << 20
 """Limit of a file that `shrink` writes again. In a larger one, free pages are a small part."""
 
@@ -52,47 +69,7 @@ REWRITE_BYTES: Final = 8 << 20
 
 LOCK_NAME: Final = "owner.lock"
 _READERS_FILE: Final = "lock.mdb"  # of LMDB
-DAMAGED_SUFFIX: Final = "~damaged"  # no key ends like this
-_STATE: Final = b"state"
-_KEY: Final = b"key"
-_FIRST: Final = b"first"  # only a trimmed log has it
-_CHANGES: Final = b"changes"  # counts the transactions of a synced log; version 0.2 ignores it
-_CHECK_LIMITS: Final = "check the permissions, and the limits for memory and open files"
-
-T = TypeVar("T")
-
-_encode = msgspec.msgpack.Encoder().encode
-_decode_id = msgspec.msgpack.Decoder(EntryId).decode
-_decode_note = msgspec.msgpack.Decoder(tuple[bytes, bytes]).decode
-_decode_entry = msgspec.msgpack.Decoder(Entry).decode
-
-
-class _Meta(msgspec.Struct, frozen=True, array_like=True):
-    """The stored part of `CopyState`. `last` is read from the log, and `first` has its own key."""
-
-    promised: int
-    voter: bool
-    incarnation: int
-    commit: int
-
-    @classmethod
-    def of(cls, state: CopyState) -> _Meta:
-        return cls(state.promised, state.voter, state.incarnation, state.commit)
-
-
-_decode_meta = msgspec.msgpack.Decoder(_Meta).decode
-
-
-def _pack(value: _Meta | EntryId | tuple[bytes, bytes]) -> bytes:
-    """Encodes a value with a hash: a changed bit could raise `commit` or take back a promise."""
-    packed = _encode(value)
-    return sha256(packed).digest() + packed
-
-
-def _unpack(raw: bytes, decode: Callable[[bytes], T]) -> T | None:
-    """Returns the value, or None if it is damaged."""
-    packed = raw[32:]
-    return decode(packed) if sha256(packed).digest() == raw[:32] else None
+CHECK_LIMITS: Final = "check the permissions, and the limits for memory and open files"
 
 
 class StoreError(Exception):
@@ -122,33 +99,6 @@ class Fenced(StoreError):
     """This copy has accepted a newer epoch; the old writer must stop."""
 
 
-def set_aside(path: str) -> None:
-    """Moves a damaged copy aside. It stays until its successor has the whole log.
-
-    It may have events that no other copy has. A copy that is damaged while it is refilled has none.
-    """
-    if os.path.exists(path + DAMAGED_SUFFIX):
-        shutil.rmtree(path)
-    else:
-        os.rename(path, path + DAMAGED_SUFFIX)
-
-
-def has_damaged_pages(folder: str) -> bool:
-    """Checks the headers, trees and free list of a closed log, which no hash covers.
-
-    The verifier reads the file without LMDB, so it cannot crash. It is stricter than LMDB, so its
-    verdict alone is no reason to give up a log.
-    """
-    data = os.path.join(folder, COPY_FILE)
-    verify: Callable[..., object] = lmdb.verify.verify  # it has no annotations
-    try:
-        return bool(_file_bytes(data) and verify(data, subdir=False))
-    except (OSError, MemoryError):
-        return False
-    except Exception:  # `VerifyError`, or bytes that the verifier does not expect
-        return True
-
-
 class Store:
     """One copy. The state machines read it (`state`, `read`), and `apply` changes it.
 
@@ -175,13 +125,13 @@ class Store:
     ) -> None:
         self.path, self._wording, self._sync = os.path.abspath(directory), wording, sync
         self._key = key
-        if not os.path.exists(self._data) and (free := _free_bytes(self.path)) < free_bytes_min:
+        if not os.path.exists(self._data) and (free := free_bytes(self.path)) < free_bytes_min:
             problem = f"{free} bytes are free, but {free_bytes_min} are needed"
             raise StoreError(self.path, problem, wording.without_space)
         self._lock = self._acquire_lock()
         with ExitStack() as on_error:
             on_error.callback(os.close, self._lock)
-            self._map_bytes = max(map_bytes, _file_bytes(self._data))
+            self._map_bytes = max(map_bytes, file_bytes(self._data))
             self._env = self._open()
             on_error.callback(self._env.close)
             self._state = self._load(key)
@@ -236,10 +186,10 @@ class Store:
         highest = b"\xff" * 64
         txn = self._env.begin(write=True)
         try:
-            txn.put(_log_key(self._state.last.position + 1), bytes(1 << 16), db=self._log)
-            txn.put(_STATE, highest, db=self._meta)
-            return bool(txn.get(_STATE, db=self._meta) == highest)
-        except _DAMAGED:
+            txn.put(position_key(self._state.last.position + 1), bytes(1 << 16), db=self._log)
+            txn.put(STATE_KEY, highest, db=self._meta)
+            return bool(txn.get(STATE_KEY, db=self._meta) == highest)
+        except DAMAGE_ERRORS:
             return False
         finally:
             txn.abort()
@@ -268,8 +218,8 @@ class Store:
         """Reads an entry without checking its hash. Raises `StoreCorrupt` if it is not readable."""
         try:
             with self._env.begin(db=self._log) as txn:
-                raw = txn.get(_log_key(position))
-            entry = None if raw is None else _decode_entry(raw)
+                raw = txn.get(position_key(position))
+            entry = None if raw is None else decode_entry(raw)
         except (lmdb.Error, msgspec.DecodeError) as error:
             self._corrupt(f"entry {position} cannot be read ({error})")
         if entry is None or entry.position != position:
@@ -300,8 +250,8 @@ class Store:
 
     def replace_entry(self, entry: Entry) -> None:
         """Overwrites a damaged entry. The caller has made sure that it is the same one."""
-        key = _log_key(entry.position)
-        raw = _encode(entry)
+        key = position_key(entry.position)
+        raw = encode(entry)
 
         def overwrite(txn: lmdb.Transaction) -> None:
             # Otherwise a page is damaged, and changing it could ruin its other entries.
@@ -324,7 +274,7 @@ class Store:
     @property
     def is_deleted(self) -> bool:
         """Whether somebody has deleted or replaced the file: changes would end with the process."""
-        return _inode(self._data) != self._inode
+        return inode_of(self._data) != self._inode
 
     def restore_files(self) -> bool:
         """Writes the files again if they were deleted. Returns whether this was necessary.
@@ -334,7 +284,7 @@ class Store:
         """
         if not self.is_deleted:
             return False
-        if _inode(os.path.join(self.path, LOCK_NAME)) != os.fstat(self._lock).st_ino:
+        if inode_of(os.path.join(self.path, LOCK_NAME)) != os.fstat(self._lock).st_ino:
             old, self._lock = self._lock, self._acquire_lock()
             os.close(old)
         self._replace_file(self._env.copy)
@@ -342,7 +292,7 @@ class Store:
 
     def shrink(self) -> None:
         """Gives the free pages of a small copy in RAM back. Raises `StoreError` and OSError."""
-        if not (self._sync or self.is_deleted) and _file_bytes(self._data) <= SHRINK_BYTES_MAX:
+        if not (self._sync or self.is_deleted) and file_bytes(self._data) <= SHRINK_BYTES_MAX:
             self._replace_file(partial(self._env.copy, compact=True))
 
     def rewrite(self) -> None:
@@ -367,7 +317,7 @@ class Store:
     def _write_database(self, folder: str) -> None:
         """Creates a database with the state and the entries of this copy."""
         # The margin is for the pages that each transaction leaves behind.
-        size = _needed_bytes(self._env) + MAP_BYTES
+        size = needed_bytes(self._env) + MAP_BYTES
         env = lmdb.open(folder, map_size=size, max_dbs=2, lock=False, sync=False, meminit=True)
         with closing(env):
             meta = env.open_db(b"meta")
@@ -375,20 +325,20 @@ class Store:
             txn = env.begin(write=True)
             pending = 0
             for entry in self.scan():
-                raw = _encode(entry)
-                txn.put(_log_key(entry.position), raw, db=log, append=True)
+                raw = encode(entry)
+                txn.put(position_key(entry.position), raw, db=log, append=True)
                 pending += len(raw)
                 if pending >= REWRITE_BYTES:
                     txn.commit()
                     txn = env.begin(write=True)
                     pending = 0
             # The state comes last, so that no earlier transaction can pass for the whole log.
-            txn.put(_KEY, self._key.encode(), db=meta)
-            txn.put(_STATE, _pack(_Meta.of(self._state)), db=meta)
+            txn.put(NAME_KEY, self._key.encode(), db=meta)
+            txn.put(STATE_KEY, pack(Meta.of(self._state)), db=meta)
             if self._state.first != START:
-                txn.put(_FIRST, _pack(self._state.first), db=meta)
+                txn.put(FIRST_KEY, pack(self._state.first), db=meta)
             if self._changes:
-                txn.put(_CHANGES, _log_key(self._changes), db=meta)
+                txn.put(CHANGES_KEY, position_key(self._changes), db=meta)
             txn.commit()
 
     def _replace_file(self, write: Callable[[str], object]) -> None:
@@ -427,17 +377,17 @@ class Store:
         before = self._state
         if save.cut is not None:
             for position in range(save.cut, before.last.position + 1):
-                txn.delete(_log_key(position), db=self._log)
+                txn.delete(position_key(position), db=self._log)
         if save.first is not None:
             end = min(save.first.position, before.last.position)
             for position in range(before.first.position + 1, end + 1):
-                txn.delete(_log_key(position), db=self._log)
-            txn.put(_FIRST, _pack(save.first), db=self._meta)
+                txn.delete(position_key(position), db=self._log)
+            txn.put(FIRST_KEY, pack(save.first), db=self._meta)
         for entry in save.entries:
-            if not txn.put(_log_key(entry.position), _encode(entry), db=self._log, append=True):
+            if not txn.put(position_key(entry.position), encode(entry), db=self._log, append=True):
                 self._corrupt(f"entry {entry.position} cannot be added, since a later key exists")
-        if _Meta.of(state) != _Meta.of(before):
-            txn.put(_STATE, _pack(_Meta.of(state)), db=self._meta)
+        if Meta.of(state) != Meta.of(before):
+            txn.put(STATE_KEY, pack(Meta.of(state)), db=self._meta)
 
     def _transact(self, change: Callable[[lmdb.Transaction], object]) -> None:
         began = time.monotonic()
@@ -446,14 +396,14 @@ class Store:
                 with self._env.begin(write=True) as txn:
                     change(txn)
                     if self._sync:
-                        txn.put(_CHANGES, _log_key(self._changes + 1), db=self._meta)
+                        txn.put(CHANGES_KEY, position_key(self._changes + 1), db=self._meta)
                 if self._sync:
                     self._note_change()
                 self.save_seconds = time.monotonic() - began
                 return
             except lmdb.MapFullError:
                 self._grow()
-            except _DAMAGED as error:
+            except DAMAGE_ERRORS as error:
                 self._corrupt(f"the log cannot be changed ({error})")
             except lmdb.Error as error:
                 raise self._full(error) from error
@@ -471,7 +421,7 @@ class Store:
             os.pwrite(self._lock, self._note(self._changes), 0)
 
     def _note(self, changes: int) -> bytes:
-        return _pack((_log_key(self._inode), _log_key(changes)))
+        return pack((position_key(self._inode), position_key(changes)))
 
     def _check_changes(self, saved: bytes | None) -> None:
         if saved is None:
@@ -479,8 +429,8 @@ class Store:
         self._changes = int.from_bytes(saved[-7:], "big")
         note = None
         with suppress(OSError):
-            note = _unpack(os.pread(self._lock, len(self._note(0)), 0), _decode_note)
-        if note is not None and note[0] == _log_key(self._inode) and note[1] > saved:
+            note = unpack(os.pread(self._lock, len(self._note(0)), 0), decode_note)
+        if note is not None and note[0] == position_key(self._inode) and note[1] > saved:
             self._corrupt(
                 "it has lost its last changes, because its header is damaged or the file is an old "
                 f"one (deleting {LOCK_NAME} accepts that loss)"
@@ -498,9 +448,9 @@ class Store:
 
     def _full(self, error: lmdb.Error) -> StoreError:
         # On a full tmpfs, the commit of LMDB raises "Input/output error", not MapFullError.
-        free = _free_bytes(self.path)
+        free = free_bytes(self.path)
         remedy = self._wording.without_space
-        has_room = free > FREE_BYTES_MIN + _file_bytes(self._data) and not _limits_file_size()
+        has_room = free > FREE_BYTES_MIN + file_bytes(self._data) and not limits_file_size()
         if has_room and any(os.strerror(one) in str(error) for one in (errno.EIO, errno.EROFS)):
             remedy = "the disk is not full, so check its health with `dmesg`, and any quota"
         return StoreFull(
@@ -546,23 +496,23 @@ class Store:
             self._cannot_open(error)
         # Access beyond the end of the file causes SIGBUS. LMDB may omit unused pages at the end, so
         # a short file is not always corrupt: extend it, then verify it.
-        needed = _needed_bytes(env)
-        self._truncated = bool(env.info()["last_txnid"]) and _file_bytes(self._data) < needed
+        needed = needed_bytes(env)
+        self._truncated = bool(env.info()["last_txnid"]) and file_bytes(self._data) < needed
         if self._truncated:
             if needed > MAP_BYTES_MAX:
                 env.close()
                 self._corrupt("its header has an impossible size")
             os.truncate(self._data, needed)
-        self._inode = _inode(self._data)
+        self._inode = inode_of(self._data)
         return env
 
     def _load(self, key: str) -> CopyState:
         try:
             self._meta = self._env.open_db(b"meta")
             with self._env.begin() as txn:
-                owner, raw = txn.get(_KEY, db=self._meta), txn.get(_STATE, db=self._meta)
-                raw_first = txn.get(_FIRST, db=self._meta)
-                self._check_changes(txn.get(_CHANGES, db=self._meta))
+                owner, raw = txn.get(NAME_KEY, db=self._meta), txn.get(STATE_KEY, db=self._meta)
+                raw_first = txn.get(FIRST_KEY, db=self._meta)
+                self._check_changes(txn.get(CHANGES_KEY, db=self._meta))
             # If its name is damaged, a copy must not go on voting with a new, empty log.
             self._log = self._env.open_db(b"log", create=raw is None)
             with self._env.begin(db=self._log) as txn, txn.cursor() as cursor:
@@ -585,8 +535,8 @@ class Store:
         return self._restore(raw, raw_first, end)
 
     def _restore(self, raw: bytes, raw_first: bytes | None, end: int) -> CopyState:
-        meta = _unpack(raw, _decode_meta)
-        first = START if raw_first is None else _unpack(raw_first, _decode_id)
+        meta = unpack(raw, decode_meta)
+        first = START if raw_first is None else unpack(raw_first, decode_id)
         if meta is None or first is None:
             self._corrupt("the state does not match its hash")
         if end >= 1 << 64:
@@ -601,8 +551,8 @@ class Store:
         state = CopyState(START, 0, False, 0, 0)
 
         def write(txn: lmdb.Transaction) -> None:
-            txn.put(_KEY, key.encode(), db=self._meta)
-            txn.put(_STATE, _pack(_Meta.of(state)), db=self._meta)
+            txn.put(NAME_KEY, key.encode(), db=self._meta)
+            txn.put(STATE_KEY, pack(Meta.of(state)), db=self._meta)
 
         self._transact(write)
         return state
@@ -610,216 +560,9 @@ class Store:
     def _cannot_open(self, error: lmdb.Error) -> NoReturn:
         problem = f"the log cannot be opened ({error})"
         # A wrong page count, for example, is reported as a lack of memory.
-        if isinstance(error, _DAMAGED) or has_damaged_pages(self.path):
+        if isinstance(error, DAMAGE_ERRORS) or has_damaged_pages(self.path):
             self._corrupt(problem)
-        raise StoreError(self.path, problem, _CHECK_LIMITS) from error
+        raise StoreError(self.path, problem, CHECK_LIMITS) from error
 
     def _corrupt(self, problem: str) -> NoReturn:
         raise StoreCorrupt(self.path, problem, self._wording.damaged)
-
-
-class StoppedStore(Store):
-    """Reads a copy whose process does not run, and changes none of its files.
-
-    No process can open the copy until `close`. Raises `StoreError` and OSError.
-    """
-
-    def __init__(
-        self, directory: str | os.PathLike[str], *, key: str, wording: ErrorMessages
-    ) -> None:
-        super().__init__(directory, key=key, free_bytes_min=0, wording=wording)
-
-    def _acquire_lock(self) -> int:
-        path = os.path.join(self.path, LOCK_NAME)
-        lock = os.open(path if os.path.exists(path) else self.path, os.O_RDONLY | os.O_CLOEXEC)
-        return self._locked(lock, fcntl.LOCK_SH)
-
-    def _open(self) -> lmdb.Environment:
-        if not _file_bytes(self._data):
-            self._corrupt("the log is empty")
-        env = self._open_read_only(self.path)
-        self._inode = _inode(self._data)
-        self._truncated = _file_bytes(self._data) < _needed_bytes(env)
-        if not self._truncated:
-            return env
-        env.close()
-        try:
-            with _extended(self._data) as folder:
-                return self._open_read_only(folder)
-        except lmdb.Error as error:
-            self._cannot_open(error)
-
-    def _open_read_only(self, folder: str) -> lmdb.Environment:
-        try:
-            return lmdb.open(folder, max_dbs=2, readonly=True, create=False, lock=False)
-        except lmdb.Error as error:
-            self._cannot_open(error)
-
-    def _create(self, key: str) -> CopyState:
-        self._corrupt("the log is empty")
-
-
-class CopyReader:
-    """Reads what a copy has committed while its process continues to write. Never delays it.
-
-    It is for logs that are never trimmed. Raises `StoreCorrupt` if the copy is damaged, missing or
-    still being created. After any other `StoreError` the log may be intact: try a new reader.
-    """
-
-    def __init__(self, directory: str | os.PathLike[str]) -> None:
-        self.path = os.path.abspath(directory)
-        try:
-            self._env = self._open(self.path)
-            try:
-                self._env.reader_check()  # a killed reader would keep old pages for ever
-                self._leave_short_file()
-                meta, self._log = (self._env.open_db(n, create=False) for n in (b"meta", b"log"))
-                with self._env.begin(db=meta) as txn:
-                    raw = txn.get(_STATE, b"")
-            except BaseException:
-                self._env.close()
-                raise
-        except (lmdb.Error, OSError) as error:
-            raise self._unreadable(error) from error
-        state = _unpack(raw, _decode_meta)
-        if state is None:
-            self._env.close()
-            raise self._damaged("the state does not match its hash")
-        self.promised, self.voter = state.promised, state.voter
-        self.incarnation, self.commit = state.incarnation, state.commit
-
-    @staticmethod
-    def _open(folder: str) -> lmdb.Environment:
-        # Address space can be limited (`ulimit -v`). The margin is for what is written meanwhile.
-        size = _file_bytes(os.path.join(folder, COPY_FILE)) + MAP_BYTES
-        return lmdb.open(
-            folder, map_size=size, max_dbs=2, readonly=True, create=False, readahead=False
-        )
-
-    def _leave_short_file(self) -> None:
-        """Goes on with an extended copy of the file, if that lacks pages at its end."""
-        data, needed = os.path.join(self.path, COPY_FILE), _needed_bytes(self._env)
-        if _file_bytes(data) >= needed:
-            return
-        # The transaction keeps the writer from reusing pages while they are copied.
-        with closing(self._env), self._env.begin(), _extended(data) as folder:
-            self._env = self._open(folder)
-
-    def entry(self, position: int) -> Entry:
-        """Returns one entry."""
-        return self.decode(self.encoded(position, position)[0])
-
-    def last(self) -> EntryId:
-        """Returns the last entry, committed or not."""
-        try:
-            with self._env.begin(db=self._log) as txn, txn.cursor() as cursor:
-                return self.decode(cursor.value()).id if cursor.last() else START
-        except lmdb.Error as error:
-            raise self._unreadable(error) from error
-
-    def decode(self, entry: bytes) -> Entry:
-        """Decodes an entry of this copy."""
-        try:
-            return _decode_entry(entry)
-        except msgspec.DecodeError as error:
-            raise self._damaged(str(error)) from error
-
-    def encoded(self, first: int, last: int) -> list[bytes]:
-        """Returns entries as the copy has stored them: at least one, and at most `READ_BYTES`."""
-        entries, size = [], 0
-        try:
-            with self._env.begin(db=self._log) as txn:
-                for position in range(first, last + 1):
-                    entries.append(txn.get(_log_key(position), b""))
-                    size += len(entries[-1])
-                    if size >= READ_BYTES or not entries[-1]:
-                        break
-        except lmdb.Error as error:
-            raise self._unreadable(error) from error
-        if not entries[-1]:
-            raise self._damaged(f"entry {first + len(entries) - 1} is missing")
-        return entries
-
-    def close(self) -> None:
-        """Closes the copy."""
-        self._env.close()
-
-    def _unreadable(self, error: Exception) -> StoreError:
-        if _is_damage(error, self.path):
-            return self._damaged(str(error))
-        problem = str(error).removeprefix(f"{self.path}: ")
-        return StoreError(self.path, f"the log cannot be read ({problem})", _CHECK_LIMITS)
-
-    def _damaged(self, problem: str) -> StoreCorrupt:
-        return StoreCorrupt(self.path, problem, "its own process repairs it")
-
-
-_DAMAGED: Final = (
-    lmdb.CorruptedError,
-    lmdb.PageNotFoundError,
-    lmdb.InvalidError,
-    lmdb.PanicError,
-    lmdb.VersionMismatchError,
-    lmdb.PageFullError,
-    lmdb.CursorFullError,
-    lmdb.IncompatibleError,
-    lmdb.BadTxnError,
-    lmdb.BadValsizeError,
-)
-
-
-def _is_damage(error: Exception, folder: str) -> bool:
-    """Returns whether a reader has failed because of the file, not a limit or a permission."""
-    if isinstance(error, (*_DAMAGED, lmdb.NotFoundError)):
-        return True
-    try:
-        return not _file_bytes(os.path.join(folder, COPY_FILE))
-    except OSError:
-        return False
-
-
-def _log_key(position: int) -> bytes:
-    return position.to_bytes(8, "big")
-
-
-def _needed_bytes(env: lmdb.Environment) -> int:
-    """Returns the size of a file with all pages that LMDB may read."""
-    size: int = (env.info()["last_pgno"] + 1) * env.stat()["psize"]
-    return size
-
-
-@contextmanager
-def _extended(data: str) -> Iterator[str]:
-    """Yields a folder with a copy of a short file, which causes no SIGBUS: see `Store._open`."""
-    with tempfile.TemporaryDirectory() as folder:
-        copy = shutil.copyfile(data, os.path.join(folder, COPY_FILE))
-        with closing(lmdb.open(folder, readonly=True, create=False, lock=False)) as env:
-            size = _needed_bytes(env)  # the original may have got further
-        os.truncate(copy, max(size, _file_bytes(copy)))
-        yield folder
-
-
-def _inode(path: str) -> int:
-    """Returns the number of the file at a path, 0 without a file."""
-    try:
-        return os.stat(path).st_ino
-    except FileNotFoundError:
-        return 0
-
-
-def _file_bytes(path: str) -> int:
-    try:
-        return os.path.getsize(path)
-    except FileNotFoundError:
-        return 0
-
-
-def _limits_file_size() -> bool:
-    return resource.getrlimit(resource.RLIMIT_FSIZE)[0] != resource.RLIM_INFINITY
-
-
-def _free_bytes(path: str) -> int:
-    """Free bytes on the file system of `path`, which may not exist yet."""
-    while not os.path.exists(path):
-        path = os.path.dirname(path)
-    return shutil.disk_usage(path).free

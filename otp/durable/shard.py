@@ -37,14 +37,8 @@ from otp.copies.probe import refuse_if_fatal
 from otp.copies.records import CoordinationError
 from otp.copies.repair import FoundEntry, GetEntry, LogCheck, PeerRepair, find_entry
 from otp.copies.scrubber import Scrubber
-from otp.copies.store import (
-    Store,
-    StoreBusy,
-    StoreCorrupt,
-    StoreError,
-    WrongCopy,
-    set_aside,
-)
+from otp.copies.store import Store, StoreBusy, StoreCorrupt, StoreError, WrongCopy
+from otp.copies.store_files import set_aside
 from otp.core import codec
 from otp.core.errors import Overloaded, Stop
 from otp.core.frames import CALL, ERROR, SAVED, Envelope

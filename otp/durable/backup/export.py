@@ -16,7 +16,9 @@ import msgspec
 
 from otp.copies.copy_requests import COPY_FILE
 from otp.copies.disks import sync
-from otp.copies.store import DAMAGED_SUFFIX, StoppedStore, StoreBusy, StoreError
+from otp.copies.store import StoreBusy, StoreError
+from otp.copies.store_files import DAMAGED_SUFFIX
+from otp.copies.store_readers import StoppedStore
 from otp.core.errors import OtpError
 from otp.durable.backup.lines import rows_in
 from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, WORDING, Layout, log_key

@@ -18,7 +18,8 @@ import pytest
 
 from otp.copies import probe
 from otp.copies.log_user import PLAIN
-from otp.copies.store import LOCK_NAME, Store, StoreCorrupt, WrongCopy, has_damaged_pages
+from otp.copies.store import LOCK_NAME, Store, StoreCorrupt, WrongCopy
+from otp.copies.store_files import has_damaged_pages
 from tests.otp.copies.test_store import KEY, ROOT, begin_after, grow
 
 FILES = int(os.environ.get("OTP_DAMAGED_FILES", "500"))

@@ -16,18 +16,10 @@ import psutil
 import pytest
 
 from ballot.requests import ERROR_MESSAGES
-from otp.copies import store
-from otp.copies.store import (
-    DAMAGED_SUFFIX,
-    CopyReader,
-    Fenced,
-    Store,
-    StoreBusy,
-    StoreCorrupt,
-    StoreError,
-    StoreFull,
-    set_aside,
-)
+from otp.copies import store, store_readers
+from otp.copies.store import Fenced, Store, StoreBusy, StoreCorrupt, StoreError, StoreFull
+from otp.copies.store_files import DAMAGED_SUFFIX, set_aside
+from otp.copies.store_readers import CopyReader
 from otp.replication.events import Save
 from otp.replication.local_copy import CopyState
 from otp.replication.messages import START, Entry, EntryId, batch, entry_after
@@ -303,8 +295,8 @@ def test_a_reader_gets_an_error_for_a_truncated_file(tmp_path: Path, part: float
 
 
 def test_a_reader_reads_a_file_that_lacks_only_unused_pages(tmp_path: Path, monkeypatch) -> None:
-    data, needed = filled(tmp_path / "copy"), store._needed_bytes
-    monkeypatch.setattr(store, "_needed_bytes", lambda env: needed(env) + 4096)
+    data, needed = filled(tmp_path / "copy"), store_readers.needed_bytes
+    monkeypatch.setattr(store_readers, "needed_bytes", lambda env: needed(env) + 4096)
     with closing(CopyReader(data.parent)) as copy:
         assert len(copy.encoded(1, copy.last().position)) == 30
 
@@ -316,7 +308,7 @@ def test_a_reader_needs_little_address_space(tmp_path: Path, monkeypatch) -> Non
     try:
         with closing(CopyReader(folder)) as copy:
             assert copy.last().position == 30
-        monkeypatch.setattr(store, "MAP_BYTES", 8 << 30)
+        monkeypatch.setattr(store_readers, "MAP_BYTES", 8 << 30)
         with pytest.raises(StoreError) as failed:
             CopyReader(folder)
     finally:

@@ -26,7 +26,7 @@ from ballot.election.messages import (
     Refused,
 )
 from ballot.requests import GetLog, slug
-from otp.copies.store import DAMAGED_SUFFIX
+from otp.copies.store_files import DAMAGED_SUFFIX
 from otp.testing import eventually
 from tests.ballot.samples import definition, ranked
 from tests.system.elections.clusters import (
