@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 from collections import deque
 from collections.abc import Callable
@@ -18,7 +19,7 @@ from ballot.actors.commands import FOLD_BYTES_MAX, FOLD_ENTRIES_MAX
 from ballot.actors.election_copy import READERS_MAX, ElectionCopy, adopt_from_journal
 from ballot.actors.ledger import UnknownEvent, decode_all
 from ballot.actors.plugins import installed
-from ballot.actors.repair import JournalRepair
+from ballot.actors.repair import CHECK_SHARE, JournalRepair
 from ballot.actors.sleep_scheduler import SleepScheduler, TryToSleep
 from ballot.authorization import Officers, read_token
 from ballot.election import messages as m
@@ -39,8 +40,7 @@ from ballot.requests import (
 )
 from ballot.waking import may_wake
 from otp.copies.copy_requests import EndReader, GetCopy, ReadRecord, Sleeps
-from otp.copies.copy_server import CopyNotice, CopyServer, open_store
-from otp.copies.failure_detector import LOOK_SECONDS, FailureDetector, PollDue
+from otp.copies.copy_server import CopyNotice, CopyServer
 from otp.copies.log_user import ErrorMessages
 from otp.copies.sleeping_files import remove_mark, write_mark
 from otp.copies.store import StoreFull
@@ -150,10 +150,13 @@ class Copy(CopyServer):
         server loads only once.
         """
         key = key_of(self.path.split("/")[-2])
+        super().__init__(key, ADDRESSES)
         folder = os.path.join(data_dir, self.node, slug(key))
         remove_mark(folder)
         wording = _wording(on_disk=on_disk, alone=alone)
-        store = open_store(folder, key, wording, sync=on_disk)
+        store = self.open_store(
+            Path(folder), wording, sync=on_disk, report=partial(print, file=sys.stderr)
+        )
         self.public_log = PublicLog(store)
         self._log_readers: deque[tuple[int, otp.From[Any]]] = deque(maxlen=READERS_MAX)
         """Callers that wait for the scan of a long log. Beyond the limit, the oldest time out."""
@@ -176,11 +179,10 @@ class Copy(CopyServer):
         self._epoch = store.state().promised
         self._confirm_seconds, self._reads_journal = CONFIRM_SECONDS_MAX, False
         self.register(COPIES, key)
-        super().__init__(copy, ADDRESSES)
+        self.attach(copy, check_share=CHECK_SHARE)
         self._repair = JournalRepair(self)
-        self._silence = FailureDetector(self, SILENT_SECONDS_MAX)
         if on_disk and not alone:  # copies in RAM cannot hang, and are spared the timer
-            self.send_after(LOOK_SECONDS, PollDue())
+            self.start_polling(writer_timeout=SILENT_SECONDS_MAX)
 
     # ------------------------------------------------------------ messages
 
@@ -206,15 +208,12 @@ class Copy(CopyServer):
         return otp.NoReply
 
     def handle_info(
-        self, message: CopyNotice | _ShowMetrics | TryToSleep | Sleeps | EndReader | PollDue
+        self, message: CopyNotice | _ShowMetrics | TryToSleep | Sleeps | EndReader
     ) -> None:
         if isinstance(message, _ShowMetrics):
             self._show_metrics()
         elif isinstance(message, TryToSleep):
             self._sleep_scheduler.attempt()
-        elif isinstance(message, PollDue):
-            self._guard(self._silence.look)
-            self.send_after(LOOK_SECONDS, message)
         elif isinstance(message, Sleeps):
             self._told(message)
         elif isinstance(message, EndReader):

@@ -7,7 +7,7 @@ from functools import partial
 
 from ballot.requests import JOURNAL, GetJournalPart, JournalPart
 from otp.copies.copy_server import CopyServer
-from otp.copies.repair import LogCheck, is_same_entry
+from otp.copies.repair import is_same_entry
 from otp.copies.store import StoreError
 from otp.replication.messages import START
 
@@ -24,7 +24,7 @@ class JournalRepair:
 
     def __init__(self, server: CopyServer) -> None:
         self._server = server
-        self._check = LogCheck(server.store, CHECK_SHARE)
+        self._check = server.log_check
         self._check_at = time.monotonic() + CHECK_SECONDS
         self._reported = 0
 

@@ -25,9 +25,11 @@ from otp.copies.copy_requests import (
     StartCopy,
     Wake,
 )
+from otp.copies.failure_detector import LOOK_SECONDS, FailureDetector
 from otp.copies.log_copy import CopyDismissed, CopyReplaced, CopyStopped, HostEffect, LogCopy
 from otp.copies.log_user import Addresses, ErrorMessages
 from otp.copies.probe import is_opened_again_soon, refuse_if_fatal
+from otp.copies.repair import LogCheck
 from otp.copies.store import (
     Fenced,
     Store,
@@ -39,45 +41,39 @@ from otp.copies.store import (
 )
 from otp.copies.store_files import DAMAGED_SUFFIX, set_aside
 from otp.core.errors import Stop
-from otp.core.messages import NOCONNECTION, Down, NodeLost, NodeUp, Reason, Request
+from otp.core.messages import NOCONNECTION, Down, Message, NodeLost, NodeUp, Reason, Request
 from otp.replication import events as r
 from otp.replication.messages import Append, Join, WholeLogMessage
 from otp.replication.writer import WriterMachine
 from otp.worker.gen_server import From, GenServer
 
 T = TypeVar("T")
-_Monitored = Down | NodeUp | NodeLost
-CopyNotice = Wake | FilesDeleted | CheckRecord | ReplaceCopies | MoveWriter | _Monitored
-"""The messages that a copy gets from its timer, its manager and its monitors."""
 
 RECORD_SECONDS_MAX = 60.0
 """Timeout of a request to the record store. After a failure, many copies wait for their turn."""
 
 
-def open_store(path: str, key: str, wording: ErrorMessages, *, sync: bool = False) -> Store:
-    """Opens the copy of `key` in a folder. A damaged copy is replaced by an empty one (R8)."""
-    try:
-        if is_opened_again_soon(Path(path)):
-            refuse_if_fatal(Path(path), key, wording, time.sleep)
-        return Store(path, key=key, wording=wording, sync=sync)
-    except (StoreCorrupt, WrongCopy) as error:
-        print(error, file=sys.stderr)
-        set_aside(path)
-        return Store(path, key=key, wording=wording, sync=sync)
+class PollDue(Message, frozen=True, tag="LookDue"):
+    """Timer message for the periodic checks of a copy."""
+
+
+_Monitored = Down | NodeUp | NodeLost
+CopyNotice = Wake | PollDue | FilesDeleted | CheckRecord | ReplaceCopies | MoveWriter | _Monitored
+"""The messages that a copy gets from its timers, its manager and its monitors."""
 
 
 class CopyServer(GenServer):
     """The process of a copy, and its `CopyHost`. Any copy may become the writer.
 
-    A subclass creates the copy, and handles the calls. An idle copy has no timer, since a node may
-    have hundreds. A subclass may run without a copy at first, and call `__init__` when it gets one;
-    until then, it must not use the handlers of this class.
+    A subclass opens the store, creates the copy, passes it to `attach`, and handles the calls. The
+    handlers of this class need an attached copy. An idle copy has no timer unless the subclass asks
+    for one, since a node may have hundreds.
     """
 
-    def __init__(self, copy: LogCopy, addresses: Addresses) -> None:
-        self.copy, self.key, self.store = copy, copy.key, copy.store
+    def __init__(self, key: str, addresses: Addresses) -> None:
+        self.key = key
         self._addresses = addresses
-        self._damaged = self.store.path + DAMAGED_SUFFIX  # the copy before, if it was damaged
+        self._failure_detector: FailureDetector | None = None
         self._files_restored = True  # False after a failed attempt
         self._tick: int | None = None  # the timer of the next `Tick`, which comes at this time
         self._tick_at = float("inf")
@@ -86,8 +82,46 @@ class CopyServer(GenServer):
         self._watched: int | None = None  # the monitor of the writer
         self._watched_node = ""
         self._silent: dict[int, str] = {}  # monitors of silent followers, and their nodes
-        self.cast(f"{addresses.manager}@{self.node}", CopyReady(self.key))
+
+    def open_store(
+        self, folder: Path, wording: ErrorMessages, *, sync: bool, report: Callable[[str], None]
+    ) -> Store:
+        """Opens the log in a folder. A damaged log is reported and replaced by a new one (R8)."""
+        try:
+            return self._open_log(folder, wording, sync=sync)
+        except (StoreCorrupt, WrongCopy) as error:
+            report(str(error))
+            set_aside(str(folder))
+            return Store(folder, key=self.key, wording=wording, sync=sync)
+
+    def _open_log(self, folder: Path, wording: ErrorMessages, *, sync: bool) -> Store:
+        """Opens the log as it is. After a quick restart, it first probes for damaged pages."""
+        if is_opened_again_soon(folder):
+            refuse_if_fatal(folder, self.key, wording, time.sleep)
+        return Store(folder, key=self.key, wording=wording, sync=sync)
+
+    def attach(self, copy: LogCopy, *, check_share: float) -> None:
+        """Starts running a copy. Checking its log for damage may use `check_share` of one core."""
+        self.copy = copy
+        self.store = copy.store
+        self.log_check = LogCheck(copy.store, check_share)
+        self._damaged = self.store.path + DAMAGED_SUFFIX  # the copy before, if it was damaged
+        self.cast(f"{self._addresses.manager}@{self.node}", CopyReady(self.key))
         self._tick_after(0)
+
+    def start_polling(self, *, writer_timeout: float | None) -> None:
+        """Starts the timer of `_poll`. A writer that is silent for `writer_timeout` is replaced."""
+        if writer_timeout is not None:
+            self._failure_detector = FailureDetector(
+                self, self.copy, writer_timeout, address_on=self.address_on, log=self.log
+            )
+        self.send_after(LOOK_SECONDS, PollDue())
+
+    def _poll(self) -> float:
+        """Runs the periodic checks, and returns the seconds until the next round."""
+        if self._failure_detector is not None:
+            self._failure_detector.look()
+        return LOOK_SECONDS
 
     def address_on(self, node: str) -> str:
         """Returns the address of this log's copy on a node."""
@@ -106,8 +140,11 @@ class CopyServer(GenServer):
     def handle_info(self, message: CopyNotice) -> None:
         match message:
             case Wake():
-                self._tick, self._tick_at = None, float("inf")
+                self._tick = None
+                self._tick_at = float("inf")
                 self.copy.take(r.Tick())
+            case PollDue():
+                self.send_after(self._guard(self._poll), message)
             case FilesDeleted():
                 self._restore_files()
             case CheckRecord():
@@ -154,7 +191,8 @@ class CopyServer(GenServer):
         if at < self._tick_at:
             if self._tick is not None:
                 self.cancel_timer(self._tick)
-            self._tick, self._tick_at = self.send_after(seconds, Wake()), at
+            self._tick = self.send_after(seconds, Wake())
+            self._tick_at = at
 
     def terminate(self, reason: Reason) -> None:
         self.store.close()

@@ -7,28 +7,35 @@ life. A wrong suspicion is safe: each take-over has an epoch of its own.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from otp.copies.copy_requests import GetCopy
-from otp.copies.copy_server import CopyServer
+from otp.copies.log_copy import LogCopy
 from otp.core.errors import Overloaded
-from otp.core.messages import Message
 from otp.replication.events import CopyDown
+from otp.worker.gen_server import GenServer
 
 LOOK_SECONDS = 2.0
 SAVES_MAX = 6
 """The writer also gets the time that so many saves take on the follower's own disk."""
 
 
-class PollDue(Message, frozen=True, tag="LookDue"):
-    """The timer of `FailureDetector.look`."""
-
-
 class FailureDetector:
     """Gives up a writer that has been silent for `patience` seconds, unless all disks are slow."""
 
-    def __init__(self, server: CopyServer, patience: float) -> None:
+    def __init__(
+        self,
+        server: GenServer,
+        copy: LogCopy,
+        patience: float,
+        address_on: Callable[[str], str],
+        log: Callable[[str], None],
+    ) -> None:
         self._server = server
+        self._copy = copy
+        self._address_on = address_on
+        self._log = log
         self._patience = patience
         self._writer = ""
         self._silent_seconds = 0.0
@@ -40,23 +47,23 @@ class FailureDetector:
         # Time in which this process itself stood still does not count against the writer.
         self._silent_seconds += min(now - self._looked_at, LOOK_SECONDS)
         self._looked_at = now
-        server = self._server
-        writer = server.copy.followed_writer
+        copy = self._copy
+        writer = copy.followed_writer
         if writer != self._writer:
             self._writer = writer
             self._silent_seconds = 0.0
         if not writer:
             return
-        timeout = self._patience + SAVES_MAX * server.store.save_seconds
+        timeout = self._patience + SAVES_MAX * copy.store.save_seconds
         with suppress(Overloaded):
-            address = server.address_on(writer)
-            server.send_request(address, GetCopy(server.key), self._heard, timeout=timeout)
+            address = self._address_on(writer)
+            self._server.send_request(address, GetCopy(copy.key), self._heard, timeout=timeout)
         if self._silent_seconds < self._patience:
             return
-        server.store.time_a_save()  # all disks may have become slow together
-        if self._silent_seconds >= self._patience + SAVES_MAX * server.store.save_seconds:
-            server.log(f"the writer on {writer} has been silent for {self._silent_seconds:.0f} s")
-            server.copy.take(CopyDown(writer))
+        copy.store.time_a_save()  # all disks may have become slow together
+        if self._silent_seconds >= self._patience + SAVES_MAX * copy.store.save_seconds:
+            self._log(f"the writer on {writer} has been silent for {self._silent_seconds:.0f} s")
+            copy.take(CopyDown(writer))
 
     def _heard(self, reply: object, error: Exception | None) -> None:
         if error is None:

@@ -5,15 +5,13 @@ from __future__ import annotations
 import os
 import sys
 import time
-import traceback
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 
 import msgspec
 
-from otp.client.keys import CountShards
 from otp.copies.copy_requests import (
     COPY_FILE,
     CopyStatus,
@@ -24,7 +22,6 @@ from otp.copies.copy_requests import (
     StartCopy,
 )
 from otp.copies.copy_server import RECORD_SECONDS_MAX, CopyNotice, CopyServer
-from otp.copies.failure_detector import LOOK_SECONDS, PollDue
 from otp.copies.log_copy import (
     CopiesDiffer,
     CopyDismissed,
@@ -35,14 +32,12 @@ from otp.copies.log_copy import (
 from otp.copies.log_user import Addresses, ErrorMessages
 from otp.copies.probe import refuse_if_fatal
 from otp.copies.records import CoordinationError
-from otp.copies.repair import FoundEntry, GetEntry, LogCheck, PeerRepair, find_entry
+from otp.copies.repair import FoundEntry, GetEntry, PeerRepair, find_entry
 from otp.copies.scrubber import Scrubber
-from otp.copies.store import Store, StoreBusy, StoreCorrupt, StoreError, WrongCopy
-from otp.copies.store_files import set_aside
+from otp.copies.store import Store, StoreBusy, StoreCorrupt, StoreError
 from otp.core import codec
-from otp.core.errors import Overloaded, Stop
-from otp.core.frames import CALL, ERROR, SAVED, Envelope
-from otp.core.messages import NODE, Reason, Via, parse_via, wire_address
+from otp.core.errors import Stop
+from otp.core.messages import NODE, Reason
 from otp.core.requests import Whereis
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.checks.watch import FitWatch
@@ -50,9 +45,10 @@ from otp.durable.classes.fields import fields_of
 from otp.durable.cluster.health import CopyProblem, CopyStats, GetStats
 from otp.durable.cluster.receipt_support import ReceiptSupport
 from otp.durable.cluster.version_monitor import ASK_SECONDS, VersionWatch
-from otp.durable.cluster.writer_monitor import WriterWatch
+from otp.durable.cluster.writer_monitor import WriterWatch, writer_timeout
+from otp.durable.deferred_sender import DeferredSender
 from otp.durable.durable import FIELDS, Durable
-from otp.durable.error_tracking import report_in_sender, report_once
+from otp.durable.error_tracking import report_once
 from otp.durable.folder import (
     GROUP_MESSAGES,
     LOCK_PAUSE_SECONDS,
@@ -70,15 +66,13 @@ from otp.durable.folder import (
 )
 from otp.durable.missing.messages import no_data
 from otp.durable.requests import GetVersion, ReadsReceipts, ResumeShard
-from otp.durable.rows import LATER_ID, Calls, Later, Retry
+from otp.durable.rows import Calls, Retry
 from otp.durable.runner import Runner
 from otp.durable.shard_copy import ShardCopy
-from otp.durable.state.attempt import Attempt
 from otp.durable.state.failed_calls import count_discarded
 from otp.replication import events as r
 from otp.replication.messages import AnyCopyMessage, Record
 from otp.worker.gen_server import From, NoReply
-from otp.worker.mailbox import PendingCall
 from otp.worker.methods import Hints, methods_of
 from otp.worker.rights import Rights, Senders, grant
 
@@ -99,26 +93,19 @@ CHECK_SHARE = 0.004
 """The share of one core that all shards of a child together spend on checking their logs."""
 _IDLE = ("idle", 0, 0, 0, "")
 """The end of the `CopyStatus` of a process without a copy."""
-FAILURES_BETWEEN_LOGS = 60
-"""A call that keeps failing is logged again after so many attempts: about once an hour."""
-FAILURES_LOGGED = 5
-"""A call for later is logged when it has failed so often. A restart causes fewer failures."""
+SINGLE_POLL_SECONDS = 10.0
+"""The time between two checks of an intact single copy, which has no other writer to monitor."""
 
 
-class _LaterCall(PendingCall):
-    """A call for later. Its result is not decoded."""
+class _RunningCopy(msgspec.Struct, frozen=True, kw_only=True):
+    """A shard's copy, and the parts that exist only with it. A single copy lacks the last two."""
 
-    __slots__ = ("has_raised",)
-
-    def __init__(self, ref: int, to: str, later: Later, then: Callable[[_LaterCall], None]) -> None:
-        super().__init__(ref, to, later, later.timeout, lambda *_: then(self))
-        self.has_raised = False
-
-    def answered(self, answer: Envelope) -> None:
-        if answer.kind == ERROR:
-            failure = codec.decode_failure(answer.body)
-            self.error, self.has_raised = Attempt.of(failure, wire_address(self.to))
-        self.settle()
+    copy: ShardCopy
+    fit: FitWatch
+    sender: DeferredSender
+    scrubber: Scrubber
+    versions: VersionWatch | None
+    writer_watch: WriterWatch | None
 
 
 class Shard(CopyServer):
@@ -129,7 +116,6 @@ class Shard(CopyServer):
     """
 
     copy: ShardCopy
-    _versions: VersionWatch | None = None
     _problem = ""
     """Why the copy cannot start, or which damage it has yet to repair."""
     _otp_class: ClassVar[type[Durable]]
@@ -150,10 +136,18 @@ class Shard(CopyServer):
         return server, codec.decoders(codec.handler_types(cls))
 
     def __init__(self, config: DurableConfig, number: int) -> None:
-        self._config, self._number = config, number
-        self._group = group = self.path.rpartition("/")[0]
-        self._is_single, self._has_copy = config.copies == 1, False
-        self.key, self._records = log_key(number, config.shards), f"{group}/{RECORDS}"
+        self._config = config
+        self._number = number
+        self._group = self.path.rpartition("/")[0]
+        self._records = f"{self._group}/{RECORDS}"
+        self._is_single = config.copies == 1
+        self._running: _RunningCopy | None = None
+        addresses = Addresses(
+            copy=lambda key, node: self.path if self._is_single else f"{self.path}@{node}",
+            manager=f"{self._group}/{FRONT}" if self._is_single else self._records,
+            coordination=self._records,
+        )
+        super().__init__(log_key(number, config.shards), addresses)
         if number == 0:  # all shards have the same class
             for warning in self._otp_class._otp_durable_warnings():
                 print(f"otp: warning: {warning}", file=sys.stderr)
@@ -187,27 +181,21 @@ class Shard(CopyServer):
                 self._read_log(copy)
         except (StoreError, OSError) as error:
             raise Stop(str(error)) from None
-        addresses = Addresses(
-            copy=lambda key, node: self.path if is_single else f"{self.path}@{node}",
-            manager=f"{self._group}/{FRONT}" if is_single else self._records,
-            coordination=self._records,
-        )
-        self._has_copy = True
         copy.commands.no_data = no_data(self._group) if awaits_data(config) else ""
+        cls = self._otp_class
+        self._running = _RunningCopy(
+            copy=copy,
+            versions=None if is_single else VersionWatch(self, copy, cls._otp_version),
+            writer_watch=None if is_single else WriterWatch(self, copy, cls),
+            fit=FitWatch(self, copy, cls, config),
+            sender=DeferredSender(self, copy, runner.numbers, self._group, config.shards),
+            scrubber=Scrubber(copy.store, self.log),
+        )
+        copy.commands.guard = self._running.fit
         if not is_single:
-            self._versions = VersionWatch(self, copy, self._otp_class._otp_version)
-            self._writer_watch = WriterWatch(self, copy, self._otp_class)
             copy.commands.may_merge_early = ReceiptSupport(self, copy).is_everywhere
-            self.send_after(LOOK_SECONDS, PollDue())
-        self._fit = FitWatch(self, copy, self._otp_class, config)
-        copy.commands.guard = self._fit
-        self._log_check = LogCheck(copy.store, CHECK_SHARE / config.shards)
-        copy.outbox.divide(self._group, config.shards)
-        self._numbers = runner.numbers
-        self._numbers.shards[self._group] = config.shards
-        self._counted = {self._group}  # the children whose number of shards was asked for
-        self._scrubber = Scrubber(copy.store, self.log)
-        super().__init__(copy, addresses)
+        self.attach(copy, check_share=CHECK_SHARE / config.shards)
+        self.start_polling(writer_timeout=None if is_single else writer_timeout(cls.call_timeout))
 
     def _try_to_start_copy(self) -> None:
         """One of several copies never fails the start of its node. `StartCopy` tries it again."""
@@ -227,14 +215,14 @@ class Shard(CopyServer):
         """Leaves the reason for a missing copy with the front, which outlives this process."""
         self.cast(f"{self._group}/{FRONT}", CopyProblem(self._number, problem))
 
-    def _open_log(self, wording: ErrorMessages) -> Store:
-        folder = shard_folder(self._config, self._number)
+    def _open_log(self, folder: Path, wording: ErrorMessages, *, sync: bool) -> Store:
+        """Waits for the lock, which the previous process may still hold."""
         deadline = time.monotonic() + LOCK_SECONDS
         while True:
             if self._needs_probe():
                 refuse_if_fatal(folder, self.key, wording, self._process.pause)
             try:
-                return Store(folder, key=self.key, wording=wording, sync=True)
+                return Store(folder, key=self.key, wording=wording, sync=sync)
             except StoreBusy:
                 if time.monotonic() >= deadline:
                     raise
@@ -249,12 +237,7 @@ class Shard(CopyServer):
         file = shard_folder(self._config, self._number) / COPY_FILE
         if file.exists() and not file.stat().st_size:  # LMDB takes that for a new log
             self.log(f"{file} is empty, so it is refilled; check the disk")
-        try:
-            store = self._open_log(GROUP_MESSAGES)
-        except (StoreCorrupt, WrongCopy) as error:
-            self.log(str(error))
-            set_aside(str(file.parent))
-            store = self._open_log(GROUP_MESSAGES)
+        store = self.open_store(file.parent, GROUP_MESSAGES, sync=True, report=self.log)
         nodes = partial(known_nodes, self._config)
         store.repair = PeerRepair(self, store, self._config.copies, nodes, self.log)
         return store
@@ -270,7 +253,7 @@ class Shard(CopyServer):
             refuse(config, f"the record of {folder.name} is missing", RESTORE)
         if record.authoritative and not (folder / COPY_FILE).exists():
             refuse(config, f"the log in {folder.name} is missing", RESTORE)
-        store = self._open_log(WORDING)
+        store = self._open_log(folder, WORDING, sync=True)
         state = store.state()
         if record.authoritative and not state.voter:
             refuse(config, f"the log in {folder.name} is empty", RESTORE)
@@ -303,45 +286,64 @@ class Shard(CopyServer):
             return self._otp_class._otp_version
         if isinstance(request, ReadsReceipts):
             return True
+        if self._running is None:
+            return self._reply_without_copy(request)
         if isinstance(request, ResumeShard):
-            return self.copy.commands.snapshots.resume(request.id) if self._has_copy else None
+            return self.copy.commands.snapshots.resume(request.id)
         if isinstance(request, GetEntry):
-            return find_entry(self.store, request.position) if self._has_copy else FoundEntry()
+            return find_entry(self.store, request.position)
         if isinstance(request, GetStats):
-            if self._has_copy:  # the front asks regularly, which saves a timer
-                self._guard(self._check_log)
-            return self._figures() if self._has_copy else None
+            return self._figures(self._running)
         if isinstance(request, GetCopy):
-            return self._status() if self._has_copy else CopyStatus("follower", self.node, *_IDLE)
-        if not self._has_copy:
-            return Retry("")
+            return self._status()
         if self.copy.commands.no_data and not awaits_data(self._config):
             self.copy.commands.no_data = ""
         self.copy.commands.handle(request, sender)
         return NoReply
 
-    def handle_cast(self, message: AnyCopyMessage) -> None:
-        if self._has_copy:
-            self.copy.take(message)
+    def _reply_without_copy(
+        self, request: Calls | GetCopy | GetStats | GetEntry | ResumeShard
+    ) -> Retry | CopyStatus | FoundEntry | None:
+        match request:
+            case Calls():
+                return Retry("")
+            case GetCopy():
+                return CopyStatus("follower", self.node, *_IDLE)
+            case GetEntry():
+                return FoundEntry()
+            case GetStats() | ResumeShard():
+                return None
 
-    def handle_info(self, message: CopyNotice | StartCopy | PollDue) -> None:
-        if isinstance(message, PollDue):
-            self._guard(self._writer_watch.look)
-            self.send_after(LOOK_SECONDS, message)
-        elif isinstance(message, MoveWriter) and self._has_copy and not self._is_single:
-            self._writer_watch.move_writer(message.node)
+    def handle_cast(self, message: AnyCopyMessage) -> None:
+        if self._running is not None:
+            self._running.copy.take(message)
+
+    def handle_info(self, message: CopyNotice | StartCopy) -> None:
+        running = self._running
+        if running is None:
+            if isinstance(message, StartCopy) and self._is_single:
+                self._start_copy()
+            elif isinstance(message, StartCopy):
+                self._try_to_start_copy()
+        elif isinstance(message, MoveWriter) and running.writer_watch is not None:
+            running.writer_watch.move_writer(message.node)
         elif not isinstance(message, StartCopy):
-            if self._has_copy:
-                super().handle_info(message)
-        elif not self._has_copy and self._is_single:
-            self._start_copy()
-        elif not self._has_copy:
-            self._try_to_start_copy()
+            super().handle_info(message)
+
+    def _poll(self) -> float:
+        assert self._running is not None  # the timer starts with the copy
+        seconds = super()._poll()
+        if self._running.writer_watch is not None:
+            self._running.writer_watch.look()
+        self._check_log()
+        if self._is_single and not self._problem:
+            return SINGLE_POLL_SECONDS
+        return seconds
 
     def _check_log(self) -> None:
         """Continues the background check. Damage is repaired from memory, or from another copy."""
         self._problem = ""
-        if (position := self._log_check.find_damage()) is None:
+        if (position := self.log_check.find_damage()) is None:
             return
         if self._is_single:
             self._problem = f"entry {position} of its log is damaged; check the disk"
@@ -358,28 +360,24 @@ class Shard(CopyServer):
 
     def handle_drained(self) -> None:
         """Runs a step of the copy, then makes the calls for later that are due."""
-        if not self._has_copy:
+        running = self._running
+        if running is None:
             return
         self._guard(self._check_file)
         super().handle_drained()
-        if self._versions is not None and self._versions.is_undecided:
-            self._versions.follow()
+        if running.versions is not None and running.versions.is_undecided:
+            running.versions.follow()
             self._tick_after(ASK_SECONDS)
         if erased := self.copy.table.notes.erased:
-            self._scrubber.follow(erased)
-        self._fit.review()
-        if self._fit.wake_seconds is not None:
-            self._tick_after(self._fit.wake_seconds)
-        if self._fit.refusal or self._fit.delay:
+            running.scrubber.follow(erased)
+        running.fit.review()
+        if running.fit.wake_seconds is not None:
+            self._tick_after(running.fit.wake_seconds)
+        if running.fit.refusal or running.fit.delay:
             return
         if not self.copy.table.notes.is_finished:
             return  # timers and calls to others wait for the end of the import
-        while self._numbers.to_count:
-            if (child := self._numbers.to_count.pop()) != self._group:
-                self._counted.discard(child)  # it may have been restored with another number
-                self._count_shards(child)
-        for later in self.copy.due_calls(time.time()):
-            self._call_later(later)
+        running.sender.send_due()
         seconds = self.copy.outbox.seconds_to_wait(time.time())
         if self.copy.commands.writes and seconds < float("inf"):
             self._tick_after(min(seconds, SLEEP_SECONDS_MAX))
@@ -390,50 +388,8 @@ class Shard(CopyServer):
             raise StoreError(self.store.path, "it was deleted while it was in use", remedy)
 
     def terminate(self, reason: Reason) -> None:
-        if self._has_copy:
+        if self._running is not None:
             super().terminate(reason)
-
-    def _call_later(self, later: Later) -> None:
-        process, to = self._process, later.to or wire_address(Via(self._group, later.key))
-        if LATER_ID.encode() in later.body and (via := parse_via(to)) is not None:
-            self._count_shards(via.group)
-        call = _LaterCall(next(process.refs), to, later, self._later_ended)
-        process.calls.add(call)
-        ttl = codec.ttl_ms(later.timeout)
-        try:
-            # The row may come from an imported file, or from the log of another node.
-            process.post(CALL, to, call.ref, later.body, ttl=ttl, origin=SAVED)
-        except Overloaded as error:
-            process.calls.pop(call.ref)
-            call.failed(error)
-
-    def _count_shards(self, child: str) -> None:
-        """Tells the outbox how a receiver is divided, so that one silent shard delays no others."""
-
-        def counted(shards: int, error: Exception | None) -> None:
-            if error is None:
-                self.copy.outbox.divide(child, shards)
-                self._numbers.shards[child] = shards
-            else:
-                self._counted.discard(child)
-
-        if child not in self._counted:
-            with suppress(Overloaded):
-                self.send_request(f"{child}/{FRONT}", CountShards(), counted)
-                self._counted.add(child)
-
-    def _later_ended(self, call: _LaterCall) -> None:
-        later, error = call.request, call.error
-        what = f"the call of key {later.key!r} to {call.to}"
-        failures = self.copy.call_ended(later, time.time(), Attempt(error, call.has_raised))
-        if error is not None:
-            report_in_sender(later, error, has_raised=call.has_raised)
-        if call.has_raised and failures <= 1:
-            text = "".join(traceback.format_exception(error)).rstrip()
-            fate = "will be retried" if later.retry else "is kept as failed"
-            self.log(f"{what} raised an exception and {fate}: {text}")
-        elif error is not None and failures % FAILURES_BETWEEN_LOGS == FAILURES_LOGGED:
-            self.log(f"{what} will be retried until it is answered: {error}")
 
     def perform(self, effect: HostEffect) -> None:
         if isinstance(effect, r.GetRecord) and not self._is_single:
@@ -456,7 +412,7 @@ class Shard(CopyServer):
     def log(self, text: str) -> None:
         print(f"{self.path}: {text}", file=sys.stderr)
 
-    def _figures(self) -> CopyStats:
+    def _figures(self, running: _RunningCopy) -> CopyStats:
         table, state, writes = self.copy.table, self.store.state(), self.copy.commands.writes
         return CopyStats(
             writes=writes,
@@ -472,22 +428,22 @@ class Shard(CopyServer):
             unreadable=len(self.copy.commands.unreadable),
             version=self._otp_class._otp_version,
             agreed=table.notes.version,
-            fit=self._fit.figures(),
+            fit=running.fit.figures(),
             problem=self._problem,
             save_seconds=self.store.save_seconds,
             follows=self.copy.followed_writer,
             stalled=self.copy.stalled_followers,
             records_problem=OLDER_RECORDS.no_quorum if self.copy.wording is OLDER_RECORDS else "",
             erased=table.notes.erased,
-            scrubbed=self._scrubber.position,
-            scrub_problem=self._scrubber.problem,
+            scrubbed=running.scrubber.position,
+            scrub_problem=running.scrubber.problem,
             scrubs_fully=True,
             set_aside=self._damaged if os.path.exists(self._damaged) else "",
         )
 
     def inspect_state(self) -> dict[str, int]:
         """Returns the sizes of the shard. Its table could be too large for a reply."""
-        if not self._has_copy:
+        if self._running is None:
             return {}
         table, state = self.copy.table, self.store.state()
         return {

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from otp.copies.copy_server import CopyServer
-from otp.copies.failure_detector import SAVES_MAX, FailureDetector
+from otp.copies.failure_detector import SAVES_MAX
 from otp.durable.cluster.health import SLOW_SAVE_SECONDS, CopyStats, GetStats, is_much_slower
 from otp.durable.cluster.health_poller import SHARD_SECONDS, ask_all
 from otp.durable.shard_copy import ShardCopy
@@ -19,6 +19,11 @@ METHODS_MAX = 2
 MARGIN_SECONDS = 1.0
 
 
+def writer_timeout(call_timeout: float) -> float:
+    """Returns how long a healthy writer may be silent while it runs methods."""
+    return METHODS_MAX * call_timeout + MARGIN_SECONDS
+
+
 class WriterWatch:
     """Sends its requests as `server`. `cls` is the durable class."""
 
@@ -26,11 +31,9 @@ class WriterWatch:
         self._server = server
         self._copy = copy
         self._version = cls._otp_version
-        self._silence = FailureDetector(server, METHODS_MAX * cls.call_timeout + MARGIN_SECONDS)
 
     def look(self) -> None:
         """Call it every `LOOK_SECONDS`. Raises `StoreError`."""
-        self._silence.look()
         store = self._copy.store
         is_slow = store.save_seconds > SLOW_SAVE_SECONDS
         if not isinstance(self._copy.machine, FollowerMachine):
