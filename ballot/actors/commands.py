@@ -356,10 +356,10 @@ class Commands:
         elif self._replies.full:
             reply_to_all(request, sender, m.Retry("reply queue is full; retry with the same id"))
         else:
-            self.follow_schedule(now_ms)
+            self.run_turn(now_ms)
             self._carry_out(request, sender, now_ms)
 
-    def follow_schedule(self, now_ms: int) -> None:
+    def run_turn(self, now_ms: int) -> None:
         """Opens or closes the election if its time has come."""
         while self._serving and not self._paused:
             command = scheduled(self._ledger.election, now_ms)
@@ -373,7 +373,7 @@ class Commands:
             self._record(decision)
 
     def next_change(self, now_ms: int) -> int | None:
-        """Returns when the schedule needs `follow_schedule`, in ms since 1970."""
+        """Returns when the schedule needs `run_turn`, in ms since 1970."""
         return next_change(self._ledger.election, now_ms) if self._serving else None
 
     def _carry_out(self, request: CommandBatch, sender: Caller, now_ms: int) -> None:

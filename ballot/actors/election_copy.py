@@ -101,7 +101,7 @@ class ElectionCopy(LogCopy):
     """Applies the log of election `key` on `node`, and handles requests to the election."""
 
     commands: Commands
-    _outside: ElectionHost
+    _host: ElectionHost
 
     def __init__(
         self,
@@ -109,20 +109,20 @@ class ElectionCopy(LogCopy):
         key: str,
         node: str,
         store: Store,
-        outside: ElectionHost,
+        host: ElectionHost,
         owner: str,
         officers: Officers,
-        wording: ErrorMessages = ERROR_MESSAGES,
+        error_messages: ErrorMessages = ERROR_MESSAGES,
     ) -> None:
         self.ledger = Ledger()
         super().__init__(
             key=key,
             node=node,
             store=store,
-            outside=outside,
+            host=host,
             owner=owner,
             commands=Commands(key, store, self.ledger, officers=officers, count=self._count),
-            wording=wording,
+            error_messages=error_messages,
         )
         self._readers: deque[tuple[GetProjection | GetPresent, Caller, int]] = deque()
         self._folding = False  # it has folded a part of the log, and more follows
@@ -162,7 +162,7 @@ class ElectionCopy(LogCopy):
     @property
     def _schedule_seconds(self) -> float | None:
         """The time until the schedule opens or closes the election."""
-        now = self._outside.clock_ms()
+        now = self._host.clock_ms()
         if (at := self.commands.next_change(now)) is None:
             return None
         return min(max((at - now) / 1000, SCHEDULE_SECONDS_MIN), SCHEDULE_SECONDS_MAX)
@@ -217,13 +217,13 @@ class ElectionCopy(LogCopy):
     def handle(self, request: ClientRequest, sender: Caller) -> None:
         """Handles a call now, or as soon as there is a writer."""
         if self.ledger.election.status in FINISHED and not _is_poll(request):
-            self.asked_at = self._outside.clock_ms()
+            self.asked_at = self._host.clock_ms()
         if isinstance(request, (GetProjection, GetPresent)) and self._can_read(request):
             self._readers.append((request, sender, self.visible))
         elif isinstance(request, GetPresent) and isinstance(self.machine, FollowerMachine):
             sender.reply(Retry("this copy does not have the complete log yet"))
         else:
-            self.commands.handle(request, sender, self._outside.clock_ms())
+            self.commands.handle(request, sender, self._host.clock_ms())
 
     def _can_read(self, request: GetProjection | GetPresent) -> bool:
         """R11: a follower answers, unless the reader has seen a later position."""
@@ -235,17 +235,17 @@ class ElectionCopy(LogCopy):
     def _leave_readers_to_writer(self) -> None:
         while self._readers:
             request, sender, _ = self._readers.popleft()
-            self.commands.handle(request, sender, self._outside.clock_ms())
+            self.commands.handle(request, sender, self._host.clock_ms())
 
     def _count(self, sender: Caller) -> None:
         if isinstance(self.machine, WriterMachine) and self.machine.followers.members:
-            self._outside.count(sender, self.machine.followers.most_complete())
+            self._host.count(sender, self.machine.followers.most_complete())
         else:
-            self._outside.count(sender, self.node)
+            self._host.count(sender, self.node)
 
     def clock_ms(self) -> int:
         """Returns the time in ms since 1970."""
-        return self._outside.clock_ms()
+        return self._host.clock_ms()
 
     # ------------------------------------------------------------ sleep
 
@@ -292,7 +292,7 @@ class ElectionCopy(LogCopy):
             self._follow(())
             summary = msgspec.json.encode(self.ledger.projections.stats()).decode()
             asleep = replace(record, asleep=last, summary=summary)
-            self._outside.perform(r.SwapRecord(record, asleep))
+            self._host.perform(r.SwapRecord(record, asleep))
 
     def sleep_confirmed(self, record: Record | None) -> None:
         """Handles the answer to `confirm_sleep`: the record, or None without the record store."""
@@ -305,7 +305,7 @@ class ElectionCopy(LogCopy):
 
     def _leave_round_to_writer(self) -> None:
         while self._round:
-            self.commands.handle(*self._round.popleft(), self._outside.clock_ms())
+            self.commands.handle(*self._round.popleft(), self._host.clock_ms())
 
     def _serve_callers(self, now: float) -> None:
         if (record := self.asleep) is None:
@@ -320,11 +320,11 @@ class ElectionCopy(LogCopy):
         if not self._round and self.commands.waiting and self.asleep is not None:
             self._round = self.commands.take_early()
             self._confirming, self._round_may_wake = True, None
-            self._outside.confirm_sleep()
+            self._host.confirm_sleep()
 
     def _answer_round(self, record: Record) -> None:
         """Answers what needs no writer. The other callers stay, and wake the election."""
-        now_ms = self._outside.clock_ms()
+        now_ms = self._host.clock_ms()
         callers, self._round = self._round, deque()
         for request, sender in callers:
             if why := self._obstacle(request):
@@ -345,11 +345,11 @@ class ElectionCopy(LogCopy):
     def _wake_for_round(self, record: Record) -> None:
         if self._round_may_wake is None:
             self._confirming = True
-            self._outside.may_wake(record, self._counted_for_round)
+            self._host.may_wake(record, self._counted_for_round)
         elif self._round_may_wake:  # by the record there is no writer: no copy needs to agree
             self._leave_round_to_writer()
             self._take_over(r.TakeOverNow(record))
-            self._outside.perform(r.StartCopies(record.members))
+            self._host.perform(r.StartCopies(record.members))
         else:
             retry = Retry(
                 "the election is asleep, and most of its copies are empty or unreachable; retry"
@@ -366,10 +366,10 @@ class ElectionCopy(LogCopy):
         def counted(may_wake: bool) -> None:
             self._counting = False
             if may_wake:
-                self._outside.perform(effect)
+                self._host.perform(effect)
             elif not self._reported_no_wake:
                 self._reported_no_wake = True
-                self._outside.log(
+                self._host.log(
                     "this copy needs a writer, but the election will stay asleep until most of its "
                     "copies are back; if they remain empty or unreachable, next: ballot recover "
                     f"{self.key}"
@@ -379,7 +379,7 @@ class ElectionCopy(LogCopy):
             super()._swap_record(effect)
         elif not self._counting:
             self._counting = True
-            self._outside.may_wake(effect.expected, counted)
+            self._host.may_wake(effect.expected, counted)
 
     # ------------------------------------------------------------ the writer
 
@@ -403,13 +403,13 @@ class ElectionCopy(LogCopy):
 
     def _serve(self) -> None:
         try:
-            self.commands.serve(self._outside.clock_ms())
+            self.commands.serve(self._host.clock_ms())
         except UnknownEvent as error:
             self.commands.stop(str(error))
             raise CopyStopped(str(error)) from None
 
     def _barrier(self, record: Record) -> Batch:
-        now_ms, members = self._outside.clock_ms(), record.members
+        now_ms, members = self._host.clock_ms(), record.members
         event = EpochStarted(record.epoch, self.node, now_ms, members, record.recovered)
         return self.commands.barrier(event)
 
@@ -427,7 +427,7 @@ class ElectionCopy(LogCopy):
         So an election continues while its nodes get a new version one after the other.
         """
         self._outdated = True
-        self._outside.log(f"{reason}. Until then, this copy only stores the log")
+        self._host.log(f"{reason}. Until then, this copy only stores the log")
         self._leave_readers_to_writer()
 
     def _fold(self, now: float) -> None:

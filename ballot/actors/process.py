@@ -98,7 +98,7 @@ class PublicLog:
 SILENT_SECONDS_MAX = 6.0
 """Followers on disks replace a writer that gives no sign of life for so long."""
 METRICS_SECONDS = 5.0
-"""A writer shows its figures to Prometheus so long after a message."""
+"""A writer publishes its metrics this long after a message."""
 READER_SECONDS_MIN, READER_SECONDS_MAX = 2.0, 30.0
 """The copy of a dormant election stays for `sleep_idle` after a call, within these limits."""
 CONFIRM_SECONDS_MAX, CONFIRM_AGAIN_SECONDS_MAX = 5.0, 1.0
@@ -106,16 +106,16 @@ CONFIRM_SECONDS_MAX, CONFIRM_AGAIN_SECONDS_MAX = 5.0, 1.0
 client's attempt."""
 
 
-def _wording(*, on_disk: bool, alone: bool) -> ErrorMessages:
-    wording = (
+def _error_messages(*, on_disk: bool, alone: bool) -> ErrorMessages:
+    error_messages = (
         replace(ERROR_MESSAGES, without_space="free some space on the disk")
         if on_disk
         else ERROR_MESSAGES
     )
     if not alone:
-        return wording
+        return error_messages
     return replace(
-        wording,
+        error_messages,
         no_quorum="the server cannot write to this election at the moment; run `ballot status` to "
         "see why",
         lost_quorum="the election cannot continue until you run `ballot recover {key}`",
@@ -153,9 +153,9 @@ class Copy(CopyServer):
         super().__init__(key, ADDRESSES)
         folder = os.path.join(data_dir, self.node, slug(key))
         remove_mark(folder)
-        wording = _wording(on_disk=on_disk, alone=alone)
+        error_messages = _error_messages(on_disk=on_disk, alone=alone)
         store = self.open_store(
-            Path(folder), wording, sync=on_disk, report=partial(print, file=sys.stderr)
+            Path(folder), error_messages, sync=on_disk, report=partial(print, file=sys.stderr)
         )
         self.public_log = PublicLog(store)
         self._log_readers: deque[tuple[int, otp.From[Any]]] = deque(maxlen=READERS_MAX)
@@ -166,10 +166,10 @@ class Copy(CopyServer):
             key=key,
             node=self.node,
             store=store,
-            outside=self,
+            host=self,
             owner=self.new_owner(),
             officers=Officers(read_token(Path(token_file))),
-            wording=wording,
+            error_messages=error_messages,
         )
         self._sleep_scheduler = SleepScheduler(self, copy, sleep_after, sleep_idle)
         self._reader_seconds = min(max(sleep_idle, READER_SECONDS_MIN), READER_SECONDS_MAX)

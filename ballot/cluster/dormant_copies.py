@@ -125,7 +125,7 @@ class DormantCopies:
 
     def check_files(self) -> None:
         """Restores held files that somebody has deleted, or plans their repair."""
-        restored, lost = self._files.look()
+        restored, lost = self._files.poll()
         if restored:
             text = (
                 f"the files of {len(restored)} sleeping elections were deleted and have been "

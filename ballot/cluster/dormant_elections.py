@@ -92,7 +92,7 @@ class DormantElections:
     def unknown_levels(self) -> list[str]:
         """Returns the nodes that can be reached, and have not reported their level."""
         nodes = self._directory.members.nodes
-        return [n for n in nodes if n not in self.levels and not self._directory.is_away(n)]
+        return [n for n in nodes if n not in self.levels and not self._directory.is_unreachable(n)]
 
     def may_sleep(self, key: str, now: float) -> tuple[str, ...] | None:
         """Returns the members without which an election may sleep now, or None if it may not.
@@ -108,7 +108,7 @@ class DormantElections:
             return None
         if directory.is_misplaced(key, now):
             return None
-        return tuple(node for node in record.members if directory.is_away(node))
+        return tuple(node for node in record.members if directory.is_unreachable(node))
 
     def way_to(self, record: Record) -> str:
         """Returns the node whose copy shall answer for a dormant election, or an empty text."""

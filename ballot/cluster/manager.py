@@ -213,7 +213,11 @@ class Manager(otp.GenServer):
                 return copy_address(key, node) if key in self.monitors else ""
             return node and f"{MANAGER}@{node}"
         for node in (record.writer, self.node, *record.members):
-            if (key in self.monitors) if node == self.node else not self.directory.is_away(node):
+            if (
+                (key in self.monitors)
+                if node == self.node
+                else not self.directory.is_unreachable(node)
+            ):
                 return copy_address(key, node)
         return ""
 
@@ -270,7 +274,7 @@ class Manager(otp.GenServer):
         self.creations.append(now)
         self.searches[key] = {}
         known = {self.node, *self.directory.members.nodes}
-        nodes = [node for node in known if not self.directory.is_away(node)]
+        nodes = [node for node in known if not self.directory.is_unreachable(node)]
         left = {*nodes}
         for node in nodes:
             answered = partial(self._search_answered, key, node, left)

@@ -35,7 +35,7 @@ class BadRecord(records.BadRecord):
 
 def open_election_records(store: str | EtcdOptions) -> records.Records:
     """Opens the record store of elections: see `open_records`."""
-    return coordination.open_records(store, wording=ERROR_MESSAGES)
+    return coordination.open_records(store, error_messages=ERROR_MESSAGES)
 
 
 class ElectionCoordinator(coordination.Coordinator):
@@ -43,7 +43,11 @@ class ElectionCoordinator(coordination.Coordinator):
 
     def __init__(self, store: str | EtcdOptions, *, allow_tmpfs: bool = False) -> None:
         super().__init__(
-            store, manager=MANAGER, wording=ERROR_MESSAGES, allow_tmpfs=allow_tmpfs, watches=True
+            store,
+            manager=MANAGER,
+            error_messages=ERROR_MESSAGES,
+            allow_tmpfs=allow_tmpfs,
+            watches=True,
         )
 
     def handle_call(self, request: coordination.RecordRequest, sender: otp.From[Any]) -> Any:

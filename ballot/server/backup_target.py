@@ -136,7 +136,7 @@ def _write_private(path: Path, content: bytes) -> None:
 
 
 def _open(node: NodeFile, key: str) -> closing[Store]:
-    return closing(Store(log_folder(node, key), key=key, wording=ERROR_MESSAGES))
+    return closing(Store(log_folder(node, key), key=key, error_messages=ERROR_MESSAGES))
 
 
 def _append(node: NodeFile, key: str, encoded: list[bytes], log: _Progress) -> None:

@@ -8,20 +8,29 @@ only bytes. The user of a log adds what the entries mean:
 - a manager on each node, which creates records, starts copies, and asks the `Directory` for moves
 - its `ErrorMessages`, its `Addresses` and its `Placement`
 
+Start with `copy_server`. It passes messages to a `log_copy`, which steps the state machines and
+saves their changes in a `store`.
+
 MODULES.
-log_user       the words and addresses of the user of a log
-copy_requests  requests to copies, managers and the record store
-store          the entries and the state of one copy, in LMDB
-log_check      finds damaged entries in the background
-probe          checks and repairs the pages of a log, in a forked process
-log_copy       performs the effects of the state machines
-copy_server    the process around a copy
-connections    lanes between copies
-records        the record store, its rules, and its SQLite file
-etcd           the record store of several machines
-etcd_members   which members of etcd answer, and whether it is full
-coordination   the process of each node that serves the record store
-directory      all records and nodes, and which log moves next
-sleeping_files the files of copies without a process
-disks          whether files survive a reboot
+copy_server       the process around a copy, and its timers
+log_copy          performs the effects of the state machines
+log_user          the error messages and addresses that an application supplies
+copy_requests     requests to copies, managers and the record store
+connections       lanes between copies
+failure_detector  detects a writer that hangs
+store             the entries and the state of one copy, in LMDB
+store_format      its keys and encodings
+store_files       measures, verifies and quarantines its files
+store_readers     read-only access from other processes
+repair            finds damaged entries, and repairs them from other copies
+probe             checks and repairs the pages of a log, in a forked process
+scrubber          rewrites a file after an erasure
+sleeping_files    the files of copies without a process
+disks             whether files survive a reboot
+records           the record store, its rules, and its SQLite file
+store_watch       when to poll that file
+etcd              the record store of several machines
+etcd_members      which members of etcd answer, and whether it is full
+coordination      the process of each node that serves the record store
+directory         all records and nodes, and which log moves next
 """

@@ -30,7 +30,7 @@ Place = tuple[str, bool]
 
 
 class Connections:
-    """The connections of one copy. `address_on` returns the address of the copy on a node."""
+    """Connects one copy to its peers. `address_on` returns the address of the copy on a node."""
 
     def __init__(self, server: GenServer, address_on: Callable[[str], str]) -> None:
         self._server, self._address_on = server, address_on
@@ -52,7 +52,7 @@ class Connections:
         self._server.abcast([self._way_to((node, refill)) for node in to], message)
 
     def close(self, node: str) -> None:
-        """Closes the lanes to a node that is away. TCP would notice its return seconds late."""
+        """Closes the lanes to an unreachable node. TCP would notice its return seconds late."""
         for place in ((node, False), (node, True)):
             if (lane := self._lanes.pop(place, None)) is not None:
                 lane.close()

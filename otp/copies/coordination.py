@@ -37,7 +37,7 @@ RecordRequest = ReadRecord | CasRecord | RegisterCopy | GetChanges | ChangeNodes
 
 
 def open_records(
-    store: str | EtcdOptions, *, wording: ErrorMessages = PLAIN, allow_tmpfs: bool = False
+    store: str | EtcdOptions, *, error_messages: ErrorMessages = PLAIN, allow_tmpfs: bool = False
 ) -> Records:
     """Opens the record store: the path of an SQLite file for one machine, or etcd for several.
 
@@ -45,13 +45,13 @@ def open_records(
     for etcd is missing. For tests, `allow_tmpfs=True` allows a file in RAM.
     """
     if isinstance(store, str):
-        return SqliteRecords(store, wording=wording, allow_tmpfs=allow_tmpfs)
+        return SqliteRecords(store, error_messages=error_messages, allow_tmpfs=allow_tmpfs)
     try:
         from otp.copies.etcd import EtcdRecords  # it needs 48 MB: no other process loads it
     except ImportError as error:
         remedy = f"install the extra `etcd`: {extras.install_command('etcd')}"
         raise CoordinationError("etcd", str(error), remedy) from error
-    return EtcdRecords(store, wording)
+    return EtcdRecords(store, error_messages)
 
 
 class Coordinator(GenServer):
@@ -69,64 +69,68 @@ class Coordinator(GenServer):
         store: str | EtcdOptions,
         *,
         manager: str,
-        wording: ErrorMessages = PLAIN,
+        error_messages: ErrorMessages = PLAIN,
         allow_tmpfs: bool = False,
         watches: bool = False,
     ) -> None:
-        self._manager, self._without_store = manager, wording.without_store
-        self.records = open_records(store, wording=wording, allow_tmpfs=allow_tmpfs)
-        self.fault: CoordinationError | None = None
+        self._manager, self._without_store = manager, error_messages.without_store
+        self.records = open_records(store, error_messages=error_messages, allow_tmpfs=allow_tmpfs)
+        self.store_error: CoordinationError | None = None
         """Why the store was not available at the last look."""
         self.reported = False
-        """Whether the last report was about a fault."""
+        """Whether the last report was about an error."""
         self.known: Changes | None = None
         """Version and nodes of the last read, until something changes. It has no records."""
         self._watch: StoreWatch | None = None
         if watches and isinstance(store, str):
             with suppress(OSError):  # then it always looks as often as during changes
                 self._watch = StoreWatch(store, self._wake, time.monotonic())
-        self._look()
-        self._next_look = self.send_after(self.records.poll_seconds, Wake())
+        self._poll_store()
+        self._poll_timer = self.send_after(self.records.poll_seconds, Wake())
 
     def _wake(self) -> None:
         self.send(self.pid, Wake())
 
-    def _look(self) -> bool:
+    def _poll_store(self) -> bool:
         """Returns whether other nodes have changed anything."""
         try:
             changed = self.records.changed_by_others()
         except CoordinationError as error:
-            self.fault = error
+            self.store_error = error
             self._report(error)
             return False
         if changed:
             self.known = None
-        if self.fault is not None:
-            self.fault = None
+        if self.store_error is not None:
+            self.store_error = None
             self._report(None)
         return changed
 
-    def _report(self, fault: CoordinationError | None) -> None:
-        """Logs a fault, but only the first one until the store works again."""
-        if self.reported != (fault is not None):
+    def _report(self, store_error: CoordinationError | None) -> None:
+        """Logs an error, but only the first one until the store works again."""
+        if self.reported != (store_error is not None):
             back = "the record store is available again"
-            text = f"{fault}. {self._without_store}" if fault else back
+            text = f"{store_error}. {self._without_store}" if store_error else back
             print(f"{self.node}: {text}", file=sys.stderr)
-        self.reported = fault is not None
+        self.reported = store_error is not None
 
     def check_store(self) -> StoreHealth:
         """Finds out whether a takeover could change a record now."""
-        fault = self.fault
-        if fault is None:
+        store_error = self.store_error
+        if store_error is None:
             try:
                 self.records.check_writable()
             except CoordinationError as error:
-                fault = error
-        return StoreHealth(str(fault), fault.is_damaged) if fault else StoreHealth()
+                store_error = error
+        return (
+            StoreHealth(str(store_error), store_error.is_damaged) if store_error else StoreHealth()
+        )
 
     def handle_call(self, request: RecordRequest, sender: From[Any]) -> Any:
-        if self.fault is not None:  # at once: all callers would wait for the same timeout in turn
-            raise CoordinationError(*self.fault.args)
+        if (
+            self.store_error is not None
+        ):  # at once: all callers would wait for the same timeout in turn
+            raise CoordinationError(*self.store_error.args)
         if not isinstance(request, ReadRecord | GetChanges):
             self.known = None
         reply: tuple[bool, Any]
@@ -155,13 +159,13 @@ class Coordinator(GenServer):
 
     def handle_info(self, message: Wake) -> None:
         """Looks for changes. While the store is not available, the manager keeps what it knows."""
-        self._notify(self._look())
+        self._notify(self._poll_store())
         pause = self.records.poll_seconds
         if self._watch is not None:
-            self.cancel_timer(self._next_look)  # the watch may have been faster
-            if self.fault is None:
+            self.cancel_timer(self._poll_timer)  # the watch may have been faster
+            if self.store_error is None:
                 pause = self._watch.pause(pause, time.monotonic())
-        self._next_look = self.send_after(pause, Wake())
+        self._poll_timer = self.send_after(pause, Wake())
 
     def _notify(self, changed: bool) -> None:
         if changed:

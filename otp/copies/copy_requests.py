@@ -144,18 +144,18 @@ class MoveWriter(Message, frozen=True):
 
 
 class CheckRecord(Message, frozen=True):
-    """Manager to a copy: read the record again. Perhaps you are not needed, or the only one."""
+    """Tells a copy to reread its record: it may have been removed, or be the only member."""
 
 
 class Sleeps(Message, frozen=True):
-    """Manager to a copy: by this record, the log sleeps. With `stay`, somebody wants to read it."""
+    """Tells a copy that its log is dormant, according to this record. `stay`: it has a reader."""
 
     record: Record
     stay: bool = False
 
 
 class EndReader(Message, frozen=True):
-    """Manager to the copy of a log that sleeps: end as soon as nobody waits."""
+    """Tells the copy of a dormant log to exit as soon as no reader is waiting."""
 
 
 class FilesDeleted(Message, frozen=True):

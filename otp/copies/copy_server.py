@@ -25,7 +25,7 @@ from otp.copies.copy_requests import (
     StartCopy,
     Wake,
 )
-from otp.copies.failure_detector import LOOK_SECONDS, FailureDetector
+from otp.copies.failure_detector import POLL_SECONDS, FailureDetector
 from otp.copies.log_copy import CopyDismissed, CopyReplaced, CopyStopped, HostEffect, LogCopy
 from otp.copies.log_user import Addresses, ErrorMessages
 from otp.copies.probe import is_opened_again_soon, refuse_if_fatal
@@ -39,7 +39,7 @@ from otp.copies.store import (
     StoreFull,
     WrongCopy,
 )
-from otp.copies.store_files import DAMAGED_SUFFIX, set_aside
+from otp.copies.store_files import DAMAGED_SUFFIX, quarantine
 from otp.core.errors import Stop
 from otp.core.messages import NOCONNECTION, Down, Message, NodeLost, NodeUp, Reason, Request
 from otp.replication import events as r
@@ -84,21 +84,26 @@ class CopyServer(GenServer):
         self._silent: dict[int, str] = {}  # monitors of silent followers, and their nodes
 
     def open_store(
-        self, folder: Path, wording: ErrorMessages, *, sync: bool, report: Callable[[str], None]
+        self,
+        folder: Path,
+        error_messages: ErrorMessages,
+        *,
+        sync: bool,
+        report: Callable[[str], None],
     ) -> Store:
         """Opens the log in a folder. A damaged log is reported and replaced by a new one (R8)."""
         try:
-            return self._open_log(folder, wording, sync=sync)
+            return self._open_log(folder, error_messages, sync=sync)
         except (StoreCorrupt, WrongCopy) as error:
             report(str(error))
-            set_aside(str(folder))
-            return Store(folder, key=self.key, wording=wording, sync=sync)
+            quarantine(str(folder))
+            return Store(folder, key=self.key, error_messages=error_messages, sync=sync)
 
-    def _open_log(self, folder: Path, wording: ErrorMessages, *, sync: bool) -> Store:
+    def _open_log(self, folder: Path, error_messages: ErrorMessages, *, sync: bool) -> Store:
         """Opens the log as it is. After a quick restart, it first probes for damaged pages."""
         if is_opened_again_soon(folder):
-            refuse_if_fatal(folder, self.key, wording, time.sleep)
-        return Store(folder, key=self.key, wording=wording, sync=sync)
+            refuse_if_fatal(folder, self.key, error_messages, time.sleep)
+        return Store(folder, key=self.key, error_messages=error_messages, sync=sync)
 
     def attach(self, copy: LogCopy, *, check_share: float) -> None:
         """Starts running a copy. Checking its log for damage may use `check_share` of one core."""
@@ -115,13 +120,13 @@ class CopyServer(GenServer):
             self._failure_detector = FailureDetector(
                 self, self.copy, writer_timeout, address_on=self.address_on, log=self.log
             )
-        self.send_after(LOOK_SECONDS, PollDue())
+        self.send_after(POLL_SECONDS, PollDue())
 
     def _poll(self) -> float:
         """Runs the periodic checks, and returns the seconds until the next round."""
         if self._failure_detector is not None:
-            self._failure_detector.look()
-        return LOOK_SECONDS
+            self._failure_detector.poll()
+        return POLL_SECONDS
 
     def address_on(self, node: str) -> str:
         """Returns the address of this log's copy on a node."""
@@ -162,17 +167,17 @@ class CopyServer(GenServer):
             case NodeLost(node):
                 self._node_lost(node)
             case NodeUp(node):
-                self.copy.take(r.NodeChanged(node, away=False))
+                self.copy.take(r.NodeChanged(node, unreachable=False))
 
     def _watch_node(self, node: str) -> None:
-        """The monitor tells whether the node is away already, and `NodeUp` comes after that."""
+        """Monitors a node. `Down` comes if it is already unreachable, and `NodeUp` after that."""
         if node not in self._silent.values():
             self.monitor_nodes()
             self._silent[self.monitor(self.address_on(node))] = node
 
     def _node_lost(self, node: str) -> None:
         self._connections.close(node)
-        self.copy.take(r.NodeChanged(node, away=True))
+        self.copy.take(r.NodeChanged(node, unreachable=True))
 
     def handle_drained(self) -> None:
         """Processes all received messages in one step: one save, one frame to each copy."""
@@ -219,7 +224,7 @@ class CopyServer(GenServer):
             shutil.rmtree(self.store.path, ignore_errors=True)
         elif isinstance(error, StoreCorrupt | CopyReplaced):
             self.store.close()
-            set_aside(self.store.path)
+            quarantine(self.store.path)
 
     def _exit_with(self, error: Exception) -> NoReturn:
         """Exits with one line of explanation, since the error is not a bug: no traceback."""

@@ -1,4 +1,4 @@
-"""The nodes on which logs belong, and the steps that move them there.
+"""Decides on which nodes each log belongs, and plans the moves that get it there.
 
 The manager of each node has a directory of all records and nodes. It decides only for logs
 whose writer is on its own node. A directory may be late: this affects speed, never safety, since
@@ -17,7 +17,7 @@ from otp.replication.messages import Record, holders
 QUIET_SECONDS = 10.0
 """A log moves only when the nodes have not changed for so long."""
 REPLACE_SECONDS = 300.0
-"""A node that is away for so long gets its copies replaced. People decide if it comes back."""
+"""Copies on a node that is unreachable this long are replaced. People decide if it comes back."""
 MOVES_MAX = 4
 """Logs that one node moves at the same time."""
 MOVE_SECONDS = 30.0
@@ -78,7 +78,7 @@ def _is_done(step: Step, record: Record) -> bool:
 
 
 class Directory:
-    """The records and nodes, as one node knows them. Times are those of a steady clock.
+    """One node's cached view of all records and nodes. Times come from a monotonic clock.
 
     `place` returns `copies` nodes for each log.
     """
@@ -101,7 +101,7 @@ class Directory:
         self._place, self._copies = place, copies
         self._addresses: dict[str, str] = {}  # also those of removed nodes
         self._older = frozenset[str]()  # nodes whose version cannot write logs of this one
-        self._away: dict[str, float] = {}  # unreachable node -> since when
+        self._unreachable: dict[str, float] = {}  # unreachable node -> since when
         self._holders = (-1, frozenset[str]())  # a version, and the nodes with copies in it
         self._changed_at = 0.0  # the last change of the nodes
         self._moving: dict[str, tuple[float, Step]] = {}  # log -> its step, and since when
@@ -126,12 +126,12 @@ class Directory:
     def node_up(self, node: str, now: float) -> None:
         """Another node can be reached, perhaps with another version."""
         self._older -= {node}
-        if self._away.pop(node, None) is not None:
+        if self._unreachable.pop(node, None) is not None:
             self._changed_at = now
 
     def node_lost(self, node: str, now: float) -> None:
         """Another node cannot be reached any more."""
-        self._away.setdefault(node, now)
+        self._unreachable.setdefault(node, now)
         self._changed_at = now
 
     def node_is_older(self, node: str) -> None:
@@ -143,7 +143,7 @@ class Directory:
     def compare(self, connected: list[str], now: float) -> None:
         """Finds nodes that were off when this one started, and so were never lost."""
         for node in self.members.nodes:
-            if node not in (self._node, *self._away, *connected):
+            if node not in (self._node, *self._unreachable, *connected):
                 self.node_lost(node, now)
 
     def peers(self) -> dict[str, str]:
@@ -168,13 +168,13 @@ class Directory:
         """Whether logs of this node are on their way: as one arrives, the next can start."""
         return bool(self._moving)
 
-    def is_away(self, node: str) -> bool:
+    def is_unreachable(self, node: str) -> bool:
         """Returns whether a node cannot be reached now."""
-        return node in self._away
+        return node in self._unreachable
 
     def is_up(self, node: str) -> bool:
         """Returns whether a node can be reached. One that was removed long ago has no address."""
-        return node in self._addresses and node not in self._away
+        return node in self._addresses and node not in self._unreachable
 
     def is_quiet(self, now: float) -> bool:
         """Returns whether the nodes have not changed for `QUIET_SECONDS`."""
@@ -182,17 +182,19 @@ class Directory:
 
     def unreachable_copies(self) -> int:
         """Returns how many copies cannot be reached, of the logs that this node writes."""
-        if not self._away:
+        if not self._unreachable:
             return 0
         own = (record for record in self.records.values() if record.writer == self._node)
-        return sum(node in self._away for record in own for node in record.members)
+        return sum(node in self._unreachable for record in own for node in record.members)
 
     def place_new(self, key: str) -> tuple[str, ...]:
         """Returns the nodes for a new log, the writer first. Prefers nodes that are up.
 
         Raises what the placement raises if there are too few nodes.
         """
-        return writer_first(self._place(self._without(frozenset(self._away)), key), self._drained)
+        return writer_first(
+            self._place(self._without(frozenset(self._unreachable)), key), self._drained
+        )
 
     def steps(self, now: float) -> list[tuple[str, Step]]:
         """Returns the steps to request now, with the keys of their logs."""
@@ -213,7 +215,7 @@ class Directory:
             if len(self._moving) >= MOVES_MAX:
                 break
             step = next_step(key, record, available, self._place, self._drained)
-            if isinstance(step, MoveWriter) and self.is_away(step.node):
+            if isinstance(step, MoveWriter) and self.is_unreachable(step.node):
                 continue  # the writer would wait for it in vain
             if step is not None:
                 self._moving[key] = now, step
@@ -226,14 +228,16 @@ class Directory:
         if len(available.nodes) < self._copies or available.version < record.ring_version:
             return False
         new = {*self._place(available, key)} - {*record.members}
-        return bool(new) and new.isdisjoint(self._away)
+        return bool(new) and new.isdisjoint(self._unreachable)
 
     def view(self, now: float) -> object:
         """Returns a value that changes whenever `is_misplaced` may change for the same record."""
-        return self._available(now), frozenset(self._away)
+        return self._available(now), frozenset(self._unreachable)
 
     def _available(self, now: float) -> NodeList:
-        gone = frozenset(n for n, at in self._away.items() if now - at >= self._replace_after)
+        gone = frozenset(
+            n for n, at in self._unreachable.items() if now - at >= self._replace_after
+        )
         return self._without(gone)
 
     def _without(self, nodes: frozenset[str]) -> NodeList:

@@ -1,4 +1,4 @@
-"""Whether files survive a reboot: the kind of their file system, and `fsync`."""
+"""Detects file systems that do not survive a reboot, and syncs files to disk."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ from otp.spec.etcd import EtcdOptions, split_endpoint
 API: Final = "/v3/"  # etcd 3.4 or later
 RACES_MAX: Final = 100
 """Attempts of one change while other processes change the same record."""
-LOOK_SECONDS: Final = 0.1
+POLL_SECONDS: Final = 0.1
 """Interval in which a node looks at its watch. This sends nothing."""
 ASK_SECONDS: Final = 1.0
 """Interval of requests while changes come one after the other, or without a watch."""
@@ -87,8 +87,8 @@ class _Found(NamedTuple, Generic[T]):
 class EtcdRecords(Records):
     """The record store in etcd. It connects at the first request, and again after a failure."""
 
-    def __init__(self, options: EtcdOptions, wording: ErrorMessages = PLAIN) -> None:
-        self._wording = wording
+    def __init__(self, options: EtcdOptions, error_messages: ErrorMessages = PLAIN) -> None:
+        self._error_messages = error_messages
         self._members = deque((url, connect(options, url)) for url in options.endpoints)
         """The first one gets all requests until it fails."""
         self._cluster, self._revision = "", 0
@@ -141,7 +141,7 @@ class EtcdRecords(Records):
     def changed_by_others(self) -> bool:
         """See `Records.changed_by_others`. One member answers alone, so it may be late."""
         if self._watch is not None and self._is_quiet(self._watch):
-            self.poll_seconds = LOOK_SECONDS
+            self.poll_seconds = POLL_SECONDS
             return False
         self._stop_watching()
         self.poll_seconds = ASK_SECONDS
@@ -270,7 +270,7 @@ class EtcdRecords(Records):
                 problems[endpoint] = _reason(error)
                 if FULL in problems[endpoint]:
                     more = doubt if len(problems) > 1 else ""
-                    raise _Full("etcd", IS_FULL, self._wording.full_etcd + more) from None
+                    raise _Full("etcd", IS_FULL, self._error_messages.full_etcd + more) from None
                 if NEW_LEADER in problems[endpoint]:
                     continue
             else:
@@ -297,7 +297,7 @@ class EtcdRecords(Records):
             problem = "it has been replaced by another etcd cluster"
         else:
             return
-        error = CoordinationError("etcd", problem, self._wording.lost_etcd)
+        error = CoordinationError("etcd", problem, self._error_messages.lost_etcd)
         error.is_damaged = True
         raise error
 

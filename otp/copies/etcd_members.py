@@ -1,4 +1,4 @@
-"""Notices what reads do not: members of etcd that stay away, and a full database."""
+"""Detects etcd problems that reads do not reveal: unreachable members, and a full database."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ from otp.spec.etcd import EtcdOptions
 
 ASK_SECONDS = 3.0
 FAILURES_MAX = 2
-"""A member is away after this many unanswered questions in a row, so a restart is no warning."""
+"""A member is unreachable after this many unanswered pings in a row, so a restart is no warning."""
 
 
 class MemberWatch:
-    """Asks in a thread of its own, since a failover must not wait for a dead member's timeout."""
+    """Polls the etcd members in a thread, so that no failover waits for a dead member's timeout."""
 
-    def __init__(self, options: EtcdOptions, wording: ErrorMessages) -> None:
+    def __init__(self, options: EtcdOptions, error_messages: ErrorMessages) -> None:
         self.problem = ""
         """Why etcd refuses changes although it answers."""
-        self._wording = wording
+        self._error_messages = error_messages
         self._clients = {url: connect(options, url) for url in options.endpoints}
         self._failures = dict.fromkeys(self._clients, 0)
         threading.Thread(target=self._run, name="etcd members", daemon=True).start()
 
     @property
-    def away(self) -> tuple[str, ...]:
+    def unreachable(self) -> tuple[str, ...]:
         if len(self._clients) == 1:
-            return ()  # then the whole store is away, which requests notice
+            return ()  # then the whole store is unreachable, which requests notice
         return tuple(url for url, count in self._failures.items() if count >= FAILURES_MAX)
 
     def _run(self) -> None:
@@ -44,21 +44,21 @@ class MemberWatch:
             for url, client in self._clients.items():
                 self._failures[url] = 0 if _answers(client) else self._failures[url] + 1
             answering = [one for url, one in self._clients.items() if not self._failures[url]]
-            self.problem = _alarm(answering, self._wording)
+            self.problem = _alarm(answering, self._error_messages)
 
 
-def ask_members(options: EtcdOptions, wording: ErrorMessages) -> tuple[list[str], str]:
+def ask_members(options: EtcdOptions, error_messages: ErrorMessages) -> tuple[list[str], str]:
     """Asks all members once. Returns the silent ones, and why etcd refuses changes, if it does."""
     clients = {url: connect(options, url) for url in options.endpoints}
     with ThreadPoolExecutor(len(clients)) as threads:
         answers = dict(zip(clients, threads.map(_answers, clients.values()), strict=True))
-    problem = _alarm([clients[url] for url in clients if answers[url]], wording)
+    problem = _alarm([clients[url] for url in clients if answers[url]], error_messages)
     for client in clients.values():
         client.session.close()
     return [url for url in clients if not answers[url]], problem
 
 
-def _alarm(clients: list[Etcd3Client], wording: ErrorMessages) -> str:
+def _alarm(clients: list[Etcd3Client], error_messages: ErrorMessages) -> str:
     """An alarm holds for the whole cluster, so one healthy member rules it out.
 
     `/health` names no cause in etcd 3.4. It comes first because etcd logs a warning for each
@@ -70,7 +70,7 @@ def _alarm(clients: list[Etcd3Client], wording: ErrorMessages) -> str:
                 return ""
             status: Any = client.status()
             if any("NOSPACE" in error for error in status.get("errors", ())):
-                return str(CoordinationError("etcd", IS_FULL, wording.full_etcd))
+                return str(CoordinationError("etcd", IS_FULL, error_messages.full_etcd))
     return ""
 
 

@@ -16,13 +16,13 @@ from otp.core.errors import Overloaded
 from otp.replication.events import CopyDown
 from otp.worker.gen_server import GenServer
 
-LOOK_SECONDS = 2.0
+POLL_SECONDS = 2.0
 SAVES_MAX = 6
 """The writer also gets the time that so many saves take on the follower's own disk."""
 
 
 class FailureDetector:
-    """Gives up a writer that has been silent for `patience` seconds, unless all disks are slow."""
+    """Reports a writer as down after `patience` seconds of silence, unless all disks are slow."""
 
     def __init__(
         self,
@@ -39,14 +39,14 @@ class FailureDetector:
         self._patience = patience
         self._writer = ""
         self._silent_seconds = 0.0
-        self._looked_at = time.monotonic()
+        self._polled_at = time.monotonic()
 
-    def look(self) -> None:
-        """Call it every `LOOK_SECONDS`, in any role. Raises `StoreError`."""
+    def poll(self) -> None:
+        """Call it every `POLL_SECONDS`, in any role. Raises `StoreError`."""
         now = time.monotonic()
         # Time in which this process itself stood still does not count against the writer.
-        self._silent_seconds += min(now - self._looked_at, LOOK_SECONDS)
-        self._looked_at = now
+        self._silent_seconds += min(now - self._polled_at, POLL_SECONDS)
+        self._polled_at = now
         copy = self._copy
         writer = copy.followed_writer
         if writer != self._writer:

@@ -37,7 +37,7 @@ HostEffect = r.Send | _RecordEffect | r.ReadJournal | r.Watch | r.WatchNode | r.
 
 
 class CopyHost(Protocol):
-    """Everything around a copy that is not its own state."""
+    """The I/O and the clock that a copy needs from its process, or from the simulator."""
 
     def perform(self, effect: HostEffect) -> None:
         """Starts what an effect asks for. Its answer, if it has one, is a later input."""
@@ -63,7 +63,7 @@ class CommandQueue(Protocol):
     def proposed(self) -> int:
         """The position of the last batch that has left for the log."""
 
-    def follow_schedule(self, now_ms: int) -> None:
+    def run_turn(self, now_ms: int) -> None:
         """Does what is due at this time. Only the writer calls it, before `inputs`."""
 
     def inputs(self, capacity: int) -> Sequence[r.ConfirmRead | r.Propose | r.Trim]:
@@ -92,7 +92,7 @@ class CommandQueue(Protocol):
 
 
 class CopyStopped(Exception):
-    """The process must exit. The next one is a follower."""
+    """The copy has lost its role. Its process must exit, and restarts as a follower."""
 
 
 class CopiesDiffer(CopyStopped):
@@ -100,11 +100,11 @@ class CopiesDiffer(CopyStopped):
 
 
 class CopyReplaced(Exception):
-    """The process must exit, and its files must be moved aside: another copy counts."""
+    """A newer copy has replaced this one. The process must exit and quarantine its files."""
 
 
 class CopyDismissed(Exception):
-    """The process must exit, and its files must be deleted: the copy is not needed any more."""
+    """The copy is no longer needed. The process must exit and delete its files."""
 
 
 class CommitLatency:
@@ -126,7 +126,7 @@ class CommitLatency:
 
 
 class LogCopy(ABC):
-    """The copy of the log `key` on `node`.
+    """Drives the replication state machines for the copy of the log `key` on `node`.
 
     `owner` is a text that no other process ever had.
     """
@@ -137,16 +137,16 @@ class LogCopy(ABC):
         key: str,
         node: str,
         store: Store,
-        outside: CopyHost,
+        host: CopyHost,
         owner: str,
         commands: CommandQueue,
-        wording: ErrorMessages,
+        error_messages: ErrorMessages,
     ) -> None:
         self.key, self.node, self.store = key, node, store
-        self.commands, self.wording = commands, wording
-        self._outside, self._owner = outside, owner
+        self.commands, self.error_messages = commands, error_messages
+        self._host, self._owner = host, owner
         self.machine: FollowerMachine | WriterMachine = FollowerMachine(
-            key=key, node=node, log=store, noun=wording.one
+            key=key, node=node, log=store, noun=error_messages.one
         )
         self._inputs: list[Any] = [r.Tick()]
         self._hand_over: r.HandOverTo | None = None  # waits until all earlier commands are answered
@@ -238,13 +238,13 @@ class LogCopy(ABC):
         """
         if not isinstance(self.machine, WriterMachine) or not self.machine.idle:
             return False
-        is_away = self.machine.followers.is_away  # then the next tick may be far off
+        is_unreachable = self.machine.followers.is_unreachable  # then the next tick may be far off
         late = self._hand_over is None and not self.commands.waiting
-        return late and all(isinstance(i, Ack) and not is_away(i.node) for i in self._inputs)
+        return late and all(isinstance(i, Ack) and not is_unreachable(i.node) for i in self._inputs)
 
     def _add_proposals(self, now: float) -> None:
         if isinstance(self.machine, WriterMachine) and self.machine.phase == "serve":
-            self.commands.follow_schedule(self._outside.clock_ms())
+            self.commands.run_turn(self._host.clock_ms())
             # First, since the other inputs may reduce the capacity.
             proposals = self.commands.inputs(self.machine.capacity)
             self._inputs[:0] = proposals
@@ -259,7 +259,7 @@ class LogCopy(ABC):
     def _perform(self, effect: r.Effect, now: float) -> None:
         match effect:
             case r.Send():  # the most frequent one
-                self._outside.perform(effect)
+                self._host.perform(effect)
             case r.Save():
                 self.store.apply(effect)
                 self._saved_bytes += sum(len(entry.events) for entry in effect.entries)
@@ -273,8 +273,8 @@ class LogCopy(ABC):
             case r.Serving():
                 self._serve()
             case r.LostQuorum(without):
-                remedy = self.wording.lost_quorum.format(key=self.key)
-                self._outside.log(f"lost quorum, no usable copy on {', '.join(without)}; {remedy}")
+                remedy = self.error_messages.lost_quorum.format(key=self.key)
+                self._host.log(f"lost quorum, no usable copy on {', '.join(without)}; {remedy}")
             case r.Stopped(reason):
                 self.commands.stop(reason)
                 raise CopyStopped(reason)
@@ -282,7 +282,7 @@ class LogCopy(ABC):
                 self._follow(messages)
             case r.WentBack(position):
                 text = f"this copy has gone back in time: it has lost entry {position}"
-                self._outside.log(f"{text}, and is refilled; never restore an old folder")
+                self._host.log(f"{text}, and is refilled; never restore an old folder")
             case r.Replaced():
                 text = f"the record of {self.key} has a newer copy of {self.node}"
                 self.commands.stop(text)
@@ -296,11 +296,11 @@ class LogCopy(ABC):
             case r.SwapRecord():
                 self._swap_record(effect)
             case _:
-                self._outside.perform(effect)
+                self._host.perform(effect)
 
     def _swap_record(self, effect: r.SwapRecord) -> None:
         """Changes the record. A subclass may delay or drop it: the state machines repeat it."""
-        self._outside.perform(effect)
+        self._host.perform(effect)
 
     def _take_over(self, effect: r.TakeOverNow) -> None:
         """Becomes the writer in place."""
@@ -312,7 +312,7 @@ class LogCopy(ABC):
             record=effect.record,
             barrier=self._barrier,
             handed_over=effect.handed_over,
-            no_quorum=self.wording.no_quorum,
+            no_quorum=self.error_messages.no_quorum,
         )
         self._inputs.append(r.Tick())
 
@@ -321,7 +321,7 @@ class LogCopy(ABC):
         self.commands.follow()
         self._hand_over = None
         self.machine = FollowerMachine(
-            key=self.key, node=self.node, log=self.store, noun=self.wording.one
+            key=self.key, node=self.node, log=self.store, noun=self.error_messages.one
         )
         self._inputs += [*messages, r.Tick()]
 
@@ -334,13 +334,13 @@ class LogCopy(ABC):
         else:
             writer = self.machine.handed_to
             if self._hand_over is None and not self.machine.successor:
-                self.commands.resume(self._outside.clock_ms())
+                self.commands.resume(self._host.clock_ms())
         if writer or self.machine.phase == "serve":
             self._no_writer_since = float("inf")
         else:
             self._no_writer_since = min(self._no_writer_since, now)
         if writer:
             for _, sender in self.commands.take_early():
-                self._outside.pass_on(sender, writer)
+                self._host.pass_on(sender, writer)
         elif now - self._no_writer_since >= WRITER_SECONDS_MAX and self.commands.waiting:
-            self.commands.stop(self.wording.no_quorum)
+            self.commands.stop(self.error_messages.no_quorum)

@@ -1,4 +1,4 @@
-"""The words and addresses that the user of a log gives to its copies."""
+"""The error messages and addresses with which an application configures its replicated logs."""
 
 from __future__ import annotations
 

@@ -43,13 +43,15 @@ Pause = Callable[[float], object]
 """Waits, and answers heartbeats meanwhile."""
 
 
-def refuse_if_fatal(folder: Path, key: str, wording: ErrorMessages, pause: Pause) -> None:
+def refuse_if_fatal(folder: Path, key: str, error_messages: ErrorMessages, pause: Pause) -> None:
     """Raises `StoreCorrupt` if the log has damaged pages, unless rewriting it repairs them."""
     if not (folder / COPY_FILE).exists():
         return
     code = _probe(folder, key, pause)
     if code in _FATAL:
-        raise StoreCorrupt(str(folder), f"it is damaged, so that {_FATAL[code]}", wording.damaged)
+        raise StoreCorrupt(
+            str(folder), f"it is damaged, so that {_FATAL[code]}", error_messages.damaged
+        )
     if code == _REWRITTEN:
         text = "it had damaged pages, and was rewritten with all its entries; check the disk"
         print(f"copy {folder}: {text}", file=sys.stderr)

@@ -49,7 +49,7 @@ COMMIT;
 """
 
 # Primary result code of SQLite -> problem, remedy. `{many}` is that of `ErrorMessages`.
-_FAULTS: Final[dict[int, tuple[str, str]]] = {
+_PROBLEMS: Final[dict[int, tuple[str, str]]] = {
     sqlite3.SQLITE_BUSY: (
         f"another process has locked the file for {LOCK_WAIT_S:g} s",
         "find that process (`fuser` on the path) and resume or stop it",
@@ -250,15 +250,15 @@ class SqliteRecords(Records):
         self,
         path: str | os.PathLike[str],
         *,
-        wording: ErrorMessages = PLAIN,
+        error_messages: ErrorMessages = PLAIN,
         allow_tmpfs: bool = False,
     ) -> None:
-        self.path, self._wording = os.path.abspath(path), wording
+        self.path, self._error_messages = os.path.abspath(path), error_messages
         if not allow_tmpfs and (kind := refused_file_system(self.path)):
             raise CoordinationError(
                 self.path,
                 f"the path is in RAM ({kind}), so a reboot would delete the epochs "
-                f"of all {wording.many}",
+                f"of all {error_messages.many}",
                 "choose a path on a disk",
             )
         with self._convert_errors():
@@ -374,7 +374,7 @@ class SqliteRecords(Records):
                 f"it is not durable (mode {mode}, level {level})", "choose another path"
             )
         if health != "ok":
-            raise self._damaged(*self._fault(sqlite3.SQLITE_CORRUPT))
+            raise self._damaged(*self._problem_and_remedy(sqlite3.SQLITE_CORRUPT))
 
     def _read(self, key: str) -> Record | None:
         row = self._db.execute("SELECT body FROM records WHERE key = ?", (key,)).fetchone()
@@ -384,7 +384,7 @@ class SqliteRecords(Records):
         try:
             return msgspec.json.decode(body, type=Record)
         except msgspec.MsgspecError as error:
-            _, remedy = self._fault(sqlite3.SQLITE_CORRUPT)
+            _, remedy = self._problem_and_remedy(sqlite3.SQLITE_CORRUPT)
             raise self._damaged(f"the record of {key!r} is corrupt ({error})", remedy) from error
 
     def _read_members(self) -> ClusterNodes | None:
@@ -407,12 +407,12 @@ class SqliteRecords(Records):
         except sqlite3.Error as error:
             code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
             general = (f"SQLite failed ({error})", "check the file and the disk")
-            problem, remedy = self._fault(code) if code in _FAULTS else general
+            problem, remedy = self._problem_and_remedy(code) if code in _PROBLEMS else general
             if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
                 raise self._damaged(problem, remedy) from error
             raise CoordinationError(self.path, problem, remedy) from error
         except OSError as error:
-            _, remedy = self._fault(sqlite3.SQLITE_CANTOPEN)
+            _, remedy = self._problem_and_remedy(sqlite3.SQLITE_CANTOPEN)
             raise CoordinationError(self.path, f"{error.strerror}", remedy) from error
 
     def _refuse_replaced(self) -> None:
@@ -426,9 +426,9 @@ class SqliteRecords(Records):
                 "the file was deleted or replaced while in use", "restore it and restart"
             )
 
-    def _fault(self, code: int) -> tuple[str, str]:
-        problem, remedy = _FAULTS[code]
-        return problem, remedy.format(many=self._wording.many)
+    def _problem_and_remedy(self, code: int) -> tuple[str, str]:
+        problem, remedy = _PROBLEMS[code]
+        return problem, remedy.format(many=self._error_messages.many)
 
     def _damaged(self, problem: str, remedy: str) -> CoordinationError:
         error = CoordinationError(self.path, problem, remedy)

@@ -1,4 +1,4 @@
-"""Replaces a damaged entry with that of another copy, without giving up the log.
+"""Finds damaged log entries in the background, and repairs them from other copies.
 
 A copy that is moved aside loses its vote, and all its intact entries. With a second fault, that
 would stop the shard for good. So this is the last resort, and needs a majority that can refill it.
@@ -21,7 +21,10 @@ ANSWER_SECONDS_MAX = 1.0
 
 
 class FoundEntry(msgspec.Struct, frozen=True):
-    """`entry` is None if the copy lacks it. `can_refill`: it votes, and has no damage there."""
+    """The reply to `GetEntry`.
+
+    `entry` is None if the copy lacks it. `can_refill`: it votes, and has no damage there.
+    """
 
     entry: Entry | None = None
     is_committed: bool = False
@@ -29,6 +32,8 @@ class FoundEntry(msgspec.Struct, frozen=True):
 
 
 class GetEntry(Request[FoundEntry], frozen=True, tag="otp.GetEntry"):
+    """Asks another copy for one entry, to repair a damaged one."""
+
     position: int
 
 
@@ -43,7 +48,7 @@ def find_entry(store: Store, position: int) -> FoundEntry:
 
 
 class PeerRepair:
-    """The `repair` of a store. It asks as `server`, which waits for the answers."""
+    """Implements `Store.repair` by fetching the entry from a peer. It blocks `server` meanwhile."""
 
     def __init__(
         self,
@@ -87,15 +92,12 @@ class PeerRepair:
         raise StoreError(self._store.path, problem, "start the other nodes, or restore a backup")
 
 
-# ---------------------------------------------------------------- log check
-# Finds damaged entries before they are needed, and judges their replacements.
-
 CHECK_SECONDS_MAX = 0.02
 """The longest time for which a check keeps calls waiting."""
 
 
 class LogCheck:
-    """Reads a log again and again, a little at a time, with this `share` of one core."""
+    """Scans a log for damage continuously, in short slices that use `share` of one core."""
 
     def __init__(self, store: Store, share: float) -> None:
         self._store = store

@@ -17,7 +17,10 @@ RETRY_SECONDS = 10.0
 
 
 class Scrubber:
-    """`position` is the last erasure that this file is free of. `problem` delays the next one."""
+    """Removes the traces of erased keys from the file of one copy.
+
+    `position` is the last erasure that this file is free of. `problem` delays the next one.
+    """
 
     def __init__(self, store: Store, log: Callable[[str], None]) -> None:
         self._store = store

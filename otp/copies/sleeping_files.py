@@ -1,4 +1,4 @@
-"""The files of copies that sleep: no process has them open, so the manager of their node does.
+"""Protects the files of dormant copies, which have no process, from deletion.
 
 A copy that ends while its log sleeps leaves a mark with the hash of its last entry. The next
 process removes the mark before it opens the store. So a mark says that the copy is complete and
@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from otp.copies.copy_requests import COPY_FILE
 
 MARK_FILE: Final = "asleep"
-LOOKS_MAX: Final = 8
+CHECKS_MAX: Final = 8
 """Files that one look examines. Whoever deletes files usually deletes all of them."""
 RESTORES_MAX: Final = 128
 """Files that one look examines after a deletion."""
@@ -127,13 +127,13 @@ class HeldFiles:
             os.close(held.file)
             self._room += 1
 
-    def look(self) -> tuple[list[str], list[str]]:
+    def poll(self) -> tuple[list[str], list[str]]:
         """Examines the next few files. Returns the folders that it restored, and the lost ones.
 
         A lost copy is not held any more. One that cannot be written now is tried again later.
         """
         restored, lost = list[str](), list[str]()
-        for _ in range(min(len(self._held), RESTORES_MAX if self._urgent else LOOKS_MAX)):
+        for _ in range(min(len(self._held), RESTORES_MAX if self._urgent else CHECKS_MAX)):
             folder = next(iter(self._held))
             self._held.move_to_end(folder)
             self._urgent = max(0, self._urgent - 1)

@@ -1,4 +1,4 @@
-"""The log of one copy: LMDB, in RAM or on a disk.
+"""Stores the log of one copy in LMDB, in RAM or on a disk.
 
 Each change is one transaction, so a copy survives a kill of its process at any time. It survives a
 reboot only with `sync`. Open the store after a fork: a child must not inherit LMDB or the lock.
@@ -88,7 +88,7 @@ class StoreFull(StoreError):
 
 
 class StoreCorrupt(StoreError):
-    """The copy is damaged: move it aside and start again, then the writer refills an empty copy."""
+    """The copy is damaged. Quarantine it and restart, so that the writer refills an empty copy."""
 
 
 class WrongCopy(StoreError):
@@ -100,7 +100,7 @@ class Fenced(StoreError):
 
 
 class Store:
-    """One copy. The state machines read it (`state`, `read`), and `apply` changes it.
+    """The stored log and state of one copy. The state machines read it, and `apply` changes it.
 
     Creates `directory` if it does not exist, which requires `free_bytes_min`. Raises `StoreBusy`,
     `StoreCorrupt`, or `StoreError` without enough space. With `sync`, each change is on the disk
@@ -120,14 +120,18 @@ class Store:
         key: str,
         free_bytes_min: int = FREE_BYTES_MIN,
         map_bytes: int = MAP_BYTES,
-        wording: ErrorMessages = PLAIN,
+        error_messages: ErrorMessages = PLAIN,
         sync: bool = False,
     ) -> None:
-        self.path, self._wording, self._sync = os.path.abspath(directory), wording, sync
+        self.path, self._error_messages, self._sync = (
+            os.path.abspath(directory),
+            error_messages,
+            sync,
+        )
         self._key = key
         if not os.path.exists(self._data) and (free := free_bytes(self.path)) < free_bytes_min:
             problem = f"{free} bytes are free, but {free_bytes_min} are needed"
-            raise StoreError(self.path, problem, wording.without_space)
+            raise StoreError(self.path, problem, error_messages.without_space)
         self._lock = self._acquire_lock()
         with ExitStack() as on_error:
             on_error.callback(os.close, self._lock)
@@ -449,7 +453,7 @@ class Store:
     def _full(self, error: lmdb.Error) -> StoreError:
         # On a full tmpfs, the commit of LMDB raises "Input/output error", not MapFullError.
         free = free_bytes(self.path)
-        remedy = self._wording.without_space
+        remedy = self._error_messages.without_space
         has_room = free > FREE_BYTES_MIN + file_bytes(self._data) and not limits_file_size()
         if has_room and any(os.strerror(one) in str(error) for one in (errno.EIO, errno.EROFS)):
             remedy = "the disk is not full, so check its health with `dmesg`, and any quota"
@@ -529,7 +533,7 @@ class Store:
             other = (owner or b"").decode(errors="replace")
             raise WrongCopy(
                 self.path,
-                f"it is a copy of {self._wording.one} {other}, not of {key}",
+                f"it is a copy of {self._error_messages.one} {other}, not of {key}",
                 "choose another folder; if it is the right one, its log is damaged",
             )
         return self._restore(raw, raw_first, end)
@@ -565,4 +569,4 @@ class Store:
         raise StoreError(self.path, problem, CHECK_LIMITS) from error
 
     def _corrupt(self, problem: str) -> NoReturn:
-        raise StoreCorrupt(self.path, problem, self._wording.damaged)
+        raise StoreCorrupt(self.path, problem, self._error_messages.damaged)

@@ -28,7 +28,7 @@ DAMAGE_ERRORS: Final = (
 )
 
 
-def set_aside(path: str) -> None:
+def quarantine(path: str) -> None:
     """Moves a damaged copy aside. It stays until its successor has the whole log.
 
     It may have events that no other copy has. A copy that is damaged while it is refilled has none.

@@ -43,9 +43,9 @@ class StoppedStore(Store):
     """
 
     def __init__(
-        self, directory: str | os.PathLike[str], *, key: str, wording: ErrorMessages
+        self, directory: str | os.PathLike[str], *, key: str, error_messages: ErrorMessages
     ) -> None:
-        super().__init__(directory, key=key, free_bytes_min=0, wording=wording)
+        super().__init__(directory, key=key, free_bytes_min=0, error_messages=error_messages)
 
     def _acquire_lock(self) -> int:
         path = os.path.join(self.path, LOCK_NAME)

@@ -1,4 +1,4 @@
-"""Tells a node when to look at a record store in SQLite: often after a write, and else rarely.
+"""Decides when a node polls a record store in SQLite: often after a write, otherwise rarely.
 
 The kernel reports each write to the write-ahead log (inotify), whichever process or version makes
 it. A change becomes visible only after its fsync, which is not reported. So a node keeps looking

@@ -1,4 +1,4 @@
-"""The calls of one front for one shard. A pure state machine.
+"""Batches and retries the calls from one front to one shard. A pure state machine.
 
 One batch is on its way at a time. That keeps the order of the calls, and many calls share one sync
 of the disk. A call is repeated with the same number until it is answered, or its time is over.
@@ -23,7 +23,7 @@ WAITING_MAX, WAITING_BYTES_MAX = 10_000, 64 << 20
 CRASHES_MAX = 2
 """A call fails when its shard has crashed so often with it, the last time with no other call."""
 CRASH_FAILURES = 2
-"""For the pause of a call for later, a crash counts as so many failures: it delays other keys."""
+"""For the pause of a deferred call, a crash counts as so many failures: it delays other keys."""
 SUSPECTS_MAX = 10_000
 """Calls for later whose crashes are remembered. The oldest is forgotten first."""
 CRASH_PAUSE_FACTOR = 10
@@ -32,7 +32,7 @@ _GIVEN_UP = float("-inf")
 
 
 class Waiting(msgspec.Struct, eq=False):
-    """A call without an answer. It is sent only before `until`. A call for later has an id."""
+    """A call without an answer. It is sent only before `until`. A deferred call has an id."""
 
     call: Call
     sender: Any
@@ -50,7 +50,7 @@ def _down(reason: Reason) -> Answer:
 
 
 class CallQueue:
-    """`front` is a text that no other process ever had.
+    """The unanswered calls for one shard. `front` is a unique id of the sending process.
 
     `finished` has the calls that have left the queue, each with its answer. That is None if nobody
     waits for it.
@@ -63,7 +63,7 @@ class CallQueue:
         self._front = front
         self._last_number = self._bytes = 0
         self._sent_at = self._causes_wait_until = 0.0
-        # A shard that crashes forgets its pauses, and makes its calls for later again. So their
+        # A shard that crashes forgets its pauses, and makes its deferred calls again. So their
         # crashes are counted here, by id, each with the time before which it is refused.
         self._suspects: dict[str, tuple[int, float]] = {}
 

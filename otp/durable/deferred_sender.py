@@ -24,11 +24,11 @@ from otp.worker.mailbox import PendingCall
 FAILURES_BETWEEN_LOGS = 60
 """A call that keeps failing is logged again after so many attempts: about once an hour."""
 FAILURES_LOGGED = 5
-"""A call for later is logged when it has failed so often. A restart causes fewer failures."""
+"""A deferred call is logged when it has failed so often. A restart causes fewer failures."""
 
 
 class _LaterCall(PendingCall):
-    """A call for later. Its result is not decoded."""
+    """A deferred call. Its result is not decoded."""
 
     __slots__ = ("has_raised",)
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from otp.core.messages import Address
 from otp.durable.classes.fields import default_of, field_problems, fields_of
-from otp.durable.classes.later import LaterServer, Planned, Shown, later_handle
+from otp.durable.classes.later import LaterServer, Planned, RecordedCall, later_handle
 from otp.durable.classes.state import read_object
 from otp.values.type_check import type_problem
 from otp.worker.gen_server import GenServer
@@ -102,10 +102,10 @@ class DurableContext:
         if name is not None:
             _check_name("later", name)
 
-        def note(shown: Shown, planned: Planned) -> None:
+        def note(call: RecordedCall, planned: Planned) -> None:
             if name is not None:
                 self._replace(name)
-            self.calls.append(shown)
+            self.calls.append(call)
             self._planned.append(planned._replace(retry=retry, name=name or ""))
 
         return later_handle(cls, to, key, after, note)
@@ -242,8 +242,8 @@ class Durable:
                 hints[f"{method.title}: the argument {name}"] = hint
             hints[f"{method.title}: the result"] = method.result_type
         for subject, hint in hints.items():
-            if flaw := type_problem(hint):
-                yield f"{subject}{flaw.path} cannot be saved: {flaw.problem}; {flaw.remedy}"
+            if found := type_problem(hint):
+                yield f"{subject}{found.path} cannot be saved: {found.problem}; {found.remedy}"
 
     @classmethod
     def _otp_durable_problems(cls) -> Iterator[str]:

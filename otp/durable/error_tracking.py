@@ -1,4 +1,4 @@
-"""Shows error trackers and traces the failures that no caller sees.
+"""Reports failures that no caller sees to error trackers and traces.
 
 Exactly one process reports each kind of failure to the tracker:
 

@@ -1,4 +1,4 @@
-"""What a shard remembers of the last check of its class. Pure.
+"""The saved result of checking a shard's class against its data. Pure.
 
 The record is part of the log, so it changes together with the data, and all copies have it. It
 names only fields, never a key or a value, since those may have to be erased.
@@ -53,7 +53,10 @@ def _without_classes(names: Names) -> set[str]:
 
 
 class Rename(msgspec.Struct, frozen=True):
-    """Without a baseline it is only a suspicion: the two changes may lie years apart."""
+    """Fields that appear to have been renamed.
+
+    Without a baseline it is only a suspicion: the two changes may lie years apart.
+    """
 
     old: Names
     new: Names
@@ -83,7 +86,10 @@ class Scan(msgspec.Struct, frozen=True):
 
 
 class FitRecord(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A stored format. Classes are given by their fingerprints. An import resets it."""
+    """Records whether a class is compatible with the data of a shard.
+
+    A stored format. Classes are given by their fingerprints. An import resets it.
+    """
 
     cls: str = ""
     """The class of the last writer. It is saved before that class runs its first call."""
@@ -100,7 +106,7 @@ class FitRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """A class that a person has accepted, whatever its next check finds."""
 
     @property
-    def is_misfit(self) -> bool:
+    def is_incompatible(self) -> bool:
         return self.has_errors or (self.rename is not None and not self.rename.is_suspicion)
 
     @property
@@ -123,7 +129,7 @@ class FitRecord(msgspec.Struct, frozen=True, omit_defaults=True):
             return replace(self, overridden=cls)
         # A deploy compares with the running class, which proves nothing unless that one fits.
         is_unchecked = self.is_pending and not self.trusts(self.cls)
-        if self.is_misfit or is_unchecked or cls == self.cls:
+        if self.is_incompatible or is_unchecked or cls == self.cls:
             return self
         return replace(self, approved=cls)
 
@@ -142,7 +148,7 @@ class FitRecord(msgspec.Struct, frozen=True, omit_defaults=True):
             approved="",  # that of another class rests on the previous baseline
             overridden="" if is_overridden else self.overridden,
         )
-        if record.is_misfit:
+        if record.is_incompatible:
             return record
         if scan.found is None or self.baseline is None:
             return replace(record, baseline=scan.found)
@@ -160,13 +166,13 @@ class FitRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class FitStats(msgspec.Struct, frozen=True):
-    """What a copy says about its own class, `cls`."""
+    """A copy's report on whether its class, `cls`, is compatible with the data."""
 
     cls: str = ""
     is_checking: bool = False
     problem: str = ""
     """Why the class does not fit the rows of this shard, or may not."""
-    is_misfit: bool = False
+    is_incompatible: bool = msgspec.field(default=False, name="is_misfit")
     rename: Rename | None = None
     refusal: str = ""
     """Why it runs no call under `protect`, which may be the problem of another shard."""

@@ -1,4 +1,4 @@
-"""The folder of a durable child on one node.
+"""Creates, locks and validates the data folder of a durable child on one node.
 
     durable.json     the format, the numbers of shards and copies, and the group of several copies
     lock             locked while the child runs
@@ -39,7 +39,7 @@ RESTORE = (
     "and then run `otp durable --restore`"
 )
 REFILL = "delete the folder, and the other nodes will rebuild it"
-WORDING = ErrorMessages(
+SINGLE_MESSAGES = ErrorMessages(
     one="shard",
     many="shards",
     without_space="free some space on the disk of `dir`",
@@ -48,7 +48,7 @@ WORDING = ErrorMessages(
     damaged=RESTORE,
 )
 GROUP_MESSAGES = msgspec.structs.replace(
-    WORDING,
+    SINGLE_MESSAGES,
     no_quorum=(
         "the shard has no writer: a majority of its copies, or the record store, cannot be reached"
     ),

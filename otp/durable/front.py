@@ -1,4 +1,4 @@
-"""The front of a durable child: gets the calls for all keys, and repeats them for their callers."""
+"""The front of a durable child: routes each call to its shard, and retries it until answered."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from otp.core.messages import NodeLost, NodeUp, Reason
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.call_queue import CallQueue, Waiting
 from otp.durable.cluster.health import CopyProblem, GetNodeStats
-from otp.durable.cluster.health_poller import Survey, SurveyDue
+from otp.durable.cluster.health_poller import HealthPollDue, HealthPoller
 from otp.durable.cluster.writer_search import WriterSearch
 from otp.durable.error_tracking import report_in_front, report_once
 from otp.durable.missing.messages import (
@@ -101,7 +101,10 @@ class _Shard:
 
 
 class Front(GenServer):
-    """The process `front`. Its calls end with it, so it finishes them at a shutdown."""
+    """The router process of a durable child.
+
+    Pending calls would be lost with it, so it finishes them before it shuts down.
+    """
 
     _otp_rights: ClassVar[Rights] = {
         **grant(Senders.NOBODY_ELSE, Operation),
@@ -113,8 +116,8 @@ class Front(GenServer):
     def __init__(self, config: DurableConfig) -> None:
         group, session = self.path.rpartition("/")[0], secrets.token_hex(16)
         self._shards = [_Shard(f"{group}/{n}", session, self.node) for n in range(config.shards)]
-        self._survey = Survey(self, config)
-        self._away = self._survey.away
+        self._health_poller = HealthPoller(self, config)
+        self._unreachable = self._health_poller.unreachable
         self._calls: dict[tuple[str, int], Waiting] = {}  # by caller and reference
         self._cancelled: list[tuple[str, int]] = []
         self._wakes = False
@@ -170,9 +173,9 @@ class Front(GenServer):
             case CountShards():
                 return len(self._shards)
             case GetHealth():
-                self._survey.ask_group(sender.reply)
+                self._health_poller.ask_group(sender.reply)
             case GetNodeStats():
-                self._survey.ask_node(sender.reply)
+                self._health_poller.ask_node(sender.reply)
             case CreateData() | AcceptData() | GetDataStatus():
                 self._ask_keeper(request, sender)
             case _ if not 0 <= request.shard < len(self._shards):
@@ -187,7 +190,7 @@ class Front(GenServer):
 
     def _note_data(self, status: DataStatus) -> None:
         self._data = status
-        self._survey.data = status.state
+        self._health_poller.data = status.state
 
     def _ask_keeper(self, request: DataRequest, sender: From[Any] | None) -> None:
         def ended(reply: Any, error: Exception | None) -> None:
@@ -219,7 +222,7 @@ class Front(GenServer):
             else:
                 sender.reply(reply if error is None else Retry(""))
 
-        if request.node not in self._survey.known.nodes:
+        if request.node not in self._health_poller.known.nodes:
             return sender.reply(Retry(""))
         address = f"{self._shards[request.shard].path}@{request.node}"
         try:
@@ -232,13 +235,13 @@ class Front(GenServer):
     ) -> None:
         """A shard has started, or is about to write: the next attempt need not wait."""
         if isinstance(message, CopyProblem):
-            self._survey.note_trouble(message)
+            self._health_poller.note_problem(message)
             return
         if isinstance(message, DataStatus):
             self._note_data(message)
         if isinstance(message, KnownRecords):
-            self._survey.known = message
-        known = self._survey.known
+            self._health_poller.known = message
+        known = self._health_poller.known
         members = known.members or [()] * len(self._shards)
         for shard, nodes in zip(self._shards, members, strict=True):
             shard.send_at, shard.search.others = 0.0, (*nodes, *known.nodes)
@@ -252,21 +255,21 @@ class Front(GenServer):
             shard.attempt += 1
             shard.queue.failed(None, now)
             shard.search.found()
-            shard.search.missed("" if writer in self._away else writer, self._away)
+            shard.search.missed("" if writer in self._unreachable else writer, self._unreachable)
 
-    def handle_info(self, message: Wake | SurveyDue | NodeUp | NodeLost) -> None:
+    def handle_info(self, message: Wake | HealthPollDue | NodeUp | NodeLost) -> None:
         match message:
-            case SurveyDue():
-                self._survey.refresh()
+            case HealthPollDue():
+                self._health_poller.refresh()
             case Wake():
                 self._wakes = False
             case NodeUp(node):
-                self._away.discard(node)
+                self._unreachable.discard(node)
                 for shard in self._shards:
                     if shard.search.node == node:
                         shard.search.relay = ""
             case NodeLost(node):
-                self._away.add(node)
+                self._unreachable.add(node)
 
     def handle_drained(self) -> None:
         """Sends batches, and the answers that have arrived."""
@@ -317,7 +320,9 @@ class Front(GenServer):
             shard.problem = NO_WRITER.format(reply.writer) if reply.writer else NO_COPY
 
     def _try_next_node(self, shard: _Shard, reply: Any) -> bool:
-        return shard.search.missed(reply.writer if isinstance(reply, Retry) else "", self._away)
+        return shard.search.missed(
+            reply.writer if isinstance(reply, Retry) else "", self._unreachable
+        )
 
     # ------------------------------------------------------------ answers
 
@@ -349,7 +354,7 @@ class Front(GenServer):
 
     def _explain_timeouts(self, shard: _Shard, now: float) -> None:
         """Tells the callers whose time is almost over why they get no answer."""
-        problems = (shard.problem, self._survey.known.problem)
+        problems = (shard.problem, self._health_poller.known.problem)
         for waiting in (*shard.queue.sent, *shard.queue.unsent):
             envelope = waiting.sender
             seconds = envelope.ttl / 1000

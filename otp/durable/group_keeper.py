@@ -82,7 +82,10 @@ class Greet(Request[str], frozen=True, tag="otp.DurableGreet"):
 
 
 class GroupKeeper(Coordinator):
-    """Starts without the record store, but not with one that does not fit its folder."""
+    """Manages this node's membership and shard placement.
+
+    It starts while the record store is down, but rejects another cluster's store.
+    """
 
     _otp_rights: ClassVar[Rights] = grant(
         Senders.NODES, Greet | StartCopy | RecordsChanged | GetDataStatus
@@ -110,7 +113,7 @@ class GroupKeeper(Coordinator):
         self._waited_with = self._logged = ""  # the problem at the last scan, and in the log
         self._etcd: MemberWatch | None = None
         self._has_store = False
-        self.fault = None
+        self.store_error = None
         self.reported = False
         self.handle_drained()
         self.send_interval(SCAN_SECONDS, _Scan())
@@ -132,7 +135,9 @@ class GroupKeeper(Coordinator):
 
     def _open_store(self) -> None:
         try:
-            super().__init__(store := self._store(), manager=self.path, wording=GROUP_MESSAGES)
+            super().__init__(
+                store := self._store(), manager=self.path, error_messages=GROUP_MESSAGES
+            )
         except CoordinationError as error:
             refuse(self._config, f"record store {error.path}: {error.problem}", error.remedy)
         self._has_store = True
@@ -176,7 +181,7 @@ class GroupKeeper(Coordinator):
             if request.group == self._layout.group and request.node in self._layout.nodes:
                 self._greet([request.node])
             return self._layout.group
-        if not self._is_ready and self.fault is None:
+        if not self._is_ready and self.store_error is None:
             raise CoordinationError(self._group, self._problem, "wait")
         return super().handle_call(request, sender)
 
@@ -208,9 +213,9 @@ class GroupKeeper(Coordinator):
     def handle_info(self, message: Wake | _Scan | Down) -> None:
         match message:
             case Wake():
-                had_fault = self.fault is not None
+                had_error = self.store_error is not None
                 super().handle_info(message)
-                self._is_stale |= had_fault != (self.fault is not None)
+                self._is_stale |= had_error != (self.store_error is not None)
             case Down(ref):
                 self._directory.node_lost(self._monitors.pop(ref), time.monotonic())
             case _Scan():
@@ -218,7 +223,7 @@ class GroupKeeper(Coordinator):
                 self._peers.catch_up()
                 self._log_problem()
                 self._find_nodes()
-                self._tell_processes()
+                self._notify_processes()
                 self._move_shards()
 
     def handle_drained(self) -> None:
@@ -228,15 +233,17 @@ class GroupKeeper(Coordinator):
         self._is_stale, knew = False, self._directory.members
         self._open_what_is_allowed()
         try:
-            self._problem = str(self.fault) if self.fault is not None else self._refresh()
-            self._report(self.fault)
+            self._problem = (
+                str(self.store_error) if self.store_error is not None else self._refresh()
+            )
+            self._report(self.store_error)
         except CoordinationError as error:
             self._problem = str(error)
             self._report(error)
         if self._directory.members != knew:
             self._find_nodes()
             self._peers.catch_up()
-        self._tell_processes()
+        self._notify_processes()
         if self._directory.moves:
             self._move_shards()
 
@@ -355,7 +362,7 @@ class GroupKeeper(Coordinator):
         return f"{self._group}/{self._numbers[key]}"
 
     def _find_nodes(self) -> None:
-        """A node is away until this child replies there, and again when that exits."""
+        """A node is unreachable until this child replies there, and again when that exits."""
         self._directory.compare([*self._monitors.values()], time.monotonic())
         self._greet(self._directory.members.nodes)
 
@@ -381,7 +388,7 @@ class GroupKeeper(Coordinator):
             self._data.save(group=group)
             self._is_stale = True
 
-    def _tell_processes(self) -> None:
+    def _notify_processes(self) -> None:
         """Starts the own copies, has needless ones check their record, and informs the front."""
         if self._layout.group and not os.path.exists(os.path.join(self._config.dir, LAYOUT_FILE)):
             refuse(self._config, "it was deleted", "the other nodes will rebuild it")
@@ -394,7 +401,7 @@ class GroupKeeper(Coordinator):
         members = [records[key].members for key in self._numbers if key in records]
         problem = self._problem or (self._etcd.problem if self._etcd else "")
         known = KnownRecords(
-            self._layout.nodes, members, problem, self._etcd.away if self._etcd else ()
+            self._layout.nodes, members, problem, self._etcd.unreachable if self._etcd else ()
         )
         self.cast(f"{self._group}/{FRONT}", known)
 

@@ -58,7 +58,7 @@ class ListTimers(Request[list[PendingTimer]], frozen=True, tag="otp.ListTimers")
 
 
 class DropCall(Request[OverdueCall | None], frozen=True, tag="otp.DropCall"):
-    """Removes a call for later and returns it. None: the shard has no such call."""
+    """Removes a deferred call and returns it. None: the shard has no such call."""
 
     shard: int
     id: str
@@ -98,13 +98,16 @@ class TakeSnapshot(Request[tuple[str, str]], frozen=True, tag="otp.TakeSnapshot"
 
 
 class ResumeShard(Request[float | None], frozen=True, tag="otp.ResumeShard"):
-    """See `Snapshots.resume`. It goes to the writer itself, since the front's queue is paused."""
+    """Ends the pause that a snapshot began.
+
+    See `Snapshots.resume`. It goes to the writer itself, since the front's queue is paused.
+    """
 
     id: str
 
 
 class ReadSnapshot(Request[tuple[list[UserRow], int]], frozen=True, tag="otp.ReadSnapshot"):
-    """See `Snapshots.page`."""
+    """Returns one page of a snapshot: see `Snapshots.page`."""
 
     shard: int
     id: str
@@ -117,7 +120,7 @@ class GetVersion(Request[int], frozen=True, tag="otp.GetVersion"):
 
 
 class ReadsReceipts(Request[bool], frozen=True, tag="otp.ReadsReceipts"):
-    """The process of a shard answers True. One of version 0.3 or older refuses the request."""
+    """Asks whether a shard supports receipts. Version 0.3 and older refuse the request."""
 
 
 class CompareFields(Request[tuple[set[str], set[str]]], frozen=True, tag="otp.CompareFields"):
@@ -129,7 +132,10 @@ class CompareFields(Request[tuple[set[str], set[str]]], frozen=True, tag="otp.Co
 
 
 class AcceptClass(Request[None], frozen=True, tag="otp.AcceptClass"):
-    """A deploy has checked the class with this fingerprint, or a person `overrides` its check."""
+    """Marks a class as compatible with the shard's data.
+
+    A deploy has checked the class with this fingerprint, or a person `overrides` its check.
+    """
 
     shard: int
     cls: str
@@ -151,7 +157,7 @@ class ImportState(msgspec.Struct, frozen=True):
 
 
 class GetImport(Request[ImportState], frozen=True, tag="otp.GetImport"):
-    """Changes nothing."""
+    """Returns the `ImportState` of a shard."""
 
     shard: int
 

@@ -78,13 +78,16 @@ class Remembered(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Mark(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The entries after position `upto`, up to this one, have all rows: the others can go."""
+    """A checkpoint that allows the log to be trimmed.
+
+    The entries after position `upto`, up to this one, have all rows: the others can go.
+    """
 
     upto: int
 
 
 class Later(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """A call that `key` makes at a time. `timeout` is that of one attempt, in seconds.
+    """A deferred call that `key` makes at a set time. `timeout` is per attempt, in seconds.
 
     `to` is an address. It is empty for a timer, a call to the key itself. `turn` is its place
     among the ordered calls from `key` to `to`, or 0. A row never changes under the same id.
@@ -210,7 +213,7 @@ class Relay(Request[list[Answer] | Retry], frozen=True, tag="otp.DurableRelay"):
 
 
 class KnownRecords(Message, frozen=True, tag="otp.DurableRecords"):
-    """From `records` to the front of its node, if there are several copies.
+    """Tells a front where the copies of its shards are. The process `records` sends it.
 
     `nodes` have joined the group. `members` has the nodes of each shard, the writer first; it is
     empty until the records are read. `problem` says why shards cannot start, or cannot take over.

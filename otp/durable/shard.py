@@ -56,7 +56,7 @@ from otp.durable.folder import (
     RECORDS_FILE,
     RESTORE,
     SINGLE,
-    WORDING,
+    SINGLE_MESSAGES,
     awaits_data,
     is_empty,
     known_nodes,
@@ -169,9 +169,9 @@ class Shard(CopyServer):
                 key=self.key,
                 node=SINGLE if is_single else self.node,
                 store=self._open_only_log() if is_single else self._open_replaceable_log(),
-                outside=self,
+                host=self,
                 owner=self.new_owner(),
-                wording=WORDING if is_single else GROUP_MESSAGES,
+                error_messages=SINGLE_MESSAGES if is_single else GROUP_MESSAGES,
                 methods=runner,
                 remember=config.remember,
                 clock=time.monotonic,
@@ -215,14 +215,14 @@ class Shard(CopyServer):
         """Leaves the reason for a missing copy with the front, which outlives this process."""
         self.cast(f"{self._group}/{FRONT}", CopyProblem(self._number, problem))
 
-    def _open_log(self, folder: Path, wording: ErrorMessages, *, sync: bool) -> Store:
+    def _open_log(self, folder: Path, error_messages: ErrorMessages, *, sync: bool) -> Store:
         """Waits for the lock, which the previous process may still hold."""
         deadline = time.monotonic() + LOCK_SECONDS
         while True:
             if self._needs_probe():
-                refuse_if_fatal(folder, self.key, wording, self._process.pause)
+                refuse_if_fatal(folder, self.key, error_messages, self._process.pause)
             try:
-                return Store(folder, key=self.key, wording=wording, sync=sync)
+                return Store(folder, key=self.key, error_messages=error_messages, sync=sync)
             except StoreBusy:
                 if time.monotonic() >= deadline:
                     raise
@@ -253,7 +253,7 @@ class Shard(CopyServer):
             refuse(config, f"the record of {folder.name} is missing", RESTORE)
         if record.authoritative and not (folder / COPY_FILE).exists():
             refuse(config, f"the log in {folder.name} is missing", RESTORE)
-        store = self._open_log(folder, WORDING, sync=True)
+        store = self._open_log(folder, SINGLE_MESSAGES, sync=True)
         state = store.state()
         if record.authoritative and not state.voter:
             refuse(config, f"the log in {folder.name} is empty", RESTORE)
@@ -293,7 +293,7 @@ class Shard(CopyServer):
         if isinstance(request, GetEntry):
             return find_entry(self.store, request.position)
         if isinstance(request, GetStats):
-            return self._figures(self._running)
+            return self._stats(self._running)
         if isinstance(request, GetCopy):
             return self._status()
         if self.copy.commands.no_data and not awaits_data(self._config):
@@ -334,7 +334,7 @@ class Shard(CopyServer):
         assert self._running is not None  # the timer starts with the copy
         seconds = super()._poll()
         if self._running.writer_watch is not None:
-            self._running.writer_watch.look()
+            self._running.writer_watch.poll()
         self._check_log()
         if self._is_single and not self._problem:
             return SINGLE_POLL_SECONDS
@@ -359,7 +359,7 @@ class Shard(CopyServer):
             self.copy.table.replace_entry(position)
 
     def handle_drained(self) -> None:
-        """Runs a step of the copy, then makes the calls for later that are due."""
+        """Runs a step of the copy, then makes the deferred calls that are due."""
         running = self._running
         if running is None:
             return
@@ -401,9 +401,9 @@ class Shard(CopyServer):
     def _record_read(self, promised: int, record: Record | None) -> r.RecordRead:
         """An epoch is in the record before any copy promises it, unless the store has lost it."""
         is_older = record is not None and record.epoch < promised
-        if is_older and self.copy.wording is GROUP_MESSAGES:
+        if is_older and self.copy.error_messages is GROUP_MESSAGES:
             self.log(OLDER_RECORDS.no_quorum)
-        self.copy.wording = OLDER_RECORDS if is_older else GROUP_MESSAGES
+        self.copy.error_messages = OLDER_RECORDS if is_older else GROUP_MESSAGES
         return r.RecordRead(record)
 
     def pass_on(self, sender: From[Any], node: str) -> None:
@@ -412,7 +412,7 @@ class Shard(CopyServer):
     def log(self, text: str) -> None:
         print(f"{self.path}: {text}", file=sys.stderr)
 
-    def _figures(self, running: _RunningCopy) -> CopyStats:
+    def _stats(self, running: _RunningCopy) -> CopyStats:
         table, state, writes = self.copy.table, self.store.state(), self.copy.commands.writes
         return CopyStats(
             writes=writes,
@@ -428,12 +428,14 @@ class Shard(CopyServer):
             unreadable=len(self.copy.commands.unreadable),
             version=self._otp_class._otp_version,
             agreed=table.notes.version,
-            fit=running.fit.figures(),
+            fit=running.fit.stats(),
             problem=self._problem,
             save_seconds=self.store.save_seconds,
             follows=self.copy.followed_writer,
             stalled=self.copy.stalled_followers,
-            records_problem=OLDER_RECORDS.no_quorum if self.copy.wording is OLDER_RECORDS else "",
+            records_problem=OLDER_RECORDS.no_quorum
+            if self.copy.error_messages is OLDER_RECORDS
+            else "",
             erased=table.notes.erased,
             scrubbed=running.scrubber.position,
             scrub_problem=running.scrubber.problem,

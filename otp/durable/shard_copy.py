@@ -46,25 +46,25 @@ class ShardCopy(LogCopy):
         key: str,
         node: str,
         store: Store,
-        outside: CopyHost,
+        host: CopyHost,
         owner: str,
-        wording: ErrorMessages,
+        error_messages: ErrorMessages,
         methods: Methods,
         remember: float,
         clock: Callable[[], float],
         is_shared: bool = True,
     ) -> None:
-        self.table = Table(store.state().first.position, remember, outside.clock_ms() / 1000)
+        self.table = Table(store.state().first.position, remember, host.clock_ms() / 1000)
         self.outbox = Outbox(self.table, clock)
         self._clock, self._stood_still = clock, 0.0
         super().__init__(
             key=key,
             node=node,
             store=store,
-            outside=outside,
+            host=host,
             owner=owner,
             commands=ShardCommands(self.table, methods, clock, owner, node if is_shared else ""),
-            wording=wording,
+            error_messages=error_messages,
         )
 
     @property
@@ -105,10 +105,10 @@ class ShardCopy(LogCopy):
         super().step(now - self._stood_still)
         self._stood_still += max(0.0, self._clock() - began - STEP_SECONDS_MAX)
 
-    # ------------------------------------------------------------ calls for later
+    # ------------------------------------------------------------ deferred calls
 
     def due_calls(self, now: float) -> list[Later]:
-        """Returns the calls for later to make at this time of day. Each needs a `call_ended`."""
+        """Returns the deferred calls to make at this time of day. Each needs a `call_ended`."""
         return self.outbox.take(now, self.commands.commit) if self.commands.writes else []
 
     def call_ended(self, later: Later, now: float, attempt: Attempt) -> int:
@@ -159,4 +159,4 @@ class ShardCopy(LogCopy):
         """Raises `StoreCorrupt` if the table lacks rows of the entries that were dropped."""
         if not self.table.is_complete_after(self.store.state().first.position):
             problem = "the start of the log is missing"
-            raise StoreCorrupt(self.store.path, problem, self.wording.damaged)
+            raise StoreCorrupt(self.store.path, problem, self.error_messages.damaged)

@@ -17,7 +17,7 @@ from otp.durable.folder import (
     RECORDS_FILE,
     RESTORE,
     SINGLE,
-    WORDING,
+    SINGLE_MESSAGES,
     Layout,
     log_key,
     refuse,
@@ -44,7 +44,7 @@ class SingleKeeper(Coordinator):
         self._config = config
         self._child = self.path.rpartition("/")[0]
         self._data = DataGuard(self, config, Layout(FORMAT, config.shards, 1, id=token_hex(8)))
-        self._look_for_folder()
+        self._poll_for_folder()
 
     def handle_call(self, request: RecordRequest | DataRequest, sender: From[Any]) -> Any:
         data = self._data
@@ -64,16 +64,16 @@ class SingleKeeper(Coordinator):
 
     def handle_info(self, message: Wake) -> None:
         if self._data.is_open:
-            self.cancel_timer(self._next_look)  # this may be the last timer of the wait
+            self.cancel_timer(self._poll_timer)  # this may be the last timer of the wait
             super().handle_info(message)
         else:
-            self._look_for_folder()
+            self._poll_for_folder()
 
     def terminate(self, reason: Reason) -> None:
         if hasattr(self, "records"):
             super().terminate(reason)
 
-    def _look_for_folder(self) -> None:
+    def _poll_for_folder(self) -> None:
         if self._data.may_open():
             self._open()
         else:
@@ -103,7 +103,9 @@ class SingleKeeper(Coordinator):
         file = Path(config.dir, RECORDS_FILE)
         if not (is_new or file.exists()):
             refuse(config, f"{RECORDS_FILE} is missing", RESTORE)
-        super().__init__(str(file), manager=f"{self._child}/{FRONT}", wording=WORDING)
+        super().__init__(
+            str(file), manager=f"{self._child}/{FRONT}", error_messages=SINGLE_MESSAGES
+        )
         self.records.poll_seconds = POLL_SECONDS
         records = dict(self.records.changes(0).records)
         missing = {log_key(n, config.shards) for n in range(config.shards)} - records.keys()

@@ -40,7 +40,10 @@ ROUNDS_MAX = 10_000
 
 
 class _CountingRunner(Runner):
-    """Calls with equal times are sorted by their ids, and a test must not depend on chance."""
+    """A runner that gives deferred calls predictable ids.
+
+    Calls with equal times are sorted by their ids, and a test must not depend on chance.
+    """
 
     _numbers = count()
 

@@ -27,10 +27,10 @@ FIRST_START_SECONDS = 2.0
 """Time that the others leave to the node which shall write a new log."""
 
 ASK_SECONDS_MAX = 2.0
-"""Time between two questions. It doubles each time until then."""
+"""Time between two requests. It doubles each time until then."""
 
 EARLY_SECONDS = 2.5
-"""Time for which a question is remembered. It may come before this copy itself loses the writer."""
+"""Time for which a request is remembered. It may come before this copy itself loses the writer."""
 
 
 def take_over_order(members: Sequence[str]) -> list[str]:
@@ -82,7 +82,7 @@ class WriterCandidate:
         self._granted: set[str] = set()
         self._without: set[str] = set()  # nodes without a log
         self._reported: set[str] = set()  # the last `LostQuorum`
-        self._asked: dict[str, tuple[int, float]] = {}  # node -> (epoch, time) of its question
+        self._asked: dict[str, tuple[int, float]] = {}  # node -> (epoch, time) of its request
         self._checked = True  # the record was read since the last `follow` or loss
 
     @property
@@ -207,7 +207,7 @@ class WriterCandidate:
     def _try_again(self, now: float) -> None:
         """Asks again, or monitors the writer again: it may be reachable.
 
-        A copy that can take over stays ready to vote. It would miss the questions of the others if
+        A copy that can take over stays ready to vote. It would miss the requests of the others if
         it waited for the network first: a node that drops all packets is found lost after seconds.
         """
         if self._asking or (self.lost and self._copy.voter and not self._checked):
@@ -218,8 +218,8 @@ class WriterCandidate:
             self._again_at = now + self._pause
             self._pause = min(2 * self._pause, ASK_SECONDS_MAX)
             if self.writer != self._node:  # it replies if it serves, also without a record store
-                question = PreVote(self._key, self._epoch, self._node)
-                self._effects.append(r.Send((self.writer,), question))
+                request = PreVote(self._key, self._epoch, self._node)
+                self._effects.append(r.Send((self.writer,), request))
         elif self.lost and self.writer != self._node:
             self.follow(self.writer, self._epoch, now)
         else:

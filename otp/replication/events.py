@@ -22,8 +22,8 @@ RECORD_SECONDS = 0.5
 GAP_SECONDS = 0.02
 """The same request within this time has the same cause, so it is answered only once."""
 
-AWAY_SECONDS_MAX = 30.0
-"""Time between two messages to a follower whose node is away. It doubles each time until then."""
+UNREACHABLE_SECONDS_MAX = 30.0
+"""Time between two messages to an unreachable follower. It doubles each time until then."""
 
 # --- inputs (besides the messages between copies) ----------------------------------------------
 
@@ -59,7 +59,7 @@ class NodeChanged(msgspec.Struct, frozen=True):
     """The connection to a node is lost, or it is back: see `WatchNode`."""
 
     node: str
-    away: bool
+    unreachable: bool
 
 
 class Propose(msgspec.Struct, frozen=True):
@@ -186,7 +186,7 @@ class Watch(msgspec.Struct, frozen=True):
 
 
 class WatchNode(msgspec.Struct, frozen=True):
-    """A follower is silent. The input `NodeChanged` comes if its node is away, and when it is back.
+    """Monitors the node of a silent follower. `NodeChanged` reports its loss and its return.
 
     Without that input, the writer goes on asking at short intervals.
     """

@@ -1,4 +1,4 @@
-"""How far each follower has the writer's log, and what it gets next.
+"""Tracks how much of the log each follower has, and decides what the writer sends next.
 
 The writer sends each entry to all followers that have everything before it. Many entries are in
 flight at the same time; an acknowledgement covers all entries before it. A follower that lacks
@@ -6,7 +6,7 @@ entries gets them in parts: with `Append` if it reports a `Gap`, with `Adopt` if
 gets `Trimmed` instead of entries that the writer has dropped.
 
 A silent follower is asked again and again, since one that restarts does not tell the writer. While
-its node is away, the pause between these questions grows.
+its node is unreachable, the pause between these pings grows.
 """
 
 from __future__ import annotations
@@ -15,7 +15,13 @@ from collections.abc import Collection
 
 import msgspec
 
-from otp.replication.events import AWAY_SECONDS_MAX, GAP_SECONDS, RESEND_SECONDS, Effect, WatchNode
+from otp.replication.events import (
+    GAP_SECONDS,
+    RESEND_SECONDS,
+    UNREACHABLE_SECONDS_MAX,
+    Effect,
+    WatchNode,
+)
 from otp.replication.local_copy import InvariantViolated, LocalCopy, chunk
 from otp.replication.messages import (
     START,
@@ -44,7 +50,7 @@ STALLED_SECONDS = 5.0
 """A follower is stalled if it lacks entries, and has acknowledged none for this long."""
 
 UNANSWERED_MAX = 3
-"""Questions without a reply after which the writer wants to know whether the node is away."""
+"""Pings without a reply after which the writer wants to know whether the node is unreachable."""
 
 
 class Progress(msgspec.Struct):
@@ -58,9 +64,9 @@ class Progress(msgspec.Struct):
     joining: bool = False  # it has no log, and asks for it with `Join`
     gap: int = -1  # the last `Gap` that was answered, and when
     gap_at: float = 0.0
-    unanswered: int = 0  # questions since its last message
-    away: bool = False  # there is no connection to its node
-    pause: float = RESEND_SECONDS  # between two questions
+    unanswered: int = 0  # pings since its last message
+    unreachable: bool = False  # there is no connection to its node
+    pause: float = RESEND_SECONDS  # between two pings
     incarnation: int = 0  # of the copy that has acknowledged `match`
     behind_since: float | None = None  # without any progress
     is_stalled: bool = False
@@ -101,23 +107,23 @@ class Followers:
     def heard(self, node: str) -> None:
         """Handles any sign of life of a follower, or of its node."""
         if (follower := self.progress.get(node)) is not None:
-            follower.unanswered, follower.away, follower.pause = 0, False, RESEND_SECONDS
+            follower.unanswered, follower.unreachable, follower.pause = 0, False, RESEND_SECONDS
 
-    def node_changed(self, node: str, now: float, *, away: bool) -> None:
-        """Lets the pause grow while a node is away. One that is back is asked at once."""
+    def node_changed(self, node: str, now: float, *, unreachable: bool) -> None:
+        """Lets the pause grow while a node is unreachable. One that is back is asked at once."""
         follower = self.progress.get(node)
         if follower is None:
             return
-        if away:
-            follower.away = True
+        if unreachable:
+            follower.unreachable = True
         else:
             self.heard(node)
             follower.asked_at = float("-inf")
             self._ask_silent_followers(now)
 
-    def is_away(self, node: str) -> bool:
-        """Returns whether a follower is on a node that is away."""
-        return node in self.progress and self.progress[node].away
+    def is_unreachable(self, node: str) -> bool:
+        """Returns whether a follower is on a node that is unreachable."""
+        return node in self.progress and self.progress[node].unreachable
 
     def send(self, to: tuple[str, ...], message: AnyCopyMessage) -> None:
         """Sends a message after all changes of the own copy are saved."""
@@ -170,7 +176,7 @@ class Followers:
         if self._copy.saved.commit < self._copy.commit:
             return 0.0
         behind = filter(self._is_behind, self.progress.values())
-        return min((p.asked_at + p.pause if p.away else 0.0 for p in behind), default=0.0)
+        return min((p.asked_at + p.pause if p.unreachable else 0.0 for p in behind), default=0.0)
 
     # --- entries -------------------------------------------------------------------------------
 
@@ -242,7 +248,7 @@ class Followers:
         """
         for node in nodes:
             follower = self.progress[node]
-            is_reachable = follower.match and not follower.away
+            is_reachable = follower.match and not follower.unreachable
             if is_reachable and (entry := self._copy.entry_id(follower.match)) is not None:
                 known = (follower.incarnation, entry)
                 self.send((node,), WriterHeartbeat(*self._header, 0, self.commit, known))
@@ -315,10 +321,10 @@ class Followers:
         for node, follower in self.progress.items():
             trimmed = follower.match < self._copy.first.position  # then it gets `Trimmed` first
             if follower.commit < min(self.commit, follower.match) and not (
-                trimmed or follower.away
+                trimmed or follower.unreachable
             ):
                 behind.setdefault(follower.match, []).append(node)
-                self._count_question(node, follower)
+                self._count_ping(node, follower)
         if self._copy.saved.commit < self._copy.commit:
             behind.setdefault(self._copy.last.position, [])
         for match, nodes in behind.items():
@@ -331,17 +337,21 @@ class Followers:
         last = self._copy.last
         silent = []
         for node, follower in self.progress.items():
-            lacks = self._is_behind(follower) if follower.away else follower.match < last.position
+            lacks = (
+                self._is_behind(follower)
+                if follower.unreachable
+                else follower.match < last.position
+            )
             if lacks and now - follower.asked_at >= follower.pause:
                 silent.append(node)
                 follower.asked_at = now
-                self._count_question(node, follower)
+                self._count_ping(node, follower)
         if silent:
             self.send(tuple(silent), self._append_message(last, ()))
 
-    def _count_question(self, node: str, follower: Progress) -> None:
+    def _count_ping(self, node: str, follower: Progress) -> None:
         follower.unanswered += 1
-        if follower.away:
-            follower.pause = min(2 * follower.pause, AWAY_SECONDS_MAX)
+        if follower.unreachable:
+            follower.pause = min(2 * follower.pause, UNREACHABLE_SECONDS_MAX)
         elif follower.unanswered == UNANSWERED_MAX:
             self._effects.append(WatchNode(node))

@@ -227,7 +227,7 @@ class WriterMachine:
         elif isinstance(item, r.Trim):
             self._trim(item.upto)
         elif isinstance(item, r.NodeChanged):
-            self.followers.node_changed(item.node, now, away=item.away)
+            self.followers.node_changed(item.node, now, unreachable=item.unreachable)
         if not self._barrier and self.takeover.phase == "adopt":
             self._start_epoch(now)
 

@@ -215,7 +215,7 @@ MUTANTS["the clock of the log runs during a method"] = (
 def follower_expires(original: Any) -> Any:
     def fold(self: Any, now: float) -> None:
         original(self, now)
-        self.table.expire(self._outside.clock_ms() / 1000)
+        self.table.expire(self._host.clock_ms() / 1000)
 
     return fold
 

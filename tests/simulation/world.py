@@ -174,7 +174,7 @@ class Host:
             key=KEY,
             node=self.node,
             store=cast("Store", self),
-            outside=self,
+            host=self,
             owner=self.name,
             officers=OFFICERS,
         )

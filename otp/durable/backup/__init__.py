@@ -1,5 +1,8 @@
 """Backups, exports and imports. They run in the `otp` command, and need no class.
 
+Start with `lines`, the format in which rows are written. They come from `export` or `live`, and go
+back through `importing`.
+
 MODULES.
 lines      the format of an export
 export     reads the folders of stopped nodes

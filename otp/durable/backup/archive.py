@@ -1,4 +1,4 @@
-"""The file of `otp durable --backup`, which later versions must read.
+"""Reads and writes the file of `otp durable --backup`. Later versions must read this format.
 
 It is a zip archive with `backup.json`, and an ordinary export `PATH.jsonl` for each child.
 """

@@ -21,12 +21,12 @@ from otp.copies.store_files import DAMAGED_SUFFIX
 from otp.copies.store_readers import StoppedStore
 from otp.core.errors import OtpError
 from otp.durable.backup.lines import rows_in
-from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, WORDING, Layout, log_key
+from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, SINGLE_MESSAGES, Layout, log_key
 from otp.durable.rows import Remembered, UserRow
 from otp.durable.state.table import Table
 from otp.replication.messages import EntryId, events_of, majority
 
-_WORDING = msgspec.structs.replace(WORDING, damaged="this copy cannot be exported")
+_EXPORT_MESSAGES = msgspec.structs.replace(SINGLE_MESSAGES, damaged="this copy cannot be exported")
 
 Warn = Callable[[str], object]
 
@@ -36,7 +36,7 @@ class _NoLog(OtpError):
 
 
 class Export(NamedTuple):
-    """The path of the child that has last opened the folders, and its rows."""
+    """The exported rows, and the path of the child that last opened their folders."""
 
     child: str
     rows: Iterator[UserRow]
@@ -100,14 +100,15 @@ def _lock(folder: Path, stack: ExitStack) -> None:
 
 def _shard_table(folders: list[Path], number: int, layout: Layout, warn: Warn) -> Table:
     """Uses the logs that nodes have moved aside only if no other one is complete."""
-    logs, aside = _logs(folders, number), _logs(folders, number, DAMAGED_SUFFIX)
+    logs = _logs(folders, number)
+    quarantined = _logs(folders, number, DAMAGED_SUFFIX)
     try:
         return _best_table(logs, number, layout, warn)
     except _NoLog:
-        if not aside:
+        if not quarantined:
             raise
     warn(f"shard {number} has only logs that were moved aside, so its last changes may be missing")
-    return _best_table(aside, number, layout, warn)
+    return _best_table(quarantined, number, layout, warn)
 
 
 def _logs(folders: list[Path], number: int, suffix: str = "") -> list[Path]:
@@ -122,7 +123,9 @@ def _best_table(logs: list[Path], number: int, layout: Layout, warn: Warn) -> Ta
         stores = []
         for log in logs:
             try:
-                store = StoppedStore(log, key=log_key(number, layout.shards), wording=_WORDING)
+                store = StoppedStore(
+                    log, key=log_key(number, layout.shards), error_messages=_EXPORT_MESSAGES
+                )
                 stores.append(stack.enter_context(closing(store)))
             except StoreBusy as error:
                 raise OtpError(str(error)) from None
@@ -189,7 +192,7 @@ def _table_of(store: StoppedStore) -> Table:
             problem = f"entry {entry.position} has an unknown row ({error})"
             raise StoreError(store.path, problem, "use a later version of otp") from None
     if not state.voter or not table.is_complete_after(state.first.position):
-        raise StoreError(store.path, "it is not fully synchronised", _WORDING.damaged)
+        raise StoreError(store.path, "it is not fully synchronised", _EXPORT_MESSAGES.damaged)
     return table
 
 

@@ -128,7 +128,7 @@ def restore_together(sources: Sequence[Source]) -> dict[str, Counts]:
 
 
 class _Refused(Exception):
-    """To repeat the import would not help."""
+    """The import has failed in a way that a retry cannot fix."""
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""The file of `otp durable --export`: JSON lines, which later versions must read.
+"""Reads and writes the JSON lines of `otp durable --export`. Later versions must read them.
 
 The first line has the format and the child, and the last one the counts, so that a cut file is
 noticed. Each line between them is one row. What a row has in msgpack is plain JSON if that comes
@@ -122,7 +122,10 @@ class _ChildHeader(_Header):
 
 
 class _Line(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """Version 0.2 refuses the fields with a default, so it never imports a row in part."""
+    """The base of the lines that hold a row.
+
+    Version 0.2 refuses the fields with a default, so it never imports a row in part.
+    """
 
 
 class _State(_Line, tag="state"):
@@ -154,7 +157,7 @@ class _Later(_Line, tag="later"):
 
 
 class Counts(_Line, tag="end"):
-    """The last line."""
+    """The last line of an export, which counts its rows."""
 
     states: int
     request_ids: int

@@ -1,4 +1,4 @@
-"""Reads the rows of running children. See `snapshots` for why they are from one moment."""
+"""Reads a consistent snapshot of running children. `state.snapshots` explains the method."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Call = Callable[..., Any]
 
 
 class Hopeless(OtpError):
-    """Another attempt would fail in the same way."""
+    """Reading a snapshot has failed in a way that a retry cannot fix."""
 
 
 class NoData(Hopeless):
@@ -34,6 +34,8 @@ class NoData(Hopeless):
 
 
 class ShardId(NamedTuple):
+    """Identifies a shard by the path of its child and its number."""
+
     child: str
     number: int
 

@@ -1,4 +1,7 @@
-"""Finds out whether a class fits the data of a child: before a deploy, and when they first meet.
+"""Checks that a class is compatible with saved data, before a deploy and when a shard loads it.
+
+Start with `checking`, the check itself. A deploy reaches it through `gate` and `running`, and a
+shard through `watch` and `background`.
 
 MODULES.
 checking     tries a class against states and saved calls

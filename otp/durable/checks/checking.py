@@ -1,4 +1,4 @@
-"""Tries a class against the states of a child, and the calls to it. It runs no method."""
+"""Checks that a class can read the saved states and calls of a child. It runs no method."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ Compare = Callable[[bytes, bool], tuple[set[str], set[str]]]
 
 
 class Finding(msgspec.Struct):
-    """One text that applies to `count` states or calls. `key` is an example."""
+    """An error or warning that applies to `count` states or calls. `key` is an example."""
 
     text: str
     key: str
@@ -41,7 +41,7 @@ class Finding(msgspec.Struct):
 
 
 class Report(msgspec.Struct):
-    """Of all `states` and `calls`, `errors` do not fit the class."""
+    """The result of a data check: of all `states` and `calls`, `errors` do not fit the class."""
 
     states: int = 0
     calls: int = 0

@@ -128,8 +128,8 @@ def _parts_of_class(cls: Any, package: str) -> list[Any]:
         parts.append([one is msgspec.NODEFAULT for one in cls.__struct_defaults__])
     elif models.is_model(cls):
         parts.append(cls.model_config)
-        for one in cls.model_fields.values():
-            parts.append((one.is_required(), one.validation_alias, one.metadata))
+        for field in cls.model_fields.values():
+            parts.append((field.is_required(), field.validation_alias, field.metadata))
     for base in cls.__mro__:
         if _is_own(base.__module__, package):
             parts.append(vars(base).get("__annotations__") or None)

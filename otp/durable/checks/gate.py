@@ -1,4 +1,4 @@
-"""The process that checks new code against durable data before an update: see `updates.data_check`.
+"""The process that checks new code against durable data before an update.
 
 It has the interpreter, the sources and the variables that the new processes would get.
 """
@@ -70,7 +70,7 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
     rises = cls._otp_version > min(versions, default=1)
     if _waits_for_data(check.child, call):
         return Verdict(rises)
-    if check.overrides and not _tell_shards(check, cls, call) and protect:
+    if check.overrides and not _notify_shards(check, cls, call) and protect:
         text = "a shard has missed the override; if it refuses calls, use"
         return Verdict(rises, warnings=[f"{text} `otp durable {check.child} --accept-class`"])
     if not check.reads_data:
@@ -84,11 +84,11 @@ def _judge(check: DataCheck, call: Call) -> Verdict:
         return Verdict(rises, f"{cls.__name__} does not fit its data: {done.report.problems[0]}")
     # The comparison with the running class misses a rename that this one has, too.
     found = done.scan().found
-    for one in local_stats(call, check.shards):
-        if one.is_misfit and one.rename and found and one.rename.stands(found):
-            text = f"{cls.__name__} still does not fit its data: {one.rename}"
+    for fit in local_stats(call, check.shards):
+        if fit.is_incompatible and fit.rename and found and fit.rename.stands(found):
+            text = f"{cls.__name__} still does not fit its data: {fit.rename}"
             return Verdict(rises, text) if protect else Verdict(rises, warnings=[text])
-    _tell_shards(check, cls, call)
+    _notify_shards(check, cls, call)
     return Verdict(rises)
 
 
@@ -100,13 +100,13 @@ def _waits_for_data(child: str, call: Call) -> bool:
     return False
 
 
-def _tell_shards(check: DataCheck, cls: Any, call: Call) -> bool:
+def _notify_shards(check: DataCheck, cls: Any, call: Call) -> bool:
     """Returns False if a shard has not answered. That one relies on its own check."""
     if check.is_dry_run:
         return True
     fingerprint = fingerprint_of(cls)
 
-    def tell(number: int) -> bool:
+    def notify(number: int) -> bool:
         request = AcceptClass(number, fingerprint, check.overrides)
         try:
             call(f"{check.child}/{FRONT}", request, timeout=OPTIONAL_SECONDS_MAX)
@@ -115,7 +115,7 @@ def _tell_shards(check: DataCheck, cls: Any, call: Call) -> bool:
         return True
 
     with ThreadPoolExecutor(len(check.shards)) as threads:
-        return all(list(threads.map(tell, range(len(check.shards)))))
+        return all(list(threads.map(notify, range(len(check.shards)))))
 
 
 def _judge_calls(check: CallsCheck, call: Call) -> Verdict:

@@ -66,6 +66,6 @@ def local_stats(call: live.Call, shards: Iterable[str]) -> list[FitStats]:
     found = []
     for shard in shards:
         with suppress(OtpError):
-            if (figures := call(shard, GetStats())) is not None:
-                found.append(figures.fit)
+            if (stats := call(shard, GetStats())) is not None:
+                found.append(stats.fit)
     return found

@@ -31,7 +31,7 @@ from otp.telemetry.durable_health import MISMATCH_ADVICE
 
 POLL_SECONDS = 0.02
 ASK_SECONDS_MAX = 0.5
-"""The pause between two rounds of questions doubles from `POLL_SECONDS` up to this."""
+"""The pause between two rounds of queries doubles from `POLL_SECONDS` up to this."""
 ABSENT_SECONDS_MAX = 10.0
 """Calls wait so long for another shard to get a writer. Then they are refused, since an override
 would have to queue behind them."""
@@ -43,7 +43,7 @@ _NEVER = float("inf")
 
 
 class FitWatch:
-    """The `Guard` of a shard's commands. It sends its requests as `server`."""
+    """Checks the class against the shard's data, and holds or refuses calls as their `Guard`."""
 
     def __init__(
         self, server: CopyServer, copy: ShardCopy, cls: Any, config: DurableConfig
@@ -74,13 +74,18 @@ class FitWatch:
         self._refuse_at = 0.0
         self._has_other_rows = False
 
-    def figures(self) -> FitStats:
+    def stats(self) -> FitStats:
         self.review()
         record = self._copy.table.notes.fit
         is_checking = self._check is not None or not record.cls
         verdict = self._verdict
         return FitStats(
-            self._own, is_checking, self._problem, verdict.is_misfit, verdict.rename, self.refusal
+            self._own,
+            is_checking,
+            self._problem,
+            verdict.is_incompatible,
+            verdict.rename,
+            self.refusal,
         )
 
     @property
@@ -89,7 +94,9 @@ class FitWatch:
         if not verdict.warns:
             return ""
         why = self._error if verdict.has_errors else str(verdict.rename)
-        text = f"{self._cls.__name__} {'does' if verdict.is_misfit else 'may'} not fit its data"
+        text = (
+            f"{self._cls.__name__} {'does' if verdict.is_incompatible else 'may'} not fit its data"
+        )
         return f"{text}: {why}" if why else text
 
     def rows_changed(self) -> None:
@@ -134,7 +141,7 @@ class FitWatch:
             is_due = self._check is None or not self._is_writers_check
         else:
             self._verdict = record
-            is_due = record.is_misfit and time.monotonic() >= self._recheck_at
+            is_due = record.is_incompatible and time.monotonic() >= self._recheck_at
             is_due |= record.warns and self._has_other_rows
             is_due |= record.overridden == self._own
         if is_due:
@@ -205,11 +212,13 @@ class FitWatch:
     # ------------------------------------------------------------ `protect`
 
     def _protect(self, record: FitRecord) -> None:
-        is_confirmed = record.cls == self._own and record.is_confirmed and not record.is_misfit
+        is_confirmed = (
+            record.cls == self._own and record.is_confirmed and not record.is_incompatible
+        )
         if is_confirmed or record.trusts(self._own):
             self._elsewhere = ""
             return
-        problem = self._problem if self._verdict.is_misfit else self._elsewhere
+        problem = self._problem if self._verdict.is_incompatible else self._elsewhere
         if problem and self._check is None:
             advice = MISMATCH_ADVICE.format(self._child)
             self.refusal = f"{REFUSING} {problem}. {advice}"
@@ -231,7 +240,7 @@ class FitWatch:
         config = self._config
         here = self._server.node
         nodes = known_nodes(config) if config.copies > 1 else (here,)
-        others = set() if record.is_misfit else {*range(config.shards)} - self._passed
+        others = set() if record.is_incompatible else {*range(config.shards)} - self._passed
         others.discard(self._number)
         copies = [(number, node) for number in others for node in nodes]
         copies += [(self._number, node) for node in self._copy.other_members]
@@ -252,8 +261,10 @@ class FitWatch:
         for number in sorted(others):
             own = [one for (shard, _), one in copies.items() if shard == number]
             alike = [one.fit for one in own if one.fit.cls == self._own]
-            if misfits := [fit for fit in alike if fit.is_misfit and not fit.is_checking]:
-                self._elsewhere = misfits[0].problem
+            if incompatible := [
+                fit for fit in alike if fit.is_incompatible and not fit.is_checking
+            ]:
+                self._elsewhere = incompatible[0].problem
             elif not any(one.writes and not one.is_importing for one in own):
                 absent.append(number)
             elif not any(fit.is_checking for fit in alike):
@@ -261,17 +272,17 @@ class FitWatch:
         self._absent_since = min(self._absent_since, now) if absent else _NEVER
         if now - self._absent_since >= ABSENT_SECONDS_MAX and not self._elsewhere:
             self._elsewhere = f"shard {absent[0]} is out of service, and its data is not checked"
-        if record.is_misfit or self._elsewhere:
+        if record.is_incompatible or self._elsewhere:
             self._hand_over({node: one for (n, node), one in copies.items() if n == self._number})
         elif others <= self._passed:
             self._save(replace(record, is_confirmed=True))
 
     def _hand_over(self, followers: dict[str, CopyStats]) -> None:
         """One node with the wrong code need not stop a shard that another node can run."""
-        for node, one in followers.items():
-            may_fit = one.fit.cls != self._own and not one.fit.refusal
-            if may_fit and one.has_log and one.version == one.agreed and not one.problem:
-                if not one.fit.is_checking:
+        for node, stats in followers.items():
+            may_fit = stats.fit.cls != self._own and not stats.fit.refusal
+            if may_fit and stats.has_log and stats.version == stats.agreed and not stats.problem:
+                if not stats.fit.is_checking:
                     self._copy.take(HandOverTo(node))
                 return
         self._refuse_at = 0.0

@@ -1,4 +1,4 @@
-"""The handles of `self.otp.later`. They send nothing: they note a call, for the shard to save."""
+"""The handles of `self.otp.later`, which record a deferred call for the shard to save."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ class Planned(NamedTuple):
     name: str = ""
 
 
-Shown = tuple[Address, str, dict[str, Any], float]
+RecordedCall = tuple[Address, str, dict[str, Any], float]
 """A call for unit tests: its address, method, arguments and `after`."""
 
 
 class _LaterHandle:
     def __init__(
-        self, cls: type, to: Address, after: float, note: Callable[[Shown, Planned], None]
+        self, cls: type, to: Address, after: float, note: Callable[[RecordedCall, Planned], None]
     ) -> None:
         self._cls, self._to, self._after, self._note = cls, to, after, note
 
@@ -67,7 +67,7 @@ class LaterServer(_LaterHandle):
 
 
 class _LaterActor(_LaterHandle):
-    """Has the public methods of an actor. They return None."""
+    """The handle for an actor. It has the actor's public methods, which return None."""
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
@@ -98,7 +98,7 @@ def later_handle(
     to: Address,
     key: str | None,
     after: float | timedelta,
-    note: Callable[[Shown, Planned], None],
+    note: Callable[[RecordedCall, Planned], None],
 ) -> Any:
     """Returns a handle that passes its calls to `note`. Raises TypeError and ValueError."""
     is_server = isinstance(cls, type) and issubclass(cls, GenServer)

@@ -1,4 +1,4 @@
-"""Compares the records inside a field with their saved form, and keeps what their classes lack.
+"""Compares nested objects with their saved encoding, and preserves fields unknown to their class.
 
 An unknown field stays with the loaded object, wherever a method moves that. All of this runs only
 for a value that would be encoded differently from how it was saved.
@@ -106,7 +106,7 @@ class Differences:
         return data
 
 
-# ---------------------------------------------------------------- values beside their forms
+# ---------------------------------------------------------------- values and their encodings
 
 
 def _walk(value: Any, plain: Any, shape: Shape) -> Iterator[_Part]:
@@ -157,13 +157,15 @@ def _inside(part: _Part) -> Iterable[tuple[Any, Any, Shape]]:
     return []
 
 
-def _matching(items: Iterable[Any], forms: Iterable[Any], shape: Shape) -> list[tuple[Any, Any]]:
-    """Pairs the members of a set, or the keys of a map, with their forms."""
+def _matching(
+    items: Iterable[Any], encodings: Iterable[Any], shape: Shape
+) -> list[tuple[Any, Any]]:
+    """Pairs the members of a set, or the keys of a map, with their encodings."""
     own = {item: item for item in items}
     pairs = []
-    for form in forms:
+    for encoding in encodings:
         with suppress(KeyError, TypeError, ValueError):  # a validator has changed it
-            pairs.append((own[converted(form, shape.hint)], form))
+            pairs.append((own[converted(encoding, shape.hint)], encoding))
     return pairs
 
 

@@ -1,4 +1,4 @@
-"""The health of a durable child, from what the copies of its shards say. Pure."""
+"""Computes the health of a durable child from the stats of its copies. Pure."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class CopyProblem(Message, frozen=True, tag="otp.CopyTrouble"):
 
 
 class CopyStats(msgspec.Struct, frozen=True):
-    """The figures of one copy. `has_log`: it is filled, and counts for a majority.
+    """The stats of one copy. `has_log`: it is filled, and counts for a majority.
 
     `is_silent`: its process runs, but has not replied in time. The rest is from its last reply.
     """
@@ -72,17 +72,17 @@ class CopyStats(msgspec.Struct, frozen=True):
 
 
 class GetStats(Request[CopyStats | None], frozen=True, tag="otp.GetFigures"):
-    """Asks the process of a shard. None: it has no copy."""
+    """Returns the stats of a shard's process, or None if it has no copy."""
 
 
 class GetNodeStats(Request[list[CopyStats | None]], frozen=True, tag="otp.GetNodeFigures"):
-    """Asks a front for the figures of all shards on its node."""
+    """Asks a front for the stats of all shards on its node."""
 
 
 def shard_health(
     number: int, needed: int, recorded_writer: str, members: Mapping[str, CopyStats | str]
 ) -> ShardHealth:
-    """Judges a shard with `needed` copies. Each member has its figures, or why there are none.
+    """Judges a shard with `needed` copies. Each member has its stats, or why there are none.
 
     Only a writer runs methods, so only its silence means "busy". While the record is not known,
     `recorded_writer` is empty, and `members` has all nodes.
@@ -98,18 +98,18 @@ def shard_health(
     best = max(copies.values(), key=lambda one: (one.has_log, one.position), default=CopyStats())
     if writer in answering:
         best = answering[writer]
-    for node, one in copies.items():
+    for node, stats in copies.items():
         if node == writer:
             continue
-        if one.is_silent:
+        if stats.is_silent:
             missing[node] = "is not responding"
-        elif not one.has_log or one.position < best.position - IN_FLIGHT_MAX:
+        elif not stats.has_log or stats.position < best.position - IN_FLIGHT_MAX:
             missing[node] = CATCHING_UP
         elif writer is not None and node in copies[writer].away:
             missing[node] = f"has no connection to {writer}"
         elif writer in answering and node in best.stalled:
             missing[node] = "stays behind; check its disk and its network"
-        elif is_much_slower(one.save_seconds, best.save_seconds):
+        elif is_much_slower(stats.save_seconds, best.save_seconds):
             missing[node] = "has a slow disk"
     missing |= {node: REPORTS + one.problem for node, one in copies.items() if one.problem}
     overdue = copies[writer].overdue if writer else 0
@@ -137,7 +137,7 @@ def shard_health(
         discarded=counting.discarded,
         unreadable=best.unreadable,
         checking=best.fit.is_checking,
-        misfit=best.fit.problem or _misfit_of_follower(answering),
+        misfit=best.fit.problem or _class_problem_of_follower(answering),
         refusal=best.fit.refusal,
         version=version,
         outdated=sorted(node for node, has in versions.items() if has < version),
@@ -157,7 +157,7 @@ def _writer_behind_broken_link(answering: Mapping[str, CopyStats], needed: int) 
     return None
 
 
-def _misfit_of_follower(copies: Mapping[str, CopyStats]) -> str:
+def _class_problem_of_follower(copies: Mapping[str, CopyStats]) -> str:
     texts = (f"on {node}, {one.fit.problem}" for node, one in copies.items() if one.fit.problem)
     return min(texts, default="")
 

@@ -1,7 +1,7 @@
-"""The part of a front that asks all copies for their figures, and sets the metrics.
+"""The part of a front that asks all copies for their stats, and sets the metrics.
 
 It asks the front of each node, which asks the shards there. A front runs no methods, so its silence
-means that its node is away or frozen, while a silent shard may only be busy.
+means that its node is unreachable or frozen, while a silent shard may only be busy.
 """
 
 from __future__ import annotations
@@ -29,18 +29,21 @@ from otp.worker.gen_server import GenServer
 
 SHARD_SECONDS, NODE_SECONDS = 1.0, 3.0
 """The time for the reply of a shard to its own front, and for that of a front."""
-TROUBLE_SECONDS = 15.0
-"""How long the last words of a copy count. A lasting cause repeats them at each restart."""
+PROBLEM_SECONDS = 15.0
+"""How long the exit reason of a copy is reported. A lasting cause repeats it at each restart."""
 METRICS_SECONDS, UNWELL_METRICS_SECONDS = 10.0, 2.0
-"""The time between two surveys for the metrics: if all is well, and otherwise."""
+"""The time between two polls for the metrics: if all is well, and otherwise."""
 
 
-class SurveyDue(Message, frozen=True):
+class HealthPollDue(Message, frozen=True, tag="SurveyDue"):
     """The timer for the metrics."""
 
 
-class Survey:
-    """Sends its requests as `server`, which sets `known`, and calls `refresh` at `SurveyDue`."""
+class HealthPoller:
+    """Collects the health of a child for its front.
+
+    The front, `server`, sets `known`, and calls `refresh` at each `HealthPollDue`.
+    """
 
     def __init__(self, server: GenServer, config: DurableConfig) -> None:
         self._server, self._config = server, config
@@ -49,13 +52,13 @@ class Survey:
         self.data: DataState = "present"
         self._group = server.path.rpartition("/")[0]
         self._last = [CopyStats()] * config.shards
-        self.away: set[str] = set()
-        self._troubles: dict[int, tuple[str, float]] = {}
+        self.unreachable: set[str] = set()
+        self._problems: dict[int, tuple[str, float]] = {}
         self._health = Health(config.copies, [], "")
-        server.send_after(UNWELL_METRICS_SECONDS, SurveyDue())
+        server.send_after(UNWELL_METRICS_SECONDS, HealthPollDue())
 
-    def note_trouble(self, trouble: CopyProblem) -> None:
-        self._troubles[trouble.shard] = (trouble.problem, time.monotonic() + TROUBLE_SECONDS)
+    def note_problem(self, report: CopyProblem) -> None:
+        self._problems[report.shard] = (report.problem, time.monotonic() + PROBLEM_SECONDS)
 
     def refresh(self) -> None:
         """Sets the metrics, and then the timer."""
@@ -63,27 +66,27 @@ class Survey:
         def again(health: Health) -> None:
             is_unwell = health.problems() or health.note or health.overdue_since
             seconds = UNWELL_METRICS_SECONDS if is_unwell else METRICS_SECONDS
-            self._server.send_after(seconds, SurveyDue())
+            self._server.send_after(seconds, HealthPollDue())
 
         self.ask_group(again)
 
     def ask_node(self, then: Callable[[list[CopyStats | None]], None]) -> None:
-        """Passes the figures of this node's copies to `then`."""
+        """Passes the stats of this node's copies to `then`."""
         shards = {n: f"{self._group}/{n}" for n in range(self._config.shards)}
 
         def ended(replies: dict[int, Any]) -> None:
-            then([self._figures(number, replies[number]) for number in shards])
+            then([self._stats(number, replies[number]) for number in shards])
 
         ask_all(self._server, shards, GetStats(), SHARD_SECONDS, ended)
 
-    def _figures(self, number: int, reply: Any) -> CopyStats | None:
+    def _stats(self, number: int, reply: Any) -> CopyStats | None:
         if isinstance(reply, CallTimeout | Overloaded):
             return replace(self._last[number], is_silent=True)
-        figures = reply if isinstance(reply, CopyStats) else None
-        self._last[number] = figures or CopyStats()
-        if figures is not None:
-            return replace(figures, away=sorted(self.away))
-        problem, until = self._troubles.get(number, ("", 0.0))
+        stats = reply if isinstance(reply, CopyStats) else None
+        self._last[number] = stats or CopyStats()
+        if stats is not None:
+            return replace(stats, away=sorted(self.unreachable))
+        problem, until = self._problems.get(number, ("", 0.0))
         return CopyStats(problem=problem) if time.monotonic() < until else None
 
     def ask_group(self, then: Callable[[Health], None]) -> None:

@@ -16,11 +16,11 @@ from otp.durable.shard_copy import ShardCopy
 from otp.worker.gen_server import GenServer
 
 ASK_SECONDS = 1.0
-"""The shortest time between two rounds of questions, and the timeout of each."""
+"""The shortest time between two rounds of queries, and the timeout of each."""
 
 
 class ReceiptSupport:
-    """Sends its requests as `server`. A node that is down keeps its last answer."""
+    """Asks the other copies whether they read receipts. A node that is down keeps its answer."""
 
     def __init__(self, server: GenServer, copy: ShardCopy) -> None:
         self._server = server

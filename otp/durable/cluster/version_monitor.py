@@ -1,4 +1,4 @@
-"""The part of a shard that asks the other copies for their versions: see `agreement`."""
+"""Asks the other copies of a shard for their class versions, and applies `version_rule`."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from otp.replication.events import HandOverTo
 from otp.worker.gen_server import GenServer
 
 ASK_SECONDS = 0.2
-"""The time between two rounds of questions."""
+"""The time between two rounds of queries."""
 ANSWER_SECONDS_MAX = 1.0
 
 
 class VersionWatch:
-    """Sends its requests as `server`, whose class has the version `own`."""
+    """Coordinates a version change for the shard `server`, whose class has the version `own`."""
 
     def __init__(self, server: GenServer, copy: ShardCopy, own: int) -> None:
         self._server = server

@@ -1,4 +1,4 @@
-"""Decides what a writer does whose class has another version than its log. Pure.
+"""Decides what a writer does when the versions of its class and its log differ. Pure.
 
 Any copy may take over, and an older class cannot read a newer state. So a writer runs no method of
 a new version until every copy has it, and the log says so. Until then, an older copy is the writer.
@@ -11,7 +11,10 @@ from typing import NamedTuple
 
 
 class Decision(NamedTuple):
-    """`agrees`: the log gets the writer's version. Otherwise, one of `successors` should write."""
+    """The outcome of comparing the class versions of all copies.
+
+    `agrees`: the log gets the writer's version. Otherwise, one of `successors` should write.
+    """
 
     agrees: bool = False
     successors: tuple[str, ...] = ()

@@ -15,7 +15,7 @@ from otp.replication.events import CheckFollowers, HandOverTo
 from otp.replication.follower import FollowerMachine
 
 METHODS_MAX = 2
-"""A question can arrive during one method, and its answer can leave after the next."""
+"""A ping can arrive during one method, and its answer can leave after the next."""
 MARGIN_SECONDS = 1.0
 
 
@@ -25,15 +25,15 @@ def writer_timeout(call_timeout: float) -> float:
 
 
 class WriterWatch:
-    """Sends its requests as `server`. `cls` is the durable class."""
+    """Hands the writer's role to a healthy follower. `cls` is the durable class."""
 
     def __init__(self, server: CopyServer, copy: ShardCopy, cls: Any) -> None:
         self._server = server
         self._copy = copy
         self._version = cls._otp_version
 
-    def look(self) -> None:
-        """Call it every `LOOK_SECONDS`. Raises `StoreError`."""
+    def poll(self) -> None:
+        """Call it every `POLL_SECONDS`. Raises `StoreError`."""
         store = self._copy.store
         is_slow = store.save_seconds > SLOW_SAVE_SECONDS
         if not isinstance(self._copy.machine, FollowerMachine):
@@ -45,8 +45,8 @@ class WriterWatch:
 
     def _leave_slow_disk(self, others: dict[str, CopyStats]) -> None:
         own = self._copy.store.save_seconds
-        for node, figures in others.items():
-            if self._can_write(figures) and is_much_slower(own, figures.save_seconds):
+        for node, stats in others.items():
+            if self._can_write(stats) and is_much_slower(own, stats.save_seconds):
                 self._server.log(f"a save took {own:.1f} s, so {node} takes over; check the disk")
                 self._copy.take(HandOverTo(node))
                 return
@@ -56,16 +56,16 @@ class WriterWatch:
         self._ask([node], partial(self._move_if_fit, node))
 
     def _move_if_fit(self, node: str, others: dict[str, CopyStats]) -> None:
-        figures = others.get(node)
-        if figures is None or not self._can_write(figures):
+        stats = others.get(node)
+        if stats is None or not self._can_write(stats):
             return
-        if not is_much_slower(figures.save_seconds, self._copy.store.save_seconds):
+        if not is_much_slower(stats.save_seconds, self._copy.store.save_seconds):
             self._copy.take(HandOverTo(node))
 
-    def _can_write(self, figures: CopyStats) -> bool:
-        if figures.fit.refusal or figures.fit.is_checking:
+    def _can_write(self, stats: CopyStats) -> bool:
+        if stats.fit.refusal or stats.fit.is_checking:
             return False
-        return figures.has_log and figures.version == self._version and not figures.problem
+        return stats.has_log and stats.version == self._version and not stats.problem
 
     def _ask(self, nodes: Iterable[str], then: Callable[[dict[str, CopyStats]], None]) -> None:
         def ended(replies: dict[str, Any]) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 
 
 class WriterSearch:
-    """The search of the front on the node `own`. `node` gets the next batch."""
+    """Finds the writer of a shard for the front on the node `own`. `node` gets the next batch."""
 
     def __init__(self, own: str) -> None:
         self.node = self._own = own
@@ -31,21 +31,21 @@ class WriterSearch:
         """There is no connection to the node. `missed` follows."""
         self._unreachable.add(self.relay or self.node)
 
-    def missed(self, hint: str, away: Collection[str]) -> bool:
+    def missed(self, hint: str, disconnected: Collection[str]) -> bool:
         """The node has not answered, but may have named the writer. Chooses the next one.
 
         Returns False if all were tried: then the next round should begin after a pause. Each round
         begins with the own node, since a follower keeps a batch until there is a writer.
         """
         self._tried.add(self.node)
-        is_cut = hint in away or hint in self._unreachable
+        is_cut = hint in disconnected or hint in self._unreachable
         if is_cut and not self.relay and self.node != self._own:
             self.relay = self.node
             self.node = hint
             return True
         self.relay = ""
         for node in (hint, self._own, *self.others):
-            if node and node not in self._tried and node not in away:
+            if node and node not in self._tried and node not in disconnected:
                 self.node = node
                 return True
         self.node = self._own

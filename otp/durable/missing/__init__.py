@@ -1,4 +1,4 @@
-"""Tells missing data from a first start.
+"""Distinguishes missing data from a first start.
 
 A child is in one of four states (`otp.telemetry.durable_health.DataState`):
 
@@ -10,6 +10,8 @@ A child is in one of four states (`otp.telemetry.durable_health.DataState`):
 `CreateData` leads from `missing` to `held`, and `AcceptData` from `held` or `other` to `present`.
 `--init` sends both. An import takes all shards out of service in between, so that no call ever
 finds the child empty, wherever the command is interrupted.
+
+Start with `guard`, which makes these transitions.
 
 MODULES.
 messages   the requests to the process `records`, and what it tells the front

@@ -1,4 +1,4 @@
-"""The part of the process `records` that owns `durable.json`, and judges the data in its folder."""
+"""Detects missing or replaced data for the process `records`, and owns `durable.json`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ NODE_SECONDS = 60.0
 
 
 class DataGuard:
-    """`layout` is what a new folder would get, until `open` finds one. Methods raise `Stop`."""
+    """Tracks whether the data of one folder is present.
+
+    `layout` is what a new folder would get, until `open` finds one. Methods raise `Stop`.
+    """
 
     def __init__(self, server: GenServer, config: DurableConfig, layout: Layout) -> None:
         self._server = server

@@ -19,7 +19,7 @@ def is_no_data(error: Undecodable) -> bool:
 
 
 class DataStatus(Message, frozen=True, tag="otp.DataStatus"):
-    """What the process `records` knows. `id` is that of the data, which all copies share."""
+    """Says whether a child's data is present. `id` identifies the data across all nodes."""
 
     state: DataState = "present"
     id: str = ""
@@ -29,7 +29,10 @@ class DataStatus(Message, frozen=True, tag="otp.DataStatus"):
 
 
 class GetDataStatus(Request[DataStatus], frozen=True, tag="otp.GetDataStatus"):
-    """With `accepted_on`, the receiver first asks that node whether the data was accepted."""
+    """Returns the `DataStatus` of a child.
+
+    With `accepted_on`, the receiver first asks that node whether the data was accepted.
+    """
 
     accepted_on: str = ""
 

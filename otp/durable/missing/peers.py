@@ -20,6 +20,8 @@ ASK_SECONDS = 2.0
 
 
 class DataPeers:
+    """Finds out whether another node of the group has accepted the data."""
+
     def __init__(self, server: GenServer, guard: DataGuard) -> None:
         self._server = server
         self._guard = guard

@@ -1,4 +1,4 @@
-"""Decides what the end of one attempt means for a deferred call."""
+"""Decides whether a deferred call is finished or must be retried."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from otp.durable.rows import Later
 
 
 class Attempt(NamedTuple):
-    """`has_raised`: the receiver has run the call, and `error` is its own exception."""
+    """The outcome of one attempt to deliver a deferred call.
+
+    `has_raised`: the receiver has run the call, and `error` is its own exception.
+    """
 
     error: Exception | None = None
     has_raised: bool = False

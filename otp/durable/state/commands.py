@@ -46,7 +46,7 @@ UNANSWERED_MAX = 64
 TRIM_ENTRIES_MAX = 512
 """Entries that one step drops from the log."""
 TIMERS_MAX, LATERS_MAX = 1_000, 1_000_000
-"""The timers of one key, and all calls for later of one shard. More of them are `Overloaded`."""
+"""The timers of one key, and all deferred calls of one shard. More of them are `Overloaded`."""
 WAITS_FOR_VERSION = "not every node has version {} of the class yet; see `otp status`"
 UNREADABLE_MAX = 1_000
 """A shard counts up to this many keys whose state its class could not read."""
@@ -55,7 +55,7 @@ UNREADABLE_MAX = 1_000
 class Invoked(msgspec.Struct, frozen=True):
     """A decoded call. With a request id, `digest` identifies its method and its arguments.
 
-    A call for later has an id, too, but no digest.
+    A deferred call has an id, too, but no digest.
     """
 
     method: Any
@@ -82,7 +82,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 class Methods(Protocol):
-    """The class of the user."""
+    """The interface through which a shard runs the user's durable class."""
 
     def decode(self, body: bytes) -> Invoked:
         """Decodes a call. Raises ValueError if the class does not accept it."""
@@ -117,9 +117,10 @@ _Reply = tuple[int, Any, list[Answer]]
 
 
 class ShardCommands:
-    """The `CommandQueue` of a shard. `clock` returns seconds, and never runs backwards.
+    """Runs the calls of a shard, and turns their changes into log entries.
 
-    `first` is the position after which the log begins. For `owner` and `node`, see `Snapshots`.
+    The `CommandQueue` of a shard. `clock` returns seconds, and never runs backwards. `first` is the
+    position after which the log begins. For `owner` and `node`, see `Snapshots`.
     """
 
     def __init__(
@@ -145,9 +146,9 @@ class ShardCommands:
         self.no_data = ""
         """If set, the reason to refuse all but an import: see `otp.durable.missing`."""
         self.version = 0
-        """With several copies, the version of the class: see `versions.agreement`."""
+        """With several copies, the version of the class: see `cluster.version_rule`."""
         self.may_merge_early: Callable[[], bool] = lambda: True
-        """Whether every copy consults receipts: see `versions.receipt_support`."""
+        """Whether every copy consults receipts: see `cluster.receipt_support`."""
         self.guard: Guard | None = None
 
     @property
@@ -193,7 +194,7 @@ class ShardCommands:
         """Allows another turn."""
         self._has_turn = self._may_trim = True
 
-    def follow_schedule(self, now_ms: int) -> None:
+    def run_turn(self, now_ms: int) -> None:
         """Takes a turn: answers calls, forgets what has expired, and continues the sweep."""
         if not (self._has_turn and self.writes and self._has_room):
             return
@@ -310,7 +311,7 @@ class ShardCommands:
         if outcome.state or (outcome.state == b"" and state is not None):
             rows.append(State(key, outcome.state))
         if invoked.id and not invoked.is_timer:
-            # Nobody reads the result of a call for later.
+            # Nobody reads the result of a deferred call.
             answer = outcome.answer if invoked.digest else Answer(failure=failure)
             rows.append(Remembered(key, invoked.id, now, invoked.digest, answer))
         for row in rows:

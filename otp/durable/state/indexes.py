@@ -1,4 +1,7 @@
-"""Two indexes of a table, which let people look inside a large shard in short steps. Pure."""
+"""Indexes of a table: its sorted keys, and its deferred calls by key, name, order and failure.
+
+They let commands inspect a large shard in short steps. Pure.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +15,13 @@ from otp.durable.rows import Later
 BUCKET_KEYS_MAX = 1024
 """A longer bucket of keys is divided."""
 OVERDUE_SECONDS = 10.0
-"""A call for later is overdue so long after its time, or when an attempt has failed."""
+"""A deferred call is overdue so long after its time, or when an attempt has failed."""
 ERRORS_MAX, ERROR_CHARS_MAX = 1_000, 500
 """The last error is kept for so many overdue calls, with so much of its text."""
 
 
 class SortedKeys:
-    """A sorted set of texts. It has buckets, so that a change moves only a few of them."""
+    """A sorted set of strings. It has buckets, so that a change moves only a few of them."""
 
     def __init__(self) -> None:
         self._buckets: list[list[str]] = [[]]
@@ -54,7 +57,7 @@ class SortedKeys:
 
 
 class DueCalls:
-    """The open calls for later that the writer has begun to make, by their ids."""
+    """The open deferred calls that the writer has begun to make, by their ids."""
 
     def __init__(self) -> None:
         self._recent: OrderedDict[str, tuple[str, float]] = OrderedDict()  # key and time
@@ -99,10 +102,7 @@ class DueCalls:
         return [(key, id, self._errors.get(id, "")) for id, key in first]
 
 
-# ---------------------------------------------------------------- call index
-# Finds the deferred calls of a table by key, by name, by order and by failure. Pure.
-#
-# It follows from the rows alone, in whatever order they are added, so all copies agree on it.
+# The call index follows from the rows alone, in any order, so all copies agree on it.
 
 
 class FailedId(NamedTuple):
@@ -114,7 +114,10 @@ class FailedId(NamedTuple):
 
 
 class CallIndex:
-    """The table reports each call once to `add`, and once to `remove`."""
+    """Finds deferred calls by key, name, order and failure.
+
+    The table reports each call once to `add`, and once to `remove`.
+    """
 
     def __init__(self) -> None:
         self.failed: list[FailedId] = []  # sorted

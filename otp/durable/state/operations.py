@@ -161,7 +161,7 @@ def _import(step: q.ImportStep, table: Table, now: float) -> None:
                 if receipts.is_receipt(row):
                     table.write(receipts.union(row, table.receipt(row.id)))
                     continue
-                # The sender of a call for later may repeat it now, however old the file is.
+                # The sender of a deferred call may repeat it now, however old the file is.
                 is_of_later = isinstance(row, Remembered) and not row.digest
                 table.write(replace(row, at=now) if is_of_later else row)
         case q.EndImport(_, file, undo=True) if state.is_loading(file) and state.is_empty:

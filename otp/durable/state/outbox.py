@@ -1,4 +1,4 @@
-"""Decides when the writer of a shard makes its calls for later. A pure state machine.
+"""Decides when the writer of a shard makes its deferred calls. A pure state machine.
 
 A call is made when it is due and committed, and again until it is answered. Only the answer is
 saved, so a new writer makes all open calls at once. Each receiver has a queue of its own: a slow
@@ -42,7 +42,7 @@ def pause_after(failures: int) -> float:
 
 
 class Outbox:
-    """The calls for later that have become due.
+    """The deferred calls that have become due.
 
     `now` is always the time of day, which only decides when a delayed call is due. Pauses follow
     `clock`, which never jumps.

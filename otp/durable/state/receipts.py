@@ -1,4 +1,4 @@
-"""Remembers forever, in very little space, which deferred calls a shard has run. Pure.
+"""Deduplicates deferred calls, with a compact, permanent record of those that have run. Pure.
 
 No receiver can know that a call will never come again: its sender may be stopped for a year, or
 restored from a backup. So it forgets none. To make that cheap, a sender numbers its calls to one
@@ -9,7 +9,7 @@ A stream ends with the sender's process. A wiped or restored sender therefore ne
 A bitmap, unlike a high-water mark, is not held back by a call that is delayed or stuck.
 
 Ids are strings and receipts are `Remembered` rows, so older versions store and export both. They
-do not consult receipts, though: see `versions.receipt_support`.
+do not consult receipts, though: see `cluster.receipt_support`.
 """
 
 from __future__ import annotations

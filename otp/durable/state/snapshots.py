@@ -31,7 +31,10 @@ class _Snapshot(NamedTuple):
 
 
 class Snapshots:
-    """`owner` is unique to this process, so no other writer ever serves one of its ids."""
+    """The open snapshots of one writer.
+
+    `owner` is unique to this process, so no other writer ever serves one of its ids.
+    """
 
     def __init__(self, table: Table, clock: Callable[[], float], owner: str, node: str) -> None:
         self.node = node

@@ -1,4 +1,4 @@
-"""The rows of one shard: the last version of each, and when the start of its log can go.
+"""Keeps the latest version of each row of a shard, and decides when its log can be trimmed.
 
 A pure state machine. Each copy folds the committed entries into a table. The writer changes the
 table first, and then takes the changed rows as the next entry.
@@ -134,7 +134,7 @@ class Table:
         return None
 
     def later(self, key: str, id: str) -> Later | None:
-        """Returns a call for later, unless it is answered."""
+        """Returns a deferred call, unless it is answered."""
         row: Later | None = self._get((Later, key, id))
         return row
 
@@ -361,7 +361,7 @@ class Table:
             if 2 * self._merged_ends > len(self._ends):
                 self._prune_ends()
 
-    # ------------------------------------------------------------ calls for later
+    # ------------------------------------------------------------ deferred calls
 
     @property
     def next_due(self) -> float:

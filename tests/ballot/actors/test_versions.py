@@ -61,7 +61,7 @@ def test_a_copy_keeps_the_log_of_a_newer_version_but_does_not_write_it() -> None
         key=KEY,
         node=NODE,
         store=cast("Store", store),
-        outside=cast(ElectionHost, process),
+        host=cast(ElectionHost, process),
         owner="me",
         officers=Officers("secret"),
     )

@@ -23,7 +23,7 @@ from etcd3gw.exceptions import ConnectionTimeoutError, Etcd3Exception
 from otp.cli import certificates
 from otp.copies.coordination import open_records
 from otp.copies.copy_requests import ClusterNodes
-from otp.copies.etcd import ALIVE_SECONDS, LOOK_SECONDS, _reason
+from otp.copies.etcd import ALIVE_SECONDS, POLL_SECONDS, _reason
 from otp.copies.records import CoordinationError, Records
 from otp.spec.etcd import EtcdOptions, split_endpoint
 from otp.testing import eventually
@@ -263,7 +263,7 @@ def test_a_node_sends_no_requests_while_nothing_changes(
     before = etcd.requests()
     with pytest.raises(TimeoutError):  # longer than a node waits until it asks whether etcd runs
         eventually(store.changed_by_others, within=2 * ALIVE_SECONDS)
-    assert store.poll_seconds == LOOK_SECONDS
+    assert store.poll_seconds == POLL_SECONDS
     assert etcd.requests() - before <= 2  # one for a late notice of the own change, and its watch
     with closing(open_records(options)) as other:
         other.compare_and_swap(KEY, FIRST, ACTIVE)

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from otp.copies.copy_requests import COPY_FILE
-from otp.copies.sleeping_files import LOOKS_MAX, HeldFiles, read_mark, remove_mark, write_mark
+from otp.copies.sleeping_files import CHECKS_MAX, HeldFiles, read_mark, remove_mark, write_mark
 
 HASH, OTHER = b"h" * 32, b"o" * 32
-FILES = 3 * LOOKS_MAX
+FILES = 3 * CHECKS_MAX
 
 
 @pytest.fixture
@@ -44,10 +44,10 @@ def test_only_a_marked_copy_with_the_right_end_is_held(files: HeldFiles, tmp_pat
 def test_deleted_copies_return_again_and_again(files: HeldFiles, tmp_path: Path) -> None:
     folders = [sleeper(tmp_path, str(number)) for number in range(FILES)]
     assert all(files.hold(folder, HASH) for folder in folders)
-    assert files.look() == ([], [])
+    assert files.poll() == ([], [])
     shutil.rmtree(tmp_path / "node")
-    assert len(files.look()[0]) == LOOKS_MAX
-    assert len(files.look()[0]) == FILES - LOOKS_MAX  # one deletion makes it hurry
+    assert len(files.poll()[0]) == CHECKS_MAX
+    assert len(files.poll()[0]) == FILES - CHECKS_MAX  # one deletion makes it hurry
     shutil.rmtree(tmp_path / "node")
     files.release_all()
     for number, folder in enumerate(folders):
@@ -62,7 +62,7 @@ def test_another_copy_is_never_overwritten(files: HeldFiles, tmp_path: Path) -> 
     files.hold(folder, HASH)
     Path(folder, COPY_FILE).unlink()
     Path(folder, COPY_FILE).write_text("new")
-    assert files.look() == ([], [folder])
+    assert files.poll() == ([], [folder])
     assert folder not in files and Path(folder, COPY_FILE).read_text() == "new"
 
 
@@ -71,9 +71,9 @@ def test_a_copy_that_cannot_be_written_stays_held(files: HeldFiles, tmp_path: Pa
     files.hold(folder, HASH)
     shutil.rmtree(folder)
     Path(folder).touch()
-    assert files.look() == ([], [])
+    assert files.poll() == ([], [])
     os.unlink(folder)
-    assert files.look() == ([folder], [])
+    assert files.poll() == ([folder], [])
 
 
 def test_beyond_the_limit_a_deletion_is_only_noticed(tmp_path: Path) -> None:
@@ -81,6 +81,6 @@ def test_beyond_the_limit_a_deletion_is_only_noticed(tmp_path: Path) -> None:
     assert files.hold(first, HASH) and files.is_full and files.hold(second, HASH)
     Path(first, COPY_FILE).unlink()
     Path(second, COPY_FILE).unlink()
-    assert files.look() == ([first], [second])
+    assert files.poll() == ([first], [second])
     files.release(first)
     assert not files.is_full

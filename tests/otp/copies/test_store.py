@@ -18,7 +18,7 @@ import pytest
 from ballot.requests import ERROR_MESSAGES
 from otp.copies import store, store_readers
 from otp.copies.store import Fenced, Store, StoreBusy, StoreCorrupt, StoreError, StoreFull
-from otp.copies.store_files import DAMAGED_SUFFIX, set_aside
+from otp.copies.store_files import DAMAGED_SUFFIX, quarantine
 from otp.copies.store_readers import CopyReader
 from otp.replication.events import Save
 from otp.replication.local_copy import CopyState
@@ -146,7 +146,7 @@ def test_the_map_does_not_grow_for_ever(tmp_path: Path, monkeypatch: pytest.Monk
 
 def test_too_little_room_is_said_before_anything_is_made(tmp_path: Path) -> None:
     with pytest.raises(StoreError) as caught:
-        Store(tmp_path / "copy", key=KEY, free_bytes_min=1 << 60, wording=ERROR_MESSAGES)
+        Store(tmp_path / "copy", key=KEY, free_bytes_min=1 << 60, error_messages=ERROR_MESSAGES)
     said = str(caught.value)
     assert str(tmp_path / "copy") in said
     assert f"{1 << 60} are needed" in said
@@ -430,9 +430,9 @@ def test_a_copy_that_was_replaced_does_not_overwrite_the_new_one(copy: Store) ->
 def test_a_damaged_copy_stays_until_the_new_one_is_complete(tmp_path: Path) -> None:
     path = tmp_path / "copy"
     damaged = filled(path).read_bytes()
-    set_aside(str(path))
+    quarantine(str(path))
     filled(path, entries=2)  # a part of the refill, which gets damaged too
-    set_aside(str(path))
+    quarantine(str(path))
     assert not path.exists()
     assert (tmp_path / ("copy" + DAMAGED_SUFFIX) / "data.mdb").read_bytes() == damaged
 

@@ -64,7 +64,7 @@ class MemoryShard:
             commands.handle(Calls("front", floor or calls[0].number, list(calls)), self)
         inputs = []
         while True:
-            commands.follow_schedule(int(self.now * 1000))
+            commands.run_turn(int(self.now * 1000))
             if not (more := commands.inputs(1)):
                 break
             inputs += more

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from otp.replication.events import (
-    AWAY_SECONDS_MAX,
     RESEND_SECONDS,
+    UNREACHABLE_SECONDS_MAX,
     NodeChanged,
     Tick,
     WatchNode,
@@ -22,7 +22,7 @@ from tests.otp.replication.writers import Node, ack, of, to
 from tests.simulation import runs, shard_runs
 from tests.simulation.world import Host
 
-AWAY, BACK = NodeChanged("f4", away=True), NodeChanged("f4", away=False)
+AWAY, BACK = NodeChanged("f4", unreachable=True), NodeChanged("f4", unreachable=False)
 
 
 @pytest.fixture(params=["an entry", "the commit position"])
@@ -57,7 +57,7 @@ def test_the_pause_grows_to_its_limit_without_ticks_in_between(node: Node) -> No
     _, *found = ticks(node, 13)  # the first one saves the commit position
     assert all(to("f4", effects) for _, effects in found)
     pauses = [round(b - a, 1) for (a, _), (b, _) in pairwise(found)]
-    assert pauses == [0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, *[AWAY_SECONDS_MAX] * 4]
+    assert pauses == [0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, *[UNREACHABLE_SECONDS_MAX] * 4]
 
 
 def test_the_pause_ends_when_the_node_is_back(node: Node) -> None:

@@ -75,7 +75,7 @@ class MemoryElection:
     def answer(self, request: Any, node: str) -> Any:
         """Returns the reply of the copy on a node. A request for any copy has no node."""
         writer = self.writer
-        writer.commands.follow_schedule(_now_ms())  # nobody can tell that no timer has done it
+        writer.commands.run_turn(_now_ms())  # nobody can tell that no timer has done it
         writer.finish()
         if isinstance(request, GetCopy):
             node, last = node or self.record.writer, writer.state().last

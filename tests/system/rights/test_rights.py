@@ -68,7 +68,8 @@ ALLOWED = {
         NONE: "ListOverdue DropCall GetImport BeginImport ImportRows EndImport CopyReady "
         "CreateData AcceptData GetDataStatus DataStatus AcceptClass PingShard "
         "ListStates ListFailed SettleFailed EraseKeys TakeSnapshot ReadSnapshot CompareFields "
-        "RecordsChanged KnownRecords Wake SurveyDue NodeUp NodeLost Relay CopyProblem ListTimers",
+        "RecordsChanged KnownRecords Wake HealthPollDue NodeUp NodeLost Relay CopyProblem "
+        "ListTimers",
     },
     "Shard": {
         ALL: "GetCopy GetStats GetVersion",

@@ -113,7 +113,7 @@ def test_the_minutes_name_the_proxy_who_took_a_ballot(board):
     totals = {"total1.blank": "2", "total2.yes": "2"}
     board.press("Ann", DESK, action="count", box="2", given="2 2", **totals)
     for writer in board.writers.values():
-        writer.commands.follow_schedule(AT)
+        writer.commands.run_turn(AT)
     minutes = words(board.send("Ann", f"{PATH}/minutes").text)
     assert "Xia Stone for Zoe Quill (on paper)" in minutes and "Yan Rook" not in minutes
 

@@ -349,7 +349,7 @@ def test_the_minutes_have_the_numbers_that_the_officer_has_written_down(board):
     ((_, fields),) = board.requests("Bob")
     board.press("Bob", action="confirm", **fields)
     for writer in board.writers.values():
-        writer.commands.follow_schedule(AT)
+        writer.commands.run_turn(AT)
     minutes = words(board.send("Ann", f"{PATH}/minutes").text)
     assert all(f"The ballot box number is {each}." in minutes for each in NUMBERS)
 

@@ -39,7 +39,7 @@ def board(tmp_path, votes):
         ((_, fields),) = board.requests("Bob")
         board.press("Bob", action="confirm", **fields)
         for writer in board.writers.values():
-            writer.commands.follow_schedule(AT)
+            writer.commands.run_turn(AT)
         yield board
 
 

@@ -50,26 +50,28 @@ def after(classes, state, record=None):
 )
 def test_a_rename_removes_and_adds_a_field_in_one_step(history, outcome):
     record = after([wallet(*names) for names in history.split()], {"a": 1, "b": 2})
-    assert outcome == ("misfit" if record.is_misfit else "suspicion" if record.warns else "fits")
+    assert outcome == (
+        "misfit" if record.is_incompatible else "suspicion" if record.warns else "fits"
+    )
 
 
 def test_the_name_of_the_class_does_not_matter():
     state = {"a": 1, "b": 2}
     record = after([wallet(*"ab"), wallet("a"), wallet(*"ac")], state)
     assert not after([wallet(*"ac", title="Purse")], state, record).warns
-    assert after([wallet(*"dc", title="Purse")], state, record).is_misfit
+    assert after([wallet(*"dc", title="Purse")], state, record).is_incompatible
 
 
 def test_an_override_holds_for_one_class():
     record = after([wallet("a")], {"a": 1}).accepting(fingerprint_of(wallet("b")), overrides=True)
-    assert after([wallet("c")], {"a": 1}, record).is_misfit
+    assert after([wallet("c")], {"a": 1}, record).is_incompatible
     assert not after([wallet("b"), wallet(*"bc")], {"a": 1}, record).warns
 
 
 def test_a_deploy_cannot_vouch_for_a_class_by_comparing_it_with_a_misfit():
     record = after([wallet("a"), wallet("b")], {"a": 1})
     record = record.accepting(fingerprint_of(wallet(*"bc")), overrides=False)
-    assert after([wallet(*"bc")], {"a": 1}, record).is_misfit
+    assert after([wallet(*"bc")], {"a": 1}, record).is_incompatible
 
 
 def test_the_record_keeps_its_format():
