@@ -106,6 +106,11 @@ class StartFacts(Facts):
         return list(self._value._otp_durable_warnings()) if self.is_durable else []
 
     @cached_property
+    def decorator_warnings(self) -> list[str]:
+        methods = self._value._otp_methods() if self.is_actor else {}
+        return [text for method in methods.values() for text in method.decorator_warnings]
+
+    @cached_property
     def loop_modules(self) -> tuple[str, ...]:
         """The modules of this package that run an actor of this class."""
         return (self._value._otp_loop_module(),) if self.is_actor else ()

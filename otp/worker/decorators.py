@@ -4,7 +4,7 @@ Arguments travel by name, as in every call: pools, request digests and older nod
 A note lists those that were keywords, and the actor passes the others by position. The exception
 is a decorator that reads only keywords: it would overlook those, so it gets them by name.
 
-A decorator may also supply or consume arguments, and `wrappers` cannot always tell which. If the
+A decorator may also supply or consume arguments, and we cannot always tell which. If the
 positional arguments do not fill the remaining parameters, they are numbered instead of named. The
 number is that of the parameter whose annotation converts the value. A guessed name would send the
 call to the wrong worker of a pool.
@@ -110,6 +110,16 @@ class Decorated:
         return not (
             self._dispatches or self._wrapping.only_forwards or _mismatch(self._outer, (), {})
         )
+
+    @property
+    def overlooked(self) -> list[str]:
+        """The parameters that a decorator looks up in `kwargs`, but may get by position."""
+        wrapping = self._wrapping
+        have_names = not self._args and set(self._positional) <= set(self._by_keyword)
+        if wrapping.reads_only_keywords and have_names and not self._dispatches:
+            return []
+        names = self._positional if wrapping.filled is None else wrapping.filled
+        return [name for name in names if name in wrapping.looked_up]
 
     def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         """Returns the arguments to send. Raises TypeError if the call is certainly wrong."""

@@ -12,10 +12,11 @@ import dis
 import inspect
 import re
 from collections.abc import Collection, Iterator
-from contextlib import suppress
 from functools import cache
 from types import CodeType, FunctionType
 from typing import Any, NamedTuple
+
+from otp.worker.decorator_libraries import RETRY_PARAMETER, closure_of, only_retries, wrapt_function
 
 CACHE = type(cache(len))
 _NOISE = frozenset({"PUSH_NULL", "EXTENDED_ARG", "NOP"})
@@ -45,6 +46,8 @@ class Wrapping(NamedTuple):
     options: frozenset[str] | None
     """The keywords that the decorators may take for themselves, while all other arguments reach
     the function. None: they may supply or consume any argument."""
+    looked_up: frozenset[str]
+    """The names that a decorator reads from `kwargs`, without trying `args` too."""
 
 
 def wrapping_of(
@@ -61,6 +64,7 @@ def wrapping_of(
     ignores_positions = True
     keeps_arguments = True
     options: set[str] = set()
+    looked_up: set[str] = set()
     for layer in reversed(layers):
         if type(layer) is FunctionType:
             wrapper = _Wrapper(layer, is_static)
@@ -68,13 +72,24 @@ def wrapping_of(
             reads_positions |= wrapper.reads_positions()
             may_need_keywords |= wrapper.may_need_keywords(names)
             only_forwards &= wrapper.only_forwards()
+        elif type(layer) is CACHE:
+            continue
+        else:
+            may_need_keywords = True
+            only_forwards = False
+        # Only the answers below look into libraries and nested functions. Those above decide how
+        # arguments travel, so they must agree with released versions.
+        wrapt = wrapt_function(layer)
+        if only_retries(layer):
+            ignores_positions &= RETRY_PARAMETER not in positional
+        elif wrapt or type(layer) is FunctionType:
+            wrapper = _Wrapper(wrapt or layer, is_static, is_wrapt=bool(wrapt), with_nested=True)
             reads_keywords |= wrapper.looks_at_keywords(names)
             ignores_positions &= wrapper.ignores_positions(positional)
             keeps_arguments &= wrapper.keeps_arguments(positional)
             options |= wrapper.options()
-        elif type(layer) is not CACHE:
-            may_need_keywords = True
-            only_forwards = False
+            looked_up |= wrapper.looked_up()
+        else:
             ignores_positions = False
             keeps_arguments = False
     return Wrapping(
@@ -83,6 +98,7 @@ def wrapping_of(
         only_forwards,
         reads_keywords and ignores_positions,
         frozenset(options.difference(names)) if keeps_arguments else None,
+        frozenset(looked_up),
     )
 
 
@@ -96,16 +112,30 @@ class _Forward(NamedTuple):
 
 
 class _Wrapper:
-    def __init__(self, function: FunctionType, is_static: bool) -> None:
+    """The bytecode of one wrapper function, and what it does with `args` and `kwargs`."""
+
+    def __init__(
+        self, function: Any, is_static: bool, *, is_wrapt: bool = False, with_nested: bool = False
+    ) -> None:
         self._code = code = function.__code__
         named, self._args, self._kwargs = inspect.getargs(code)
-        self._own = named[0 if is_static else 1 : code.co_argcount]
-        self._receiver = named[code.co_posonlyargcount : code.co_argcount - len(self._own)]
-        self._keyword_only = named[code.co_argcount :]
+        self._leading: int = code.co_argcount  # the parameters before `*args`
+        self._is_self_in_args = not is_static and not code.co_argcount
+        self._cells = cells = closure_of(function)
+        if is_wrapt:  # the same as `wrapper(*args, **kwargs)` around the bound method
+            wrapped = {named[0]}
+            self._args, self._kwargs = named[2:4]
+            self._leading = 0
+            named = []
+        else:
+            wrapped = {name for name in cells if cells[name] is function.__wrapped__}
+        self._own = named[0 if is_static else 1 : self._leading]
+        self._receiver = named[code.co_posonlyargcount : self._leading - len(self._own)]
+        self._keyword_only = named[self._leading :]
         self._has_defaults = bool(function.__defaults__)
-        self._steps = list(_steps_of(code))
+        variables = {*wrapped, self._args, self._kwargs}
+        self._steps = list(_nested_steps(code, variables) if with_nested else _steps_of(code))
         self._words = [self._word(step) for step in self._steps]
-        wrapped = set(_names_of_wrapped(function))
         self._forwards = [
             self._forward(at)
             for at, step in enumerate(self._steps)
@@ -134,9 +164,9 @@ class _Wrapper:
         text = " ".join(self._words[load + 1 : end])
         drops = self._kwargs is not None and "DICT_MERGE" not in text
         if text.removeprefix("args") in _SAME_KEYWORDS:
-            return _Forward(-self._code.co_argcount, True, drops)
+            return _Forward(-self._leading, True, drops)
         if match := _LEADING.fullmatch(text):
-            added = int(match[1]) - self._code.co_argcount
+            added = int(match[1]) - self._leading
             return _Forward(added, match[2] in _SAME_KEYWORDS, drops)
         return None
 
@@ -182,7 +212,7 @@ class _Wrapper:
 
     def ignores_positions(self, positional: list[str]) -> bool:
         """Whether the wrapper works just as well if it gets every argument as a keyword."""
-        takes_names = self._code.co_posonlyargcount <= self._code.co_argcount - len(self._own)
+        takes_names = self._code.co_posonlyargcount <= self._leading - len(self._own)
         if not takes_names or self._own != positional[: len(self._own)]:
             return False
         if not set(self._receiver).isdisjoint(positional):  # it would get two values
@@ -210,8 +240,24 @@ class _Wrapper:
 
     def options(self) -> set[str]:
         """Returns the keywords that the wrapper declares, or may look up in `kwargs`."""
-        constants = self._code.co_consts if self._reads_keywords() else ()
+        loads = self._steps if self._reads_keywords() else ()
+        constants = [step.argval for step in loads if step.opcode in dis.hasconst]
         return {*self._keyword_only, *(one for one in constants if type(one) is str)}
+
+    def looked_up(self) -> set[str]:
+        """Returns each name in `kwargs["name"]`, `kwargs.get("name")` or `kwargs.pop("name")`."""
+        names = set()
+        for word, first, second in zip(self._words, self._steps[1:], self._steps[2:], strict=False):
+            is_indexed = second.opname == "BINARY_SUBSCR"
+            if word == "args" and is_indexed and (first.argval != 0 or not self._is_self_in_args):
+                return set()  # the wrapper also handles positional arguments
+            if word == "kwargs" and (is_indexed or first.argval in ("get", "pop")):
+                key = first if is_indexed else second
+                if key.opname == "LOAD_CONST":
+                    names.add(str(key.argval))
+                elif key.opname == "LOAD_DEREF" and type(self._cells.get(key.argval)) is str:
+                    names.add(self._cells[key.argval])  # as in `@limit("amount")`
+        return names
 
     def _popped(self, load: int) -> str | None:
         """Returns the name if this instruction begins `kwargs.pop("name")`."""
@@ -223,7 +269,10 @@ class _Wrapper:
     def _only_reads(self, load: int) -> bool:
         """Whether this use of `kwargs` leaves it unchanged. An unknown function may change it."""
         step, *later = self._steps[load:]
-        if not step.opname.startswith("LOAD_FAST") or (start := _start_of(step)) is None:
+        if (
+            not step.opname.startswith(("LOAD_FAST", "LOAD_DEREF"))
+            or (start := _start_of(step)) is None
+        ):
             return False
         if later[0].opname in ("LOAD_ATTR", "LOAD_METHOD"):
             return later[0].argval in _READING_METHODS
@@ -249,11 +298,21 @@ def _steps_of(code: CodeType) -> Iterator[dis.Instruction]:
             yield step
 
 
-def _names_of_wrapped(function: Any) -> Iterator[str]:
-    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
-        with suppress(ValueError):  # an empty cell
-            if cell.cell_contents is function.__wrapped__:
-                yield name
+def _nested_steps(code: CodeType, variables: set[str | None]) -> Iterator[dis.Instruction]:
+    """Yields a function's instructions, then those of nested functions that use `variables`."""
+    constants = (constant for constant in code.co_consts if type(constant) is CodeType)
+    nested = [inner for inner in constants if variables.intersection(inner.co_freevars)]
+    if any(variables.intersection(inner.co_varnames + inner.co_cellvars) for inner in nested):
+        yield from _steps_of(code)  # a name is shadowed, so each capture counts as an unknown use
+        return
+    cells = code.co_cellvars + code.co_freevars
+    for step in _steps_of(code):
+        # From 3.13 on, LOAD_FAST captures a cell. Its value is always read by LOAD_DEREF.
+        may_capture = step.opname.startswith(("MAKE_CELL", "LOAD_CLOSURE", "LOAD_FAST"))
+        if not (may_capture and step.argval in cells):
+            yield step
+    for inner in nested:
+        yield from _nested_steps(inner, variables)
 
 
 def _start_of(step: dis.Instruction) -> tuple[int | None, int] | None:

@@ -4,9 +4,13 @@ import functools
 import logging
 from typing import Generic, TypeVar
 
+import backoff
 import pytest
+import tenacity
+import wrapt
 
 import otp
+from otp.spec.checks import class_warnings
 from otp.worker.decorators import WrittenArguments
 from otp.worker.methods import methods_of
 
@@ -88,6 +92,54 @@ def indexes(function):
     return wrapper
 
 
+def nests(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        def attempt():
+            return function(self, *args, **kwargs)
+
+        return attempt()
+
+    return wrapper
+
+
+def nests_and_reads(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        def attempt():
+            return args[1] and function(self, *args, **kwargs)
+
+        return attempt()
+
+    return wrapper
+
+
+@wrapt.decorator
+def wrapt_forwards(wrapped, instance, args, kwargs):
+    return wrapped(*args, **kwargs)
+
+
+@wrapt.decorator
+def wrapt_rationed(wrapped, instance, args, kwargs):
+    return "too many" if kwargs.get("count", 0) > 4 else wrapped(*args, **kwargs)
+
+
+ONCE = tenacity.stop_after_attempt(1)
+INDIRECT = [
+    nests,
+    wrapt_forwards,
+    tenacity.retry(stop=ONCE),
+    backoff.on_exception(backoff.expo, OSError),
+]
+READING_ARGS = [
+    nests_and_reads,
+    wrapt.decorator(lambda wrapped, _, args, kwargs: args[1] and wrapped(*args, **kwargs)),
+    tenacity.retry(stop=ONCE, before=lambda state: state.args[2]),
+    tenacity.retry(stop=ONCE | (lambda state: state.args[2])),
+    backoff.on_exception(backoff.expo, OSError, on_success=lambda call: call["args"][2]),
+]
+
+
 def shop_with(*decorators):
     def sell(self, show: str, count: int) -> str:
         return "sold"
@@ -103,6 +155,10 @@ def shop_with(*decorators):
         ([rationed], "too many"),
         ([forwards, rationed], "too many"),
         ([rationed, declares_option], "too many"),
+        ([wrapt_rationed], "too many"),
+        *(([other, rationed], "too many") for other in INDIRECT),
+        *(([rationed, other], "too many") for other in INDIRECT),
+        *(([rationed, other], "sold") for other in READING_ARGS),
         ([logs, rationed], "sold"),
         ([keeps_keywords_back], "sold"),
         ([calls_self_show], "sold"),
@@ -122,13 +178,53 @@ def test_a_saved_call_reaches_such_a_decorator_by_name(note):
     assert methods_of(shop)["sell"].run(shop(), saved) == "too many"
 
 
+def tries_both(function):
+    @functools.wraps(function)
+    def wrapper(self, *args, **kwargs):
+        return (kwargs.get("count") or args[1]) and function(self, *args, **kwargs)
+
+    return wrapper
+
+
+class Kiosk(otp.Actor):
+    @logs
+    @rationed
+    def bypassed(self, show: str, count: int) -> None: ...
+
+    @indexes
+    def unnamed(self, show: str, /, count: int) -> None: ...
+
+    @logs
+    @rationed
+    def keyword_only(self, show: str, *, count: int) -> None: ...
+
+    @nests
+    @rationed
+    def forwarded(self, show: str, count: int) -> None: ...
+
+    @rationed
+    @tenacity.retry(stop=ONCE)
+    @backoff.on_exception(backoff.expo, OSError)
+    async def retried(self, show: str, count: int) -> None: ...
+
+    @tries_both
+    def careful(self, show: str, count: int) -> None: ...
+
+
+def test_the_check_warns_of_a_decorator_that_can_miss_its_argument():
+    tree = otp.Supervisor("town", children=[otp.ChildSpec("kiosk", Kiosk)])
+    first, second = sorted(map(str, class_warnings(tree)))
+    assert "Kiosk.bypassed() looks up 'count'" in first
+    assert "Kiosk.unnamed() looks up 'count'" in second
+
+
 def later_sell(decorator):
     shop = shop_with(decorator)
     return shop().otp.later(shop, "shops", key="opera").sell
 
 
 @pytest.mark.parametrize(
-    "decorator", [forwards, logs, rationed, indexes, declares_option, pops_option]
+    "decorator", [forwards, logs, rationed, indexes, declares_option, pops_option, *INDIRECT]
 )
 def test_a_wrong_deferred_call_is_refused_before_the_commit(decorator):
     sell = later_sell(decorator)
