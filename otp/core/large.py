@@ -315,6 +315,32 @@ class LargeLoad:
         self.bytes -= self.growth(sizes)
 
 
+class QueueLoad:
+    """Counts the bytes in a queue of whole frames. Its owner compares them with its own limits.
+
+    `weight` is the sum of the frames' weights. A socket shares only `LargeLoad`, since its first
+    frame may be partly written.
+    """
+
+    __slots__ = ("large", "weight")
+
+    def __init__(self) -> None:
+        self.weight = 0
+        self.large = LargeLoad()
+
+    def add(self, frame: bytes) -> None:
+        size = len(frame)
+        self.weight += size if size <= FULL_WEIGHT_BYTES else weight(frame)  # avoids a call
+        if type(frame) is LargeFrame:
+            self.large.add(large_sizes(frame))
+
+    def remove(self, frame: bytes) -> None:
+        size = len(frame)
+        self.weight -= size if size <= FULL_WEIGHT_BYTES else weight(frame)
+        if type(frame) is LargeFrame:
+            self.large.remove(large_sizes(frame))
+
+
 def weight(frame: bytes) -> int:
     """Returns what a frame counts against the 16 MiB of a queue within a node.
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from otp.core.codec import encode_frame
 from otp.core.frames import CALL, Envelope, Failure
-from otp.core.large import LARGE_QUEUE_BYTES_MAX, LargeLoad, large_sizes, weight
+from otp.core.large import LARGE_QUEUE_BYTES_MAX, QueueLoad, large_sizes, weight
 from otp.mailroom.endpoint import CALLS_MAX, QUEUE_BYTES_MAX, CallKey, call_deadline
 
 FRAMING_BYTES = 4
@@ -38,8 +38,7 @@ class HeldMessages:
         self._messages: dict[CallKey | int, HeldMessage] = {}  # calls by key, others by number
         self._numbers = itertools.count()
         self._calls = 0
-        self._bytes = 0
-        self._large = LargeLoad()
+        self._load = QueueLoad()
         self._expires = math.inf  # no deadline is earlier
 
     def __len__(self) -> int:
@@ -60,14 +59,15 @@ class HeldMessages:
             message = HeldMessage(envelope, frame, math.inf)
             self._messages[next(self._numbers)] = message
         self._expires = min(self._expires, message.deadline)
-        self._count(message, 1)
+        self._calls += envelope.kind == CALL
+        self._load.add(frame)
         return None
 
     def cancel(self, call: CallKey) -> bool:
         """Removes a call. Returns False if it is not here."""
         message = self._messages.pop(call, None)
         if message is not None:
-            self._count(message, -1)
+            self._subtract(message)
         return message is not None
 
     def remove_expired(self, now: float) -> None:
@@ -75,7 +75,7 @@ class HeldMessages:
         if now < self._expires:
             return
         for name in [name for name, one in self._messages.items() if one.deadline <= now]:
-            self._count(self._messages.pop(name), -1)
+            self._subtract(self._messages.pop(name))
         self._expires = self.first_deadline()
 
     def first_deadline(self) -> float:
@@ -90,7 +90,7 @@ class HeldMessages:
             if senders is not None and message.envelope.frm not in senders:
                 continue
             del self._messages[name]
-            self._count(message, -1)
+            self._subtract(message)
             envelope, frame, deadline = message
             if envelope.kind == CALL and envelope.ttl:
                 envelope.ttl = min(envelope.ttl, math.ceil((deadline - now) * 1000))
@@ -101,14 +101,13 @@ class HeldMessages:
     def _exceeded_limit(self, envelope: Envelope, frame: bytes) -> str:
         if envelope.kind == CALL and self._calls >= CALLS_MAX:
             return f"{CALLS_MAX} calls"
-        if self._bytes and self._bytes + weight(frame) > QUEUE_BYTES_MAX:
+        held = self._load.weight + FRAMING_BYTES * len(self._messages)
+        if held and held + weight(frame) > QUEUE_BYTES_MAX:
             return f"{QUEUE_BYTES_MAX} bytes"
-        if not self._large.has_room_for(large_sizes(frame)):
+        if not self._load.large.has_room_for(large_sizes(frame)):
             return f"{LARGE_QUEUE_BYTES_MAX} bytes in large messages"
         return ""
 
-    def _count(self, message: HeldMessage, sign: int) -> None:
-        self._calls += sign * (message.envelope.kind == CALL)
-        self._bytes += sign * (weight(message.frame) + FRAMING_BYTES)
-        change = self._large.add if sign > 0 else self._large.remove
-        change(large_sizes(message.frame))
+    def _subtract(self, message: HeldMessage) -> None:
+        self._calls -= message.envelope.kind == CALL
+        self._load.remove(message.frame)
