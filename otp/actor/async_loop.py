@@ -24,7 +24,7 @@ from otp.worker.process import ShutdownRequested
 
 
 class _Selector(selectors.EpollSelector):
-    """Lets `wait(seconds, fd)` do the waiting. It returns whether `fd` has events."""
+    """An asyncio selector that blocks in `wait(seconds, fd)`, which tells if `fd` has events."""
 
     def __init__(self, wait: Callable[[float, int], bool]) -> None:
         super().__init__()

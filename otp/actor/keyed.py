@@ -1,4 +1,4 @@
-"""The actor's side of `per_key`. See `otp.mailroom.key_table` for the protocol."""
+"""Reports how long a `per_key` actor has been idle. `otp.mailroom.key_table` has the protocol."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ def key_handlers(
         if envelope.frm != PROBE:  # most blocking calls run without a job that would note this
             scheduler.served_at = time.monotonic()
 
-    def answer(question: Envelope) -> None:
+    def answer(query: Envelope) -> None:
         seconds = 0.0 if scheduler.has_messages else time.monotonic() - scheduler.served_at
-        process.post(IDLE, "", question.ref, b"", ttl=int(seconds * 1000))
+        process.post(IDLE, "", query.ref, b"", ttl=int(seconds * 1000))
 
     return {CALL: call, IDLE: answer}

@@ -41,7 +41,7 @@ _AsyncItems: TypeAlias = AsyncGenerator[R, None]
 
 
 class _Unknown:
-    """No method returns this. Its overloads catch Any, which would match those of coroutines."""
+    """A placeholder type whose overloads catch Any, which would match those of coroutines."""
 
 
 class BlockingStream(Protocol[P, Own_co, Waited_co]):
@@ -119,6 +119,8 @@ class _WithKeywords(Protocol[P, R_co]):
 
 
 class _Decorator(Protocol):
+    """The type of `otp.method`, with or without options."""
+
     @overload
     def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> MarkedMethod[P, R]: ...
     @overload

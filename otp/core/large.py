@@ -1,4 +1,4 @@
-"""Long messages: the body is in memory that processes share, and only its envelope in a frame.
+"""Passes the bodies of long messages through shared memory, and counts them against queue limits.
 
 The body is written to a memfd, a file without a name. Its descriptor travels with the frame. The
 mailroom passes both on and never reads the file, so a long message does not delay others. The

@@ -268,7 +268,7 @@ class Shard(CopyServer):
         commit = copy.store.state().commit
         while copy.table.position < commit:
             copy.fold_some(commit)
-            self._process.look()  # answers heartbeats
+            self._process.poll_messages()  # answers heartbeats
             if self._process.shutting_down:
                 raise Stop("shutdown")
         for _ in copy.store.scan(copy.table.position + 1):

@@ -1,4 +1,4 @@
-"""Addresses of keys ("via:GROUP:KEY")."""
+"""Resolves the keys of process groups to addresses ("via:GROUP:KEY")."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Decides when a worker has finished the messages that it has received (pure).
 
-As for the idle stop of a key, the mailroom sends a question that queues behind all earlier
-messages. Any message that follows the question makes its answer worthless, so the mailroom then
+As for the idle stop of a key, the mailroom sends a query that queues behind all earlier
+messages. Any message that follows the query makes its answer worthless, so the mailroom then
 asks again.
 """
 
@@ -14,25 +14,25 @@ from otp.core.frames import CALLS_DONE, DRAIN, MAILBOX_READ, Envelope
 from otp.mailroom.endpoint import Endpoint
 
 OWN_ROUNDS_MAX = 100
-"""For how many questions a worker's messages to itself extend the drain. They may never end."""
+"""For how many queries a worker's messages to itself extend the drain. They may never end."""
 
 
 class DrainWatch:
-    """One worker on its way to the stage `goal`. See DRAIN for the stages."""
+    """Tracks one worker until it has drained to the stage `goal`. See DRAIN for the stages."""
 
     def __init__(self, worker: Endpoint, goal: int, now: float) -> None:
         self.worker = worker
         self.goal = goal
         self.has_room = False
         """The worker has said that it could begin another call at once."""
-        # A counter from zero would accept a late answer to the question of an earlier mailroom.
+        # A counter from zero would accept a late answer to the query of an earlier mailroom.
         self._first = int(now * 1_000_000)
         self._number = self._first
         self._stage: int | None = None
         self._is_stale = False
 
-    def question(self) -> Envelope | None:
-        """Returns the open question. Repeating it is harmless."""
+    def query(self) -> Envelope | None:
+        """Returns the open query. Repeating it is harmless."""
         if self._stage is not None:
             return None
         return Envelope(DRAIN, self.worker.process, "", self._number)
@@ -49,7 +49,7 @@ class DrainWatch:
             self._is_stale = True
 
     def renew(self) -> bool:
-        """Opens a new question if the last answer is outdated. Returns whether it did."""
+        """Opens a new query if the last answer is outdated. Returns whether it did."""
         if not self._is_stale or self._stage is None:
             return False
         self._number += 1

@@ -43,6 +43,8 @@ it up just before."""
 
 
 class _Hold:
+    """The state of one order to hold back a worker's messages."""
+
     def __init__(self, order: HoldMessages) -> None:
         self.order = order
         self.messages = HeldMessages()
@@ -51,7 +53,7 @@ class _Hold:
 
 
 class HeldWorkers:
-    """The holds of a node. All arguments belong to its router."""
+    """Buffers messages while their receivers are replaced. All arguments belong to the router."""
 
     def __init__(
         self,
@@ -125,7 +127,7 @@ class HeldWorkers:
     def takes(self, envelope: Envelope, frame: bytes) -> bool:
         """Returns False if the router should deliver this message as usual."""
         if self._drains:  # any call or reply can change who waits for whom
-            self._outbox.at_end_of_round(self._look)
+            self._outbox.at_end_of_round(self._check_progress)
         if envelope.kind not in (CALL, CAST, INFO) or is_stream_step(envelope):
             return False
         if envelope.kind == CAST and envelope.codec == SYSTEM:
@@ -189,7 +191,7 @@ class HeldWorkers:
         """Takes a DRAIN frame from a worker."""
         if (drain := self._drains.get(process)) is not None:
             drain.answered(answer)
-            self._outbox.at_end_of_round(self._look)
+            self._outbox.at_end_of_round(self._check_progress)
 
     def sweep(self, now: float) -> None:
         """Runs once a second."""
@@ -199,15 +201,15 @@ class HeldWorkers:
         for hold in self._holds.values():
             hold.messages.remove_expired(now)
         for drain in self._drains.values():
-            self._ask(drain)  # a full queue may have dropped the question
+            self._ask(drain)  # a full queue may have dropped the query
         self._pass_urgent()
-        self._look()
+        self._check_progress()
         for path, count in self._dropped.items():
             self._outbox.report(Dropped(path, count))
         self._dropped.clear()
         self.is_active = bool(self._holds or self._drains or self._forwards)
 
-    def _look(self) -> None:
+    def _check_progress(self) -> None:
         for pid, drain in list(self._drains.items()):
             if not drain.worker.open:
                 del self._drains[pid]
@@ -220,8 +222,8 @@ class HeldWorkers:
                 self._ask(drain)
 
     def _ask(self, drain: DrainWatch) -> None:
-        if (question := drain.question()) is not None:
-            self._deliver(question, encode(question), drain.worker)
+        if (query := drain.query()) is not None:
+            self._deliver(query, encode(query), drain.worker)
 
     def _with_messages(self) -> list[tuple[_Hold, DrainWatch]]:
         return [

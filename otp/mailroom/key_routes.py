@@ -74,14 +74,14 @@ class KeyRoutes:
                 self._meters.queued(envelope, table.options.series)
             self._perform(table, table.hold(parts[2], envelope, frame, self._outbox.now()))
 
-    def changed(self, news: KeyChanged) -> None:
+    def changed(self, event: KeyChanged) -> None:
         """Takes the node's report about the process of a key."""
-        self._by_pid.pop(news.process, None)
-        if (table := self.tables.get(news.address)) is None:
+        self._by_pid.pop(event.process, None)
+        if (table := self.tables.get(event.address)) is None:
             return
-        if news.state == "serving":
-            self._by_pid[news.process] = table, news.key
-        self._perform(table, table.changed(news, self._outbox.now()))
+        if event.state == "serving":
+            self._by_pid[event.process] = table, event.key
+        self._perform(table, table.changed(event, self._outbox.now()))
 
     def answered(self, process: str, answer: Envelope) -> None:
         """Takes an IDLE frame from a worker."""

@@ -5,9 +5,9 @@ Messages are delivered while the process serves, and held at all other times.
 
 The idle stop loses nothing, because all messages for a key pass through here:
 
-1. After `idle` without a message, the table asks the actor how long it has been idle. The question
+1. After `idle` without a message, the table asks the actor how long it has been idle. The query
    queues behind all earlier messages.
-2. A new message is delivered as usual, and invalidates the question. Holding it at this point would
+2. A new message is delivered as usual, and invalidates the query. Holding it at this point would
    block a key whose actor cannot answer, such as a suspended one.
 3. After a valid answer, nothing is on its way to the actor. The table now holds messages, and asks
    the node to stop the process.
@@ -37,7 +37,7 @@ from otp.core.frames import (
 from otp.mailroom.holding import HeldMessages
 
 ASK_AGAIN_SECONDS = 60.0
-"""An unanswered question is repeated after this time, since a full queue may have dropped it."""
+"""An unanswered query is repeated after this time, since a full queue may have dropped it."""
 
 
 class Deliver(NamedTuple):
@@ -59,13 +59,15 @@ Effect = Deliver | Refuse | StartKey | StopKey
 
 
 class _Key(msgspec.Struct):
+    """The process of one key, and the messages that wait for it."""
+
     state: Literal["starting", "serving", "stopping"] = "starting"
     process: str = ""
     held: HeldMessages = msgspec.field(default_factory=HeldMessages)
     """Empty while the process takes messages, so that a new message overtakes none."""
     ask_at: float = 0.0
-    question: int | None = None
-    """The number of the open question, unless a message has followed it."""
+    query: int | None = None
+    """The number of the open query, unless a message has followed it."""
 
 
 class KeyTable:
@@ -91,12 +93,12 @@ class KeyTable:
 
     def use(self, key: str, now: float) -> str:
         """Returns the pid to deliver a message to. If that is "", the message goes to `hold`."""
-        one = self._keys.get(key)
-        if one is None or one.state != "serving" or not self._takes_messages(one.process):
+        entry = self._keys.get(key)
+        if entry is None or entry.state != "serving" or not self._takes_messages(entry.process):
             return ""
-        one.ask_at = now + self.options.idle
-        one.question = None
-        return one.process
+        entry.ask_at = now + self.options.idle
+        entry.query = None
+        return entry.process
 
     def hold(self, key: str, envelope: Envelope, frame: bytes, now: float) -> list[Effect]:
         """Keeps a message for the next process of its key."""
@@ -115,66 +117,72 @@ class KeyTable:
 
     def cancel(self, key: str, envelope: Envelope, frame: bytes) -> list[Effect]:
         """Takes the cancellation of a call, which is never held and starts no process."""
-        one = self._keys.get(key)
-        if one is None or one.held.cancel((envelope.frm, envelope.ref)):
+        entry = self._keys.get(key)
+        if entry is None or entry.held.cancel((envelope.frm, envelope.ref)):
             return []
-        return [Deliver(envelope, frame, one.process)] if self._takes_messages(one.process) else []
+        return (
+            [Deliver(envelope, frame, entry.process)] if self._takes_messages(entry.process) else []
+        )
 
     # ------------------------------------------------------------ the idle stop
 
     def sweep(self, now: float) -> list[Effect]:
         """Forgets expired calls, and asks the actors that may be idle."""
         effects: list[Effect] = []
-        for one in self._keys.values():
-            one.held.remove_expired(now)
-            if one.state == "serving" and one.ask_at <= now and self._takes_messages(one.process):
-                # A counter would accept a late answer to the question of an earlier mailroom.
-                one.question = int(now * 1_000_000)
-                one.ask_at = now + ASK_AGAIN_SECONDS
-                effects.append(_signal(IDLE, one.process, one.question))
+        for entry in self._keys.values():
+            entry.held.remove_expired(now)
+            if (
+                entry.state == "serving"
+                and entry.ask_at <= now
+                and self._takes_messages(entry.process)
+            ):
+                # A counter would accept a late answer to the query of an earlier mailroom.
+                entry.query = int(now * 1_000_000)
+                entry.ask_at = now + ASK_AGAIN_SECONDS
+                effects.append(_signal(IDLE, entry.process, entry.query))
         return effects
 
-    def answered(self, key: str, question: int, idle_seconds: float, now: float) -> list[Effect]:
-        """Takes an actor's answer to the question of how long it has been idle."""
-        one = self._keys.get(key)
-        if one is None or one.question != question:
+    def answered(self, key: str, query: int, idle_seconds: float, now: float) -> list[Effect]:
+        """Takes an actor's answer to the query of how long it has been idle."""
+        entry = self._keys.get(key)
+        if entry is None or entry.query != query:
             return []
-        one.question = None
+        entry.query = None
         if idle_seconds < self.options.idle:
-            one.ask_at = now + self.options.idle - idle_seconds
+            entry.ask_at = now + self.options.idle - idle_seconds
             return []
-        one.state = "stopping"
-        return [StopKey(one.process)]
+        entry.state = "stopping"
+        return [StopKey(entry.process)]
 
-    # ------------------------------------------------------------ news from the node
+    # ------------------------------------------------------------ events from the node
 
     def change(self, options: OpenKeys) -> None:
         """Applies new options. A lower `max` stops no process."""
-        for one in self._keys.values():
-            one.ask_at += options.idle - self.options.idle
+        for entry in self._keys.values():
+            entry.ask_at += options.idle - self.options.idle
         self.options = options
 
-    def changed(self, news: KeyChanged, now: float) -> list[Effect]:
+    def changed(self, event: KeyChanged, now: float) -> list[Effect]:
         """Takes the new state of a key's process, whoever has asked for the change."""
-        one = self._keys.setdefault(news.key, _Key())
-        one.process = news.process
-        one.question = None
-        match news.state:
-            case "serving" if self._takes_messages(one.process):
-                one.state = "serving"
-                one.ask_at = now + self.options.idle
-                held = one.held.release(now)
-                return [Deliver(envelope, frame, one.process) for envelope, frame, _ in held]
+        entry = self._keys.setdefault(event.key, _Key())
+        entry.process = event.process
+        entry.query = None
+        match event.state:
+            case "serving" if self._takes_messages(entry.process):
+                entry.state = "serving"
+                entry.ask_at = now + self.options.idle
+                held = entry.held.release(now)
+                return [Deliver(envelope, frame, entry.process) for envelope, frame, _ in held]
             case "stopping":
-                one.state = "stopping"
+                entry.state = "stopping"
             case "exited":
-                one.held.remove_expired(now)
+                entry.held.remove_expired(now)
                 # After a failed start, the same messages must not start processes for ever.
-                if one.state == "starting" or not one.held:
-                    failure = Failure("serverdown", str(news.reason), news.reason)
-                    return self._remove(news.key, failure, now)
-                self._keys[news.key] = _Key(held=one.held)
-                return [StartKey(self.options.address, news.key)]
+                if entry.state == "starting" or not entry.held:
+                    failure = Failure("serverdown", str(event.reason), event.reason)
+                    return self._remove(event.key, failure, now)
+                self._keys[event.key] = _Key(held=entry.held)
+                return [StartKey(self.options.address, event.key)]
         return []
 
     def close(self, now: float) -> list[Effect]:
@@ -183,7 +191,7 @@ class KeyTable:
         return [effect for key in list(self._keys) for effect in self._remove(key, failure, now)]
 
     def _remove(self, key: str, failure: Failure, now: float) -> list[Effect]:
-        return [Refuse(one.envelope, failure) for one in self._keys.pop(key).held.release(now)]
+        return [Refuse(held.envelope, failure) for held in self._keys.pop(key).held.release(now)]
 
 
 def _signal(kind: int, process: str, ref: int) -> Deliver:

@@ -1,4 +1,4 @@
-"""Lanes between nodes.
+"""Sets up lanes (direct connections) between processes on different nodes.
 
 A lane is a direct connection between two processes, so their messages do not pass the mailroom.
 The mailroom opens a lane to another node, and then passes the socket to its process.
@@ -49,15 +49,15 @@ class ByteRelay:
     def __init__(
         self,
         reactor: Reactor,
-        one: socket.socket,
+        first: socket.socket,
         other: socket.socket,
         closed: Callable[[ByteRelay], None],
     ) -> None:
         self._reactor, self._closed = reactor, closed
-        self._other = {one: other, other: one}
-        self._unsent = {one: bytearray(), other: bytearray()}
+        self._other = {first: other, other: first}
+        self._unsent = {first: bytearray(), other: bytearray()}
         self._one_is_closed = False
-        for sock in (one, other):
+        for sock in (first, other):
             sock.setblocking(False)
 
     def start(self) -> None:
@@ -258,8 +258,8 @@ class LanesBetweenNodes:
             self._send_to_node(message, (theirs.fileno(),))
         self._relay(channel.sock, ours, other)
 
-    def _relay(self, one: socket.socket, other: socket.socket, process: str) -> None:
-        relay = ByteRelay(self._reactor, one, other, self._relays.__delitem__)
+    def _relay(self, first: socket.socket, other: socket.socket, process: str) -> None:
+        relay = ByteRelay(self._reactor, first, other, self._relays.__delitem__)
         self._relays[relay] = node_of(process)
         if len(self._relays) > RELAYS_MAX:
             relay.close()

@@ -28,7 +28,7 @@ from otp.core.reactor import Reactor
 from otp.core.text import is_id, is_token
 from otp.mailroom.endpoint import Endpoint, Outbox
 from otp.mailroom.peers import Peer
-from otp.mailroom.silence import LOOKS, Silence, can_be_cut, traffic_of
+from otp.mailroom.silence import CHECKS, SilenceDetector, can_be_cut, traffic_of
 
 if TYPE_CHECKING:  # `ssl` is loaded only by nodes with certificates
     from otp.core.tls import Tls
@@ -71,7 +71,7 @@ class OtherNodes:
         self._heartbeat = encode(Envelope(HEARTBEAT, "", config.node))
         self._heartbeats_started = self._waits_for_node = False
         self._node_replied_at = 0.0
-        self._silences: dict[Endpoint, Silence] = {}  # of connections to other machines
+        self._silences: dict[Endpoint, SilenceDetector] = {}  # of connections to other machines
         self.node_timed_out = False
         """Whether the local node process has not replied for too long."""
         self.change(config.peers)
@@ -173,8 +173,8 @@ class OtherNodes:
         timeout = self._config.network_timeout
         if timeout is not None and can_be_cut(peer.endpoint.channel.sock):
             if not self._silences:
-                self._reactor.after(timeout / LOOKS, partial(self._look, timeout))
-            self._silences[peer.endpoint] = Silence(timeout)
+                self._reactor.after(timeout / CHECKS, partial(self._check_silence, timeout))
+            self._silences[peer.endpoint] = SilenceDetector(timeout)
 
     def disconnect(self, node: str, problem: str) -> None:
         """Closes the connections to and from a node."""
@@ -238,16 +238,16 @@ class OtherNodes:
             endpoint.channel.send(self._heartbeat)
             self._outbox.flush_later(endpoint)
 
-    def _look(self, timeout: float) -> None:
+    def _check_silence(self, timeout: float) -> None:
         """Disconnects the nodes whose machines are silent."""
         self._silences = {each: its for each, its in self._silences.items() if each.open}
         if self._silences:
-            self._reactor.after(timeout / LOOKS, partial(self._look, timeout))
+            self._reactor.after(timeout / CHECKS, partial(self._check_silence, timeout))
         for outgoing, silence in [*self._silences.items()]:
             both = [e for e in (outgoing, self._incoming.get(outgoing.node)) if e and e.open]
             if outgoing not in both:
                 continue  # closed in this loop
-            found = silence.look([traffic_of(e.channel.sock) for e in both], self._reactor.now())
+            found = silence.check([traffic_of(e.channel.sock) for e in both], self._reactor.now())
             if found == "lost":
                 self._peers[outgoing.node].silent = True
                 self.disconnect(outgoing.node, f"no packet from its machine for {timeout:g} s")

@@ -207,8 +207,8 @@ class OutgoingConnection:
             return
         names = handshake.certificate_names
         if not problem and names is not None and self._node not in names:
-            shown = ", ".join(sorted(names)) or "no node"
-            problem = f"the certificate at {self._address} is for {shown}"
+            listed = ", ".join(sorted(names)) or "no node"
+            problem = f"the certificate at {self._address} is for {listed}"
         if problem:
             self._finish(problem)
             return

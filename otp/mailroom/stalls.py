@@ -2,7 +2,7 @@
 
 A missing answer proves nothing: a server may ignore a long poll that has timed out. Nor does an
 answer prove health: an async actor confirms cancellations while a cast holds its only place. So the
-mailroom sends a question (STALLED), which queues behind the worker's other messages.
+mailroom sends a query (STALLED), which queues behind the worker's other messages.
 
 A worker that stays silent is in a handler. That is fine if a caller still waits for this handler.
 `otp.telemetry.health` decides how long a stall must last to become a warning.
@@ -19,12 +19,12 @@ from otp.mailroom.endpoint import CallKey, Endpoint
 OWED_MAX = 100
 """Abandoned calls that are remembered for one worker. The oldest ones matter most."""
 ASK_AGAIN_SECONDS = 30.0
-"""A silent worker is asked again after this time, since a full queue drops the question."""
+"""A silent worker is asked again after this time, since a full queue drops the query."""
 _MICROSECONDS = 1e6
 
 
 class StallDetector:
-    """Watches one worker. A call's place in its queue is the time when the call was delivered."""
+    """Detects that one worker is stuck. A call's delivery time gives its place in the queue."""
 
     def __init__(self, endpoint: Endpoint) -> None:
         self._endpoint = endpoint
@@ -34,7 +34,7 @@ class StallDetector:
         """The place of that call. Earlier calls that are still open do not block the worker."""
         self._owed: dict[CallKey, float] = {}  # the places of abandoned calls without an answer
         self._doubted_since: float | None = None
-        self._asked_at: float | None = None  # of the latest question, until its answer
+        self._asked_at: float | None = None  # of the latest query, until its answer
         self._is_silent = False
         self._is_full = False
 
@@ -50,8 +50,8 @@ class StallDetector:
         if self._owed.pop(key, None) is not None and is_ok:
             self.finished_at = now
 
-    def question(self, now: float) -> Envelope | None:
-        """Returns the question to send at this sweep, if one is due."""
+    def query(self, now: float) -> Envelope | None:
+        """Returns the query to send at this sweep, if one is due."""
         if self._doubted_since is None:
             return None
         if self._asked_at is not None:
@@ -63,7 +63,7 @@ class StallDetector:
         return Envelope(STALLED, self._endpoint.process, "", place, codec=SYSTEM)
 
     def heard(self, answer: Envelope) -> None:
-        """The worker has got through its queue up to a question."""
+        """The worker has got through its queue up to a query."""
         endpoint = self._endpoint
         self._asked_at = None
         self._is_silent = False

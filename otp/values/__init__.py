@@ -1,8 +1,9 @@
-"""The forms in which the values of actors are saved, and travel without pickles.
+"""Serialises the values of actors by their annotations, for storage and for other nodes.
 
-msgspec handles most types. For the others, `flatten` replaces parts of a value with plain data, and
-`revive` rebuilds them. Only the annotation chooses a class, never the data. `round_trip` joins the
-two, and refuses a value that would change. `tagged` is a separate form, only for exceptions.
+Start with `round_trip`, which refuses a value that would not come back unchanged. msgspec handles
+most types. For the others, `encode` replaces parts of a value with plain data, and `decode`
+rebuilds them, with help from `models` (pydantic), `arrays` (numpy) and `times`. Only the annotation
+(`type_info`) chooses a class, never the data. `tagged` is a separate encoding, only for exceptions.
 
-The forms are storage formats, so later versions must read them: see docs/otp/values.md.
+The encodings are storage formats, so later versions must read them: see docs/otp/values.md.
 """

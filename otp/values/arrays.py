@@ -1,4 +1,4 @@
-"""The arrays and scalars of numpy. A program that has one has imported numpy itself."""
+"""Encodes and decodes numpy arrays and scalars. A program that has one has imported numpy."""
 
 from __future__ import annotations
 
@@ -26,6 +26,8 @@ _SOURCES = {"b": "b", "i": "iuf", "u": "iuf", "f": "iuf", "c": "iuf", "U": "U"}
 
 
 class _Array(msgspec.Struct, rename={"dtype": DTYPE}):
+    """The stored encoding of an array."""
+
     dtype: str
     shape: list[int]
     order: Literal["C", "F"]
@@ -43,7 +45,7 @@ def is_scalar(cls: type) -> bool:
 
 
 def to_plain(value: Any) -> Any:
-    """Returns the form of an array or a scalar. Raises SerializationError."""
+    """Returns the encoding of an array or a scalar. Raises SerializationError."""
     if not re.fullmatch(_PORTABLE, value.dtype.str):
         raise SerializationError(
             f"its dtype {value.dtype} is not supported",
@@ -56,7 +58,7 @@ def to_plain(value: Any) -> Any:
 
 
 def read_array(plain: Any, annotation: Any) -> Any:
-    """Reads an array from its form, or from the nested lists of `otp call`."""
+    """Reads an array from its encoding, or from the nested lists of `otp call`."""
     dtypes = map(without_alias, typing.get_args(annotation)[1:])
     return _read(plain, next((item for one in dtypes for item in typing.get_args(one)), None))
 
@@ -69,11 +71,12 @@ def read_scalar(plain: Any, cls: type) -> Any:
 def _read(plain: Any, item: Any) -> Any:
     numpy = sys.modules["numpy"]
     if type(plain) is dict:
-        form = msgspec.convert(plain, _Array)
-        if not re.fullmatch(_PORTABLE, form.dtype):
-            raise ValueError(f"the dtype {form.dtype!r} is not supported")
-        flat = numpy.frombuffer(form.data, form.dtype)
-        return flat.reshape(form.shape, order=form.order).copy(form.order)  # a copy is writable
+        encoding = msgspec.convert(plain, _Array)
+        if not re.fullmatch(_PORTABLE, encoding.dtype):
+            raise ValueError(f"the dtype {encoding.dtype!r} is not supported")
+        flat = numpy.frombuffer(encoding.data, encoding.dtype)
+        view = flat.reshape(encoding.shape, order=encoding.order)
+        return view.copy(encoding.order)  # a copy is writable
     found = numpy.array(plain)
     if found.dtype.hasobject:
         raise ValueError("expected numbers or strings")
@@ -88,25 +91,25 @@ def _read(plain: Any, item: Any) -> Any:
 
 
 def as_lists(plain: dict[Any, Any]) -> Any:
-    """Returns the form of an array as nested lists, if JSON has its items. Needs no numpy."""
+    """Returns the encoding of an array as nested lists, if JSON has its items. Needs no numpy."""
     try:
-        form = msgspec.convert(plain, _Array)
-        items = _items(form)
+        encoding = msgspec.convert(plain, _Array)
+        items = _items(encoding)
     except (msgspec.ValidationError, KeyError, ValueError, struct.error):
         return plain
-    if len(items) != math.prod(form.shape) or min(form.shape, default=0) < 0:
+    if len(items) != math.prod(encoding.shape) or min(encoding.shape, default=0) < 0:
         return plain
-    return _nested(items, form.shape, form.order) if items else []
+    return _nested(items, encoding.shape, encoding.order) if items else []
 
 
-def _items(form: _Array) -> list[Any]:
-    is_big = form.dtype.startswith(">")
-    if form.dtype[1:2] == "U":
-        text = form.data.decode("utf-32-be" if is_big else "utf-32-le")
-        width = int(form.dtype[2:])
+def _items(encoding: _Array) -> list[Any]:
+    is_big = encoding.dtype.startswith(">")
+    if encoding.dtype[1:2] == "U":
+        text = encoding.data.decode("utf-32-be" if is_big else "utf-32-le")
+        width = int(encoding.dtype[2:])
         return [text[at : at + width].rstrip("\0") for at in range(0, len(text), width)]
-    code = (">" if is_big else "<") + _STRUCT_CODES[form.dtype[1:]]
-    return [item for (item,) in struct.iter_unpack(code, form.data)]
+    code = (">" if is_big else "<") + _STRUCT_CODES[encoding.dtype[1:]]
+    return [item for (item,) in struct.iter_unpack(code, encoding.data)]
 
 
 def _nested(items: list[Any], shape: list[int], order: str) -> Any:

@@ -12,7 +12,7 @@ from msgspec.msgpack import encode
 from otp.core import msgpack_check
 from otp.values import models
 from otp.values.compare import equal
-from otp.values.encode import Flattener
+from otp.values.encode import ValueEncoder
 from otp.values.errors import SerializationError
 from otp.values.type_info import added, kind_of
 
@@ -40,7 +40,7 @@ def in_order(value: Any) -> bytes:
     elif isinstance(value, list | tuple):
         parts = list(map(in_order, value))
     else:
-        return msgpack_check.encoded(value) or encode(Flattener().flatten(value))
+        return msgpack_check.encoded(value) or encode(ValueEncoder().encode(value))
     return encode([isinstance(value, dict), *map(msgspec.Raw, parts)])
 
 

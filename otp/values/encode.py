@@ -1,4 +1,4 @@
-"""Replaces the parts of a value that msgspec would refuse or change with their forms."""
+"""Encodes as plain data the parts of a value that msgspec would refuse or change."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ MAXLEN, ITEMS = "otp.maxlen", "items"
 """The fields of a deque with a maximum length. Other deques are lists."""
 
 
-def needs_forms(values: list[Any]) -> bool:
-    """Whether values that msgspec can encode have a part with a form of ours.
+def needs_custom_encoding(values: list[Any]) -> bool:
+    """Whether values that msgspec can encode have a part with a custom encoding.
 
     Each call of a durable actor runs this, so it examines all objects of a class together.
     """
@@ -30,13 +30,13 @@ def needs_forms(values: list[Any]) -> bool:
             case "time":
                 found = any(map(times.needs_text, group))
             case "items" | "tuple":
-                found = needs_forms([*chain.from_iterable(group)])
+                found = needs_custom_encoding([*chain.from_iterable(group)])
             case "map":
-                found = needs_forms([*chain(*group, *map(dict.values, group))])
+                found = needs_custom_encoding([*chain(*group, *map(dict.values, group))])
             case "record":
                 names = field_names(cls) or ()
                 columns = ([*map(getattr, group, repeat(n), repeat(None))] for n in names)
-                found = any(map(needs_forms, columns))
+                found = any(map(needs_custom_encoding, columns))
             case kind:
                 found = kind != "other"
         if found:
@@ -44,10 +44,10 @@ def needs_forms(values: list[Any]) -> bool:
     return False
 
 
-class Flattener:
-    """Flattens one value, with at most `room` bytes of arrays.
+class ValueEncoder:
+    """Converts one value to data that msgspec can encode, with at most `room` bytes of arrays.
 
-    `unsaved` collects what the forms leave out, so that a change to it can be noticed.
+    `unsaved` collects what the encodings leave out, so that a change to it can be noticed.
     """
 
     def __init__(self, room: int = FRAME_BYTES_MAX) -> None:
@@ -56,8 +56,8 @@ class Flattener:
         self.has_models = False
         self.unsaved: list[Any] = []
 
-    def flatten(self, value: Any) -> Any:
-        """Returns what msgspec can encode. Raises SerializationError, RecursionError and the user's errors."""
+    def encode(self, value: Any) -> Any:
+        """Returns plain data. Raises SerializationError, RecursionError and the user's errors."""
         cls: type = type(value)
         if cls in SCALARS:
             return self._leaf(value)
@@ -84,7 +84,7 @@ class Flattener:
             case "array" | "scalar":
                 return self._array(value)
             case "added":
-                return self.flatten(added[cls].dump(value))
+                return self.encode(added[cls].dump(value))
         return self._leaf(value)
 
     def _leaf(self, value: Any) -> Any:
@@ -107,13 +107,13 @@ class Flattener:
         return arrays.to_plain(value)
 
     def _each(self, parts: Iterable[tuple[Any, Any]], step: Callable[[Any], str]) -> list[Any]:
-        flat = []
+        encoded = []
         for place, part in parts:
             try:
-                flat.append(self.flatten(part))
-            except SerializationError as refusal:
-                raise refusal.inside(step(place)) from None
-        return flat
+                encoded.append(self.encode(part))
+            except SerializationError as error:
+                raise error.inside(step(place)) from None
+        return encoded
 
     def _items(self, items: Iterable[Any]) -> tuple[Any, ...]:
         return tuple(self._each(enumerate(items), item_step))  # a tuple can be a key
@@ -145,8 +145,8 @@ class Flattener:
         for name, part in models.field_values(model).items():
             try:
                 plain[name] = self._model_field(model, name, part)
-            except SerializationError as refusal:
-                raise refusal.inside(field_step(name)) from None
+            except SerializationError as error:
+                raise error.inside(field_step(name)) from None
         if unset := models.unset_fields(model):
             plain[models.UNSET] = unset
         return plain["root"] if models.is_root(type(model)) else plain
@@ -154,11 +154,11 @@ class Flattener:
     def _model_field(self, model: Any, name: str, value: Any) -> Any:
         """Serialisers come second, since many are meant for display, and round or omit data."""
         try:
-            return self.flatten(value)
-        except SerializationError as refusal:
+            return self.encode(value)
+        except SerializationError as error:
             # pydantic knows more types, such as URLs. It would use up an iterator, though.
-            may_help = refusal.unknown is not None and not issubclass(refusal.unknown, Iterator)
+            may_help = error.unknown is not None and not issubclass(error.unknown, Iterator)
             written = models.serialized(model, name, "json") if may_help else msgspec.UNSET
             if written is msgspec.UNSET:
                 raise
-            return self.flatten(written)
+            return self.encode(written)

@@ -12,7 +12,7 @@ class SerializationError(Exception):
     """Says what is wrong with the part of a value at `path`, such as `[2].due`, and what to do."""
 
     unknown: type | None = None
-    """The class of the part, if it has no form at all."""
+    """The class of the part, if it has no encoding at all."""
 
     def __init__(self, problem: str, remedy: str, path: str = "") -> None:
         super().__init__(problem, remedy)
@@ -43,18 +43,18 @@ def mismatch(problem: str, path: str = "") -> SerializationError:
 
 
 def unsupported(cls: Any) -> SerializationError:
-    """Returns the error for a class that has no form."""
+    """Returns the error for a class that has no encoding."""
     if cls is Shared:
         return SerializationError(
             "a result of otp.share cannot be saved, or leave its node and user",
             "pass the value itself",
         )
-    refusal = SerializationError(
+    error = SerializationError(
         f"the type {name_of(cls)} is not supported",
         "use a dataclass or another supported type, or register it with otp.add_type",
     )
-    refusal.unknown = cls
-    return refusal
+    error.unknown = cls
+    return error
 
 
 def record_as_key() -> SerializationError:

@@ -1,4 +1,6 @@
-"""The models of pydantic 2. A program that has one has imported pydantic itself.
+"""Takes pydantic 2 models apart for `encode`, and rebuilds them for `decode`.
+
+Encoding starts in `ValueEncoder._model`. A program that has a model has imported pydantic itself.
 
 A model is a map by field name, like a dataclass, so aliases can change without affecting saved
 data. Each nested model has its own map, which is complete by itself.
@@ -24,7 +26,7 @@ def is_model(cls: type) -> bool:
 
 
 def is_root(cls: Any) -> bool:
-    """Whether a model is a `RootModel`, whose form is that of its only field."""
+    """Whether a model is a `RootModel`, whose encoding is that of its only field."""
     return bool(cls.__pydantic_root_model__)
 
 
@@ -77,7 +79,7 @@ def input_paths(cls: Any) -> dict[str, list[Any]]:
 
 
 def from_fields(cls: Any, fields: dict[Any, Any], paths: dict[str, list[Any]]) -> Any:
-    """Builds a model from its map, whose parts have been revived. Raises SerializationError."""
+    """Builds a model from its map, whose parts have been decoded. Raises SerializationError."""
     unset = msgspec.convert(fields.pop(UNSET, []), list[str])
     declared = cls.model_fields
     for name in declared.keys() & fields.keys() & set(unset):

@@ -1,4 +1,4 @@
-"""Results for `otp call`, which has neither their classes nor their annotations."""
+"""Makes results printable for `otp call`, which has neither their classes nor annotations."""
 
 from __future__ import annotations
 
@@ -7,18 +7,21 @@ from typing import Any
 import msgspec
 
 from otp.values import arrays, models
-from otp.values.encode import ITEMS, MAXLEN, Flattener, needs_forms
+from otp.values.encode import ITEMS, MAXLEN, ValueEncoder, needs_custom_encoding
 from otp.values.errors import SerializationError
 from otp.values.round_trip import SPARE_ARRAY_BYTES_MAX
 from otp.values.type_info import kind_of
 
 
-class _Describer(Flattener):
-    """Never refuses. Scripts read the output, so times stay ISO 8601, and models hide fields."""
+class _Describer(ValueEncoder):
+    """Encodes any value for display.
 
-    def flatten(self, value: Any) -> Any:
+    Scripts read the output, so times stay ISO 8601, and models hide fields.
+    """
+
+    def encode(self, value: Any) -> Any:
         try:
-            return super().flatten(value)
+            return super().encode(value)
         except SerializationError:
             return repr(value)
 
@@ -33,20 +36,20 @@ class _Describer(Flattener):
 
     def prepared(self, value: Any) -> Any:
         """Returns a value for an encoder that has `describe` as its hook."""
-        return self.flatten(value) if needs_forms([value]) else value
+        return self.encode(value) if needs_custom_encoding([value]) else value
 
     def describe(self, part: Any) -> Any:
         """Returns a stand-in for a part that msgspec cannot encode."""
         if hasattr(type(part), "model_dump"):
             return self._model(part)
-        return repr(part) if kind_of(part.__class__) == "other" else self.flatten(part)
+        return repr(part) if kind_of(part.__class__) == "other" else self.encode(part)
 
 
 def described(value: Any) -> bytes | None:
-    """Returns a value as msgpack, with the `repr` of each part that has no form."""
+    """Returns a value as msgpack, with the `repr` of each part that has no encoding."""
     describer = _Describer(room=SPARE_ARRAY_BYTES_MAX)
     try:
-        # This fails quickly for a value that contains itself, unlike `needs_forms`.
+        # This fails quickly for a value that contains itself, unlike `needs_custom_encoding`.
         msgspec.msgpack.encode(value, enc_hook=lambda part: None)
         return msgspec.msgpack.encode(describer.prepared(value), enc_hook=describer.describe)
     except Exception:  # it runs code of the user

@@ -11,14 +11,14 @@ from otp.core.msgpack_check import SCALARS, encoded
 from otp.core.transport import FRAME_BYTES_MAX
 from otp.values import models
 from otp.values.compare import difference, same
-from otp.values.decode import as_refusal, converted
-from otp.values.encode import Flattener, needs_forms
+from otp.values.decode import as_serialization_error, converted
+from otp.values.encode import ValueEncoder, needs_custom_encoding
 from otp.values.errors import SerializationError
 from otp.values.type_check import type_problem
-from otp.values.type_info import shape_of
+from otp.values.type_info import type_info_of
 
 SPARE_ARRAY_BYTES_MAX = 1024 * 1024
-"""The arrays in a form that accompanies a pickle, and is usually never read."""
+"""The arrays in an encoding that accompanies a pickle, and is usually never read."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 
@@ -38,18 +38,18 @@ def dump_native(value: Any, annotation: Any, *, exactly: bool = False) -> bytes 
 
 
 def dump(value: Any, annotation: Any, room: int = FRAME_BYTES_MAX) -> bytes:
-    """Returns a value as msgpack, with at most `room` bytes of arrays. Raises SerializationError."""
+    """Returns msgpack with at most `room` bytes of arrays. Raises SerializationError."""
     native = dump_native(value, annotation)
-    # The comparison tolerates two losses that a form avoids: `fold` in UTC, and zones in attrs.
+    # The comparison tolerates two losses that our encoder avoids: `fold` in UTC, zones in attrs.
     if native is not None and _is_complete(value, annotation):
         return native
-    flattener = Flattener(room)
+    encoder = ValueEncoder(room)
     try:
-        return _checked(value, annotation, flattener)
+        return _checked(value, annotation, encoder)
     except SerializationError:
         if native is not None:
             return native
-        if flattener.has_models:
+        if encoder.has_models:
             with suppress(SerializationError):
                 return _checked(value, annotation, _Serializing(room))
         raise
@@ -57,12 +57,16 @@ def dump(value: Any, annotation: Any, room: int = FRAME_BYTES_MAX) -> bytes:
 
 def _is_complete(value: Any, annotation: Any) -> bool:
     """Whether msgspec's encoding of a value has all that the annotation can restore."""
-    return type(value) in SCALARS or shape_of(annotation).is_native or not needs_forms([value])
+    return (
+        type(value) in SCALARS
+        or type_info_of(annotation).is_native
+        or not needs_custom_encoding([value])
+    )
 
 
-def _checked(value: Any, annotation: Any, flattener: Flattener) -> bytes:
+def _checked(value: Any, annotation: Any, encoder: ValueEncoder) -> bytes:
     try:
-        data = _encode(flattener.flatten(value))
+        data = _encode(encoder.encode(value))
         got = converted(_decode(data), annotation)
         if not same(value, got):
             raise difference(value, got)
@@ -72,23 +76,26 @@ def _checked(value: Any, annotation: Any, flattener: Flattener) -> bytes:
         problem = "it is nested too deeply, or contains itself"
         raise SerializationError(problem, "keep its parts in a flat list or dict") from None
     except Exception as error:  # the user's classes can raise anything
-        flaw = type_problem(annotation)
+        annotation_error = type_problem(annotation)
         # An unsupported class may belong to a part that this value leaves empty.
-        if flaw and (flaw.unknown is None or f"{flaw.unknown.__name__}`" in str(error)):
-            raise flaw from None
-        raise as_refusal(error) from None
+        if annotation_error and (
+            annotation_error.unknown is None
+            or f"{annotation_error.unknown.__name__}`" in str(error)
+        ):
+            raise annotation_error from None
+        raise as_serialization_error(error) from None
     return data
 
 
-class _Serializing(Flattener):
+class _Serializing(ValueEncoder):
     """Uses the serialisers of models that cannot read their own attributes, as with `Base64Bytes`.
 
     Finding those takes a validation of each model, so this is only the second attempt.
     """
 
     def _model(self, model: Any) -> Any:
-        def read(form: Any) -> Any:
-            return converted(_decode(_encode(form)), type(model))
+        def read(encoding: Any) -> Any:
+            return converted(_decode(_encode(encoding)), type(model))
 
         plain = super()._model(model)
         with suppress(msgspec.ValidationError):
@@ -99,7 +106,7 @@ class _Serializing(Flattener):
         for name in fields:
             if (part := models.serialized(model, name, "python")) is not msgspec.UNSET:
                 with suppress(SerializationError):
-                    written[name] = Flattener(self._room).flatten(part)
+                    written[name] = ValueEncoder(self._room).encode(part)
         if models.is_root(type(model)):
             return written.get("root", plain)
         got = models.field_values(read(plain | written))
@@ -112,7 +119,7 @@ def snapshot(value: Any, annotation: Any) -> object:
     try:
         if data is not None and _is_complete(value, annotation):
             return data
-        flattener = Flattener()
-        return _encode(flattener.flatten(value)), flattener.unsaved
+        encoder = ValueEncoder()
+        return _encode(encoder.encode(value)), encoder.unsaved
     except Exception:  # `dump` explains it
         return data, None

@@ -1,4 +1,4 @@
-"""A form that names its own classes, for the attributes of exceptions, which have no annotations.
+"""Encodes the attributes of exceptions with their class names, since they have no annotations.
 
 A scalar stands for itself, and anything else is `[module, class, content]`. Since the data chooses
 the class, reading it imports none of the user's modules, and runs no constructor or validator of a
@@ -43,9 +43,9 @@ _RECORD_LIBRARIES = (
 
 
 def dump(value: Any, room: int) -> bytes | None:
-    """Returns None if a value has no form, or needs more than `room` bytes."""
+    """Returns None if a value has no encoding, or needs more than `room` bytes."""
     try:
-        data = msgspec.msgpack.encode(_Writer(room).form(value, 0))
+        data = msgspec.msgpack.encode(_Writer(room).encode(value, 0))
     except Exception:  # the user's classes can raise anything
         return None
     return data if len(data) <= room else None
@@ -60,7 +60,7 @@ def load(data: bytes) -> Any:
 
 
 def _kind(cls: type) -> str:
-    """Refines `kind_of`. "other" means that the class has no form."""
+    """Refines `kind_of`. "other" means that the class has no encoding."""
     kind = kind_of(cls)
     if issubclass(cls, enum.Enum):
         return "enum"
@@ -90,7 +90,7 @@ class _Writer:
         self._room = room
         self._parts = 0
 
-    def form(self, value: Any, depth: int) -> Any:
+    def encode(self, value: Any, depth: int) -> Any:
         cls = type(value)
         self._parts += 1
         if cls in (str, bytes, bytearray):
@@ -108,7 +108,7 @@ class _Writer:
 
     def _content(self, value: Any, depth: int) -> Any:
         def named(fields: dict[str, Any]) -> dict[str, Any]:
-            return {name: self.form(part, depth) for name, part in fields.items()}
+            return {name: self.encode(part, depth) for name, part in fields.items()}
 
         cls: type = type(value)
         match _kind(cls):
@@ -123,11 +123,11 @@ class _Writer:
             case "array" | "scalar":
                 return arrays.to_plain(value)
             case "added":
-                return self.form(added[cls].dump(value), depth)
+                return self.encode(added[cls].dump(value), depth)
             case "items" | "tuple" | "deque":
-                return [self.form(item, depth) for item in value], getattr(value, "maxlen", None)
+                return [self.encode(item, depth) for item in value], getattr(value, "maxlen", None)
             case "map" | "special map":
-                pairs = [[self.form(one, depth) for one in pair] for pair in value.items()]
+                pairs = [[self.encode(one, depth) for one in pair] for pair in value.items()]
                 factory = getattr(value, "default_factory", None)
                 is_class = isinstance(factory, type)
                 return pairs, (
@@ -145,10 +145,10 @@ class _Writer:
         raise TypeError(f"{cls} has no form")
 
 
-def _read(form: Any) -> Any:
-    if type(form) in SCALARS:
-        return form
-    module, name, content = form
+def _read(encoding: Any) -> Any:
+    if type(encoding) in SCALARS:
+        return encoding
+    module, name, content = encoding
     if module in _STANDARD_MODULES:
         module = module.partition(".")[0]  # only Python 3.13 has `pathlib._local`
         importlib.import_module(module)
@@ -200,12 +200,12 @@ def _record(cls: Any, fields: dict[str, Any]) -> Any:
     return record
 
 
-def _model(cls: Any, forms: dict[str, Any], fields_set: list[str], title: str) -> Any:
+def _model(cls: Any, encodings: dict[str, Any], fields_set: list[str], title: str) -> Any:
     """`model_construct` would run `model_post_init`, and take names for aliases."""
     if title != cls.__name__:
         variants = filter(_is_passive, cls.__subclasses__())
         cls = next((one for one in variants if one.__name__ == title), cls)
-    fields = {name: _read(form) for name, form in forms.items()}
+    fields = {name: _read(encoding) for name, encoding in encodings.items()}
     model = object.__new__(cls)
     vars(model).update({name: fields.pop(name) for name in cls.model_fields})
     object.__setattr__(model, "__pydantic_fields_set__", set(fields_set))

@@ -1,4 +1,4 @@
-"""Times as text, since a timestamp of msgpack has no offset, zone or `fold`.
+"""Encodes times as text, since a msgpack timestamp has no offset, zone or `fold`.
 
 The text is ISO 8601 with optional suffixes: `2027-10-31T02:30:00+01:00[Europe/Berlin][fold=1]`.
 """
@@ -18,7 +18,7 @@ _TEXT = (
 
 
 def needs_text(value: datetime | time) -> bool:
-    """Whether the form of msgspec would lose something."""
+    """Whether the encoding of msgspec would lose something."""
     zone = value.tzinfo
     if zone is None or zone is UTC or value.fold:
         return bool(value.fold)
@@ -37,7 +37,7 @@ def _key_of(value: datetime | time) -> str | None:
 
 
 def to_text(value: datetime | time) -> str:
-    """Returns the form of a time. Raises SerializationError."""
+    """Returns the encoding of a time. Raises SerializationError."""
     text = value.isoformat()
     zone = value.tzinfo
     if key := _key_of(value):

@@ -10,41 +10,41 @@ import msgspec
 
 from otp.values import models
 from otp.values.errors import SerializationError, name_of, record_as_key, unsupported
-from otp.values.type_info import Shape, is_unknown, shape_of
+from otp.values.type_info import TypeInfo, is_unknown, type_info_of
 
 _PLAIN: tuple[Any, ...] = (0, 0.0, "", b"", [], {}, datetime.datetime.min)
 """msgspec accepts decoded data for any class that it is an instance of, such as `Iterable`."""
 
 
 def type_problem(annotation: Any) -> SerializationError | None:
-    """Returns the first flaw of an annotation. Subclasses and validators show only in values."""
+    """Returns the first problem of an annotation. Subclasses and validators show only in values."""
     try:
-        return None if annotation in (typing.NoReturn, typing.Never) else _first_flaw(annotation)
+        return None if annotation in (typing.NoReturn, typing.Never) else _first_error(annotation)
     except Exception as error:  # annotations are code, and a warning must not prevent a start
         return SerializationError(
             f"its annotation raises {type(error).__name__}: {error}", "correct it"
         )
 
 
-def _first_flaw(annotation: Any) -> SerializationError | None:
-    if flaw := _undecodable_part(annotation):
-        return flaw
-    shape = shape_of(annotation)
-    for path, part in shape.walk(into_models=False):
+def _first_error(annotation: Any) -> SerializationError | None:
+    if problem := _undecodable_part(annotation):
+        return problem
+    info = type_info_of(annotation)
+    for path, part in info.walk(into_models=False):
         if part.kind == "other" and _has_no_values(part.cls):
             return unsupported(part.cls).inside(path)
         if part.kind in ("map", "special map") and _is_map(part.arguments[0]):
             return record_as_key().inside(path)
-    for path, part in shape.walk():
-        if part.kind == "model" and (flaw := _secret_in(part)):
-            return flaw.inside(path)
+    for path, part in info.walk():
+        if part.kind == "model" and (problem := _secret_in(part)):
+            return problem.inside(path)
     return None
 
 
 def _undecodable_part(annotation: Any) -> SerializationError | None:
     """Returns why msgspec refuses an annotation, whatever the value."""
-    # A flaw spoils all the types around it, so the innermost one is to blame.
-    parts = list(shape_of(annotation).walk(into_models=False))
+    # An error spoils all the types around it, so the innermost one is to blame.
+    parts = list(type_info_of(annotation).walk(into_models=False))
     for path, part in reversed(parts):
         try:
             msgspec.msgpack.Decoder(part.hint)
@@ -73,14 +73,14 @@ def _has_no_values(cls: Any) -> bool:
         return True
 
 
-def _is_map(shape: Shape) -> bool:
-    if shape.kind != "record":
-        return shape.kind == "model" and not models.is_root(shape.cls)
-    config = getattr(shape.cls, "__struct_config__", None)
-    return not (config.array_like if config else issubclass(shape.cls, tuple))
+def _is_map(info: TypeInfo) -> bool:
+    if info.kind != "record":
+        return info.kind == "model" and not models.is_root(info.cls)
+    config = getattr(info.cls, "__struct_config__", None)
+    return not (config.array_like if config else issubclass(info.cls, tuple))
 
 
-def _secret_in(model: Shape) -> SerializationError | None:
+def _secret_in(model: TypeInfo) -> SerializationError | None:
     """A serialiser may reveal a secret, so only fields without one are certain to fail."""
     decorators = model.cls.__pydantic_decorators__
     if decorators.field_serializers or decorators.model_serializers:

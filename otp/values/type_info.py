@@ -1,4 +1,4 @@
-"""Sorts classes by their form, and takes annotations apart.
+"""Inspects classes and annotations, to choose the encoding of their values.
 
 `msgspec.inspect` cannot do this: it drops the arguments of `deque[int]`, and refuses the unions
 that models may have.
@@ -29,7 +29,7 @@ Kind = Literal[
 ]  # fmt: skip
 NATIVE = frozenset({"other", "union", "items", "tuple", "map", "record"})
 """The kinds that are left to msgspec, apart from what they contain."""
-SHAPES_MAX = 4096
+TYPES_MAX = 4096
 """The size of the caches, and of a search through a type that expands for ever."""
 
 _KINDS: dict[Any, Kind] = {
@@ -58,7 +58,7 @@ _WRAPPERS = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired
 class AddedType(NamedTuple):
     """The arguments of `add_type`."""
 
-    form: Any
+    encoded_as: Any
     dump: Callable[[Any], Any]
     load: Callable[[Any], Any]
 
@@ -83,18 +83,18 @@ def add_type(
         raise TypeError(f"add_type: {cls.__name__} is supported already; remove this call")
     added[cls] = AddedType(form, dump, load)
     kind_of.cache_clear()
-    _cached_shape.cache_clear()
+    _cached_info.cache_clear()
 
 
 def is_unknown(cls: type) -> bool:
-    """Whether neither this package nor msgspec has a form for a class."""
+    """Whether neither this package nor msgspec has an encoding for a class."""
     info = msgspec.inspect
     return kind_of(cls) == "other" and isinstance(info.type_info(cls), info.CustomType)
 
 
-@lru_cache(SHAPES_MAX)
+@lru_cache(TYPES_MAX)
 def kind_of(cls: Any) -> Kind:
-    """Returns the kind of form that the objects of a class have."""
+    """Returns the kind of encoding that the objects of a class have."""
     if cls in added:
         return "added"
     if cls in _KINDS or issubclass(cls, enum.Enum):
@@ -111,7 +111,7 @@ def kind_of(cls: Any) -> Kind:
     return "other" if field_names(cls) is None else "record"
 
 
-@lru_cache(SHAPES_MAX)
+@lru_cache(TYPES_MAX)
 def field_names(cls: Any) -> dict[str, str] | None:
     """Returns the fields of a record class, each with its name in msgpack. Else None."""
     if issubclass(cls, msgspec.Struct):
@@ -127,8 +127,8 @@ def field_names(cls: Any) -> dict[str, str] | None:
     return None
 
 
-class Shape:
-    """An annotation without its wrappers. Its parts are found lazily, since it may be recursive."""
+class TypeInfo:
+    """Describes an annotation's class and parts. Parts are found lazily, as they may recurse."""
 
     def __init__(self, annotation: Any) -> None:
         self.hint = _unwrapped(annotation)
@@ -142,25 +142,25 @@ class Shape:
             self.kind = kind_of(self.cls)
 
     @cached_property
-    def arguments(self) -> list[Shape]:
-        """The members of a union, the items, keys and values of a container, or an added form."""
+    def arguments(self) -> list[TypeInfo]:
+        """The members of a union, the items, keys and values of a container, or an added type."""
         given = typing.get_args(self.hint)
         match self.kind:
             case "union" | "tuple":
-                return list(map(shape_of, given))
+                return list(map(type_info_of, given))
             case "items" | "deque":
-                return [shape_of(given[0] if given else Any)]
+                return [type_info_of(given[0] if given else Any)]
             case "map" | "special map":
-                return list(map(shape_of, (*given, Any, Any)[:2]))
+                return list(map(type_info_of, (*given, Any, Any)[:2]))
             case "added":
-                return [shape_of(added[self.cls].form)]
+                return [type_info_of(added[self.cls].encoded_as)]
         return []
 
     @cached_property
-    def fields(self) -> dict[str, Shape]:
+    def fields(self) -> dict[str, TypeInfo]:
         """The fields of a record or a model, by their names in msgpack."""
         if self.kind == "model":
-            return {name: shape_of(hint) for name, hint in models.field_types(self.cls).items()}
+            return {name: type_info_of(hint) for name, hint in models.field_types(self.cls).items()}
         if self.kind != "record":
             return {}
         try:
@@ -168,7 +168,7 @@ class Shape:
         except Exception:  # an annotation can raise anything, which msgspec reports
             return {}
         names = field_names(self.cls) or {}
-        return {saved: shape_of(hints.get(name, Any)) for name, saved in names.items()}
+        return {saved: type_info_of(hints.get(name, Any)) for name, saved in names.items()}
 
     @cached_property
     def input_paths(self) -> dict[str, list[Any]]:
@@ -186,30 +186,30 @@ class Shape:
         """Whether msgspec handles all values of this type by itself."""
         return all(part.kind in NATIVE and not part.is_model_time for _, part in self.walk())
 
-    def walk(self, *, into_models: bool = True) -> Iterator[tuple[str, Shape]]:
+    def walk(self, *, into_models: bool = True) -> Iterator[tuple[str, TypeInfo]]:
         """Yields this type and once each type within it, with the fields that lead there."""
         todo = deque([("", self)])
-        seen: set[Shape] = set()
-        while todo and len(seen) < SHAPES_MAX:
-            path, shape = todo.popleft()
-            if shape in seen:
+        seen: set[TypeInfo] = set()
+        while todo and len(seen) < TYPES_MAX:
+            path, info = todo.popleft()
+            if info in seen:
                 continue
-            seen.add(shape)
-            yield path, shape
-            todo += ((path, part) for part in shape.arguments)
-            if into_models or shape.kind != "model":
-                todo += ((f"{path}.{name}", part) for name, part in shape.fields.items())
+            seen.add(info)
+            yield path, info
+            todo += ((path, part) for part in info.arguments)
+            if into_models or info.kind != "model":
+                todo += ((f"{path}.{name}", part) for name, part in info.fields.items())
 
 
-_cached_shape = lru_cache(SHAPES_MAX)(Shape)
+_cached_info = lru_cache(TYPES_MAX)(TypeInfo)
 
 
-def shape_of(annotation: Any) -> Shape:
-    """Returns the shape of an annotation."""
+def type_info_of(annotation: Any) -> TypeInfo:
+    """Returns the description of an annotation."""
     try:
-        return _cached_shape(annotation)
+        return _cached_info(annotation)
     except TypeError:  # the extras of `Annotated` may have no hash
-        return Shape(annotation)
+        return TypeInfo(annotation)
 
 
 def _unwrapped(hint: Any) -> Any:
@@ -228,8 +228,8 @@ def _field_types(record: Any) -> dict[str, Any]:
     written = typing.get_type_hints(cls)
     hints = dict(written)
     for base in vars(cls).get("__orig_bases__", cls.__bases__):
-        if (shape := Shape(base)).kind == "record":
-            inherited = typing.get_type_hints(shape.cls)
+        if (info := TypeInfo(base)).kind == "record":
+            inherited = typing.get_type_hints(info.cls)
             filled = _field_types(base)
             hints |= {n: filled[n] for n in inherited if inherited[n] == written.get(n)}
     return {name: _filled(hint, given) for name, hint in hints.items()}

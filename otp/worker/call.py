@@ -1,4 +1,4 @@
-"""What the process of a task gets and sends back: the function, its arguments, and the result."""
+"""Serialises the function, the arguments and the result of a task."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The time limits of `call_timeout`, for all calls that a worker has begun."""
+"""Enforces `call_timeout` for all calls that a worker has begun."""
 
 from __future__ import annotations
 

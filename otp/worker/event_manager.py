@@ -1,4 +1,4 @@
-"""EventManager, as gen_event."""
+"""A server that passes events to pluggable handlers, like OTP's `gen_event`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""GenServer: the base class, From, NoReply."""
+"""The base class of servers that handle one message at a time, like OTP's `gen_server`."""
 
 from __future__ import annotations
 

@@ -22,8 +22,8 @@ PART_BYTES = 1024 * 1024
 PROBLEM_CHARS_MAX = 500
 
 
-class DrainQuestion:
-    """The mailroom's latest DRAIN, which gets a new answer whenever that has changed."""
+class DrainQuery:
+    """Reports drain progress to the mailroom, by answering its latest DRAIN after each change."""
 
     def __init__(self, process: Process, number: int) -> None:
         self._process = process
@@ -40,7 +40,10 @@ class DrainQuestion:
 
 
 class HandOver:
-    """Calls the hooks of a class that has both. For an `async def`, await the result."""
+    """Passes a worker's state to its replacement, if its class has both hooks for that.
+
+    For an `async def`, await the result.
+    """
 
     def __init__(self, process: Process) -> None:
         """Waits for the state of the predecessor, if there is one."""

@@ -18,7 +18,7 @@ from otp.worker.socket_guard import SocketGuard
 
 
 class Outgoing:
-    """The writing side of the process `pid`. `lost` is called when the mailroom has gone."""
+    """Writes the messages of the process `pid`. Calls `lost` when the mailroom disconnects."""
 
     def __init__(
         self, pid: str, mailroom: MailroomConnection, guard: SocketGuard, lost: Callable[[], None]

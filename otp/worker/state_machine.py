@@ -1,4 +1,4 @@
-"""StateMachine, as gen_statem."""
+"""The base class of servers that are state machines, like OTP's `gen_statem`."""
 
 from __future__ import annotations
 

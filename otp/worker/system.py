@@ -1,4 +1,4 @@
-"""Answers to otp.sys requests."""
+"""Handles the debugging requests of `otp.sys` inside a server."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class SystemRequestHandler:
         self._messages_to_trace = 0
         self._trace_to = ""
         self._handlers: dict[type, Callable[[Any], Any]] = {
-            GetState: lambda _: shown_state(self._server),
+            GetState: lambda _: state_for_display(self._server),
             ReplaceState: lambda request: self._server.replace_state(request.state),
             Suspend: lambda _: process.mailbox.suspend(),
             Resume: lambda _: process.mailbox.resume(),
@@ -76,12 +76,12 @@ class SystemRequestHandler:
         self._process.post(kind, envelope.frm, envelope.ref, body)
         self._process.trace = trace
 
-    def _answer_mailroom(self, question: Envelope) -> None:
+    def _answer_mailroom(self, query: Envelope) -> None:
         """Says whether the server is stuck. Neither statistics nor traces show this exchange."""
         process = self._process
         process.mailbox.handled -= 1
         is_stalled = self._server._otp_is_stalled()
-        answer = Envelope(STALLED, "", process.pid, question.ref, int(is_stalled))
+        answer = Envelope(STALLED, "", process.pid, query.ref, int(is_stalled))
         process.outgoing.send(encode(answer), "")
 
     def _statistics(self) -> Snapshot:
@@ -140,7 +140,7 @@ class SystemRequestHandler:
             self._process.trace = trace if self._messages_to_trace > 0 else None
 
 
-def shown_state(server: GenServer) -> Any:
+def state_for_display(server: GenServer) -> Any:
     """Returns the server's state in plain types, or as a repr if it has other types or is large."""
     state = server.inspect_state()
     with contextlib.suppress(TypeError, ValueError, OverflowError, RecursionError):

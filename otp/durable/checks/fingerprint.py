@@ -25,7 +25,7 @@ from otp.core.hints.reading import without_alias
 from otp.durable.classes.fields import fields_of
 from otp.durable.fit_record import Names
 from otp.values import models
-from otp.values.type_info import Shape, added, shape_of
+from otp.values.type_info import TypeInfo, added, type_info_of
 from otp.worker.methods import methods_of
 
 PARTS_MAX = 100_000
@@ -78,12 +78,12 @@ def _arguments(hints: dict[str, Any]) -> dict[str, Any]:
     return {name: hint for name, hint in hints.items() if name != "return"}
 
 
-def _shapes_of(cls: Any) -> Iterator[Shape]:
+def _shapes_of(cls: Any) -> Iterator[TypeInfo]:
     hints = [*fields_of(cls).values()]
     for method in methods_of(cls).values():
         hints += _arguments(method.hints).values()
     for hint in hints:
-        yield from (shape for _, shape in shape_of(hint).walk())
+        yield from (shape for _, shape in type_info_of(hint).walk())
 
 
 def _parts_of(value: Any, package: str) -> list[Any]:

@@ -21,9 +21,9 @@ from otp.values import models
 from otp.values.compare import same
 from otp.values.decode import converted
 from otp.values.encode import ITEMS
-from otp.values.type_info import SHAPES_MAX, Shape, field_names, kind_of, shape_of
+from otp.values.type_info import TYPES_MAX, TypeInfo, field_names, kind_of, type_info_of
 
-_ANY = shape_of(Any)
+_ANY = type_info_of(Any)
 _CONSTANT = (None, dataclasses.MISSING, msgspec.NODEFAULT, list, dict, set, tuple, frozenset)
 """No factory, or one whose result is always the same."""
 
@@ -33,7 +33,7 @@ class _Part(NamedTuple):
 
     value: Any
     plain: Any
-    shape: Shape
+    shape: TypeInfo
 
 
 class _Extras(NamedTuple):
@@ -56,7 +56,7 @@ class Differences:
         if older_structs.has_any:
             plain = older_structs.updated(plain, hint)
         is_invented = False
-        for part in _walk(value, plain, shape_of(hint)):
+        for part in _walk(value, plain, type_info_of(hint)):
             if type(part.value) is bytes and type(part.plain) is str:
                 self.misread.add(title)
             elif _is_record(part):
@@ -88,7 +88,7 @@ class Differences:
             return data
         plain = msgspec.msgpack.decode(data)
         parts = [
-            one for one in _walk(value, plain, shape_of(hint)) if id(one.value) in self._extras
+            one for one in _walk(value, plain, type_info_of(hint)) if id(one.value) in self._extras
         ]
         for part in parts:
             _, fields, unset = self._extras[id(part.value)]
@@ -109,7 +109,7 @@ class Differences:
 # ---------------------------------------------------------------- values and their encodings
 
 
-def _walk(value: Any, plain: Any, shape: Shape) -> Iterator[_Part]:
+def _walk(value: Any, plain: Any, shape: TypeInfo) -> Iterator[_Part]:
     todo = [(value, plain, shape)]
     while todo:
         value, plain, shape = todo.pop()
@@ -120,7 +120,7 @@ def _walk(value: Any, plain: Any, shape: Shape) -> Iterator[_Part]:
             yield _Part(value, plain, shape)
 
 
-def _exact_shape(value: Any, shape: Shape) -> Shape:
+def _exact_shape(value: Any, shape: TypeInfo) -> TypeInfo:
     """Chooses the member of a union. Only the annotation tells a TypedDict from a dict."""
     cls: type = type(value)
     is_record = kind_of(cls) in ("record", "model")
@@ -132,10 +132,10 @@ def _exact_shape(value: Any, shape: Shape) -> Shape:
         is_typed_dict = member.kind == "record" and issubclass(member.cls, dict)
         if isinstance(value, dict if is_typed_dict else member.cls):
             return member
-    return shape_of(cls)
+    return type_info_of(cls)
 
 
-def _inside(part: _Part) -> Iterable[tuple[Any, Any, Shape]]:
+def _inside(part: _Part) -> Iterable[tuple[Any, Any, TypeInfo]]:
     value, plain, shape = part
     shapes = shape.arguments or [_ANY]
     if _is_record(part):
@@ -158,7 +158,7 @@ def _inside(part: _Part) -> Iterable[tuple[Any, Any, Shape]]:
 
 
 def _matching(
-    items: Iterable[Any], encodings: Iterable[Any], shape: Shape
+    items: Iterable[Any], encodings: Iterable[Any], shape: TypeInfo
 ) -> list[tuple[Any, Any]]:
     """Pairs the members of a set, or the keys of a map, with their encodings."""
     own = {item: item for item in items}
@@ -201,7 +201,7 @@ def _tags_in(cls: type) -> int:
     return int(config is not None and config.tag is not None)
 
 
-@lru_cache(SHAPES_MAX)
+@lru_cache(TYPES_MAX)
 def _invented_fields(cls: Any) -> set[str]:
     """Returns the fields whose default may differ each time, such as an id or a date."""
     factories = {}

@@ -15,7 +15,7 @@ from otp.durable.classes.fields import fields_of
 from otp.durable.classes.nested import Differences
 from otp.durable.rows import VALUE_BYTES_MAX, Fields, encode, join_state, split_state
 from otp.values.decode import converted
-from otp.values.encode import Flattener
+from otp.values.encode import ValueEncoder
 from otp.values.errors import SerializationError
 from otp.values.round_trip import dump, snapshot
 
@@ -51,7 +51,7 @@ def _upgraded(cls: Any, fields: Fields, version: int) -> Fields:
     if not (isinstance(new, dict) and all(isinstance(name, str) for name in new)):
         raise ValueError(f"{title} returned a {type(new).__name__}; return the dict of all fields")
     try:
-        return {name: msgspec.Raw(encode(Flattener().flatten(one))) for name, one in new.items()}
+        return {name: msgspec.Raw(encode(ValueEncoder().encode(one))) for name, one in new.items()}
     except Exception as error:  # so can the `dump` of an added type
         problem = error.problem if isinstance(error, SerializationError) else str(error)
         raise ValueError(f"{title} returned a value that cannot be saved: {problem}") from error

@@ -1,4 +1,4 @@
-"""The hooks of this process, and their part in the caller."""
+"""Registers the call hooks of this process, and runs them in the caller."""
 
 from __future__ import annotations
 

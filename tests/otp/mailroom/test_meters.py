@@ -49,13 +49,13 @@ class Model(Room):
                     self.send(self.server, STALLED, "", ref=one.ref, ttl=int(says_stalled))
 
     @property
-    def figures(self):
-        [figures] = self.router.meters.figures()
-        return figures
+    def stats(self):
+        [stats] = self.router.meters.stats()
+        return stats
 
     @property
     def stalled(self):
-        return round(self.figures.stalled.get(ACTOR, 0))
+        return round(self.stats.stalled.get(ACTOR, 0))
 
 
 def test_each_call_has_one_outcome_which_outlives_its_worker():
@@ -71,22 +71,22 @@ def test_each_call_has_one_outcome_which_outlives_its_worker():
     for ref in (0, 2, 3):
         model.reply(ref)
     model.send(model.metered("<c.2@a>"), REPLY, model.caller.process, ref=4)
-    assert (model.figures.open, round(model.figures.oldest)) == (1, 2)
+    assert (model.stats.open, round(model.stats.oldest)) == (1, 2)
     model.router.detach(ACTOR, KILLED)
-    assert model.figures.outcomes == {"ok": 1, "error": 1, "abandoned": 2, "down": 1}
-    assert (model.figures.open, round(model.figures.seconds)) == (0, 5)
+    assert model.stats.outcomes == {"ok": 1, "error": 1, "abandoned": 2, "down": 1}
+    assert (model.stats.open, round(model.stats.seconds)) == (0, 5)
 
 
 def test_a_pool_counts_the_wait_and_the_calls_that_reach_no_worker():
     model = Model(pool=True)
     for ref, timeout in enumerate([9, 9, 1, 9]):
         model.call(ref, timeout)
-    assert model.figures.open == 3
+    assert model.stats.open == 3
     model.wait(2)
     model.reply(0)
     model.reply(1)
-    assert model.figures.outcomes == {"ok": 2, "error": 1, "abandoned": 1, "down": 0}
-    assert model.figures.buckets[CALL_BUCKETS.index(2.5)] == 2
+    assert model.stats.outcomes == {"ok": 2, "error": 1, "abandoned": 1, "down": 0}
+    assert model.stats.buckets[CALL_BUCKETS.index(2.5)] == 2
 
 
 def test_the_rate_follows_the_last_seconds():
@@ -95,9 +95,9 @@ def test_the_rate_follows_the_last_seconds():
         model.call(ref)
         model.reply(ref)
         model.wait(int(ref % 3 == 2))
-    assert round(model.figures.per_second) == 3
+    assert round(model.stats.per_second) == 3
     model.wait(meters.RATE_SWEEPS)
-    assert model.figures.per_second == 0
+    assert model.stats.per_second == 0
 
 
 def test_a_subscriber_is_counted_but_not_timed():
@@ -105,8 +105,8 @@ def test_a_subscriber_is_counted_but_not_timed():
     model.call(0, HOUR, body=READ)
     model.reply(0)
     model.call(1, HOUR, body=READ)
-    assert (model.figures.outcomes["ok"], sum(model.figures.buckets)) == (1, 0)
-    assert model.figures.open == 0
+    assert (model.stats.outcomes["ok"], sum(model.stats.buckets)) == (1, 0)
+    assert model.stats.open == 0
 
 
 def test_the_series_of_former_children_are_bounded(monkeypatch):
@@ -118,7 +118,7 @@ def test_the_series_of_former_children_are_bounded(monkeypatch):
         model.call(n, to=job.process)
         model.router.detach(job.process, KILLED)
     model.wait(1)
-    assert [one.path for one in model.router.meters.figures()] == [SERIES, "shop/3", "shop/4"]
+    assert [one.path for one in model.router.meters.stats()] == [SERIES, "shop/3", "shop/4"]
 
 
 @pytest.mark.parametrize("capacity", [None, 1, 50])
@@ -183,6 +183,6 @@ def test_a_shard_is_stuck_once_the_callers_behind_its_batch_have_left():
     model.call(2)  # the regular survey
     model.call(3, to=front.process, via="via:model:bob")
     model.wait(20)
-    assert (model.stalled, model.figures.open) == (0, 1)
+    assert (model.stalled, model.stats.open) == (0, 1)
     model.wait(20)
-    assert (model.stalled, sum(model.figures.outcomes.values())) == (40, 2)
+    assert (model.stalled, sum(model.stats.outcomes.values())) == (40, 2)

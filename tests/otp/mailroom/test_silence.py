@@ -16,7 +16,7 @@ from otp.core.frames import CALL, CAST, HEARTBEAT, MOVED, Envelope
 from otp.mailroom import other_nodes
 from otp.mailroom.lanes import LanesBetweenNodes
 from otp.mailroom.peers import Peer
-from otp.mailroom.silence import PROBES_MIN, Silence, Traffic, can_be_cut, traffic_of
+from otp.mailroom.silence import PROBES_MIN, SilenceDetector, Traffic, can_be_cut, traffic_of
 from otp.testing import eventually
 from tests.otp.mailroom.router_room import KEY, Room, failures, taken
 from tests.otp.mailroom.test_peers import Clocked, World, call
@@ -24,10 +24,10 @@ from tests.otp.mailroom.test_peers import Clocked, World, call
 
 def lost_after(*, every: float = 0.1, round_trip: float = 0.0, unacknowledged: int = 1) -> float:
     """Returns the silence after which a machine is lost, or infinity."""
-    silence = Silence(1.0)
-    for look in range(1, 200):
-        silent = look * every + 0.001
-        if silence.look([Traffic(silent, round_trip, unacknowledged)], 100 + silent) == "lost":
+    silence = SilenceDetector(1.0)
+    for check in range(1, 200):
+        silent = check * every + 0.001
+        if silence.check([Traffic(silent, round_trip, unacknowledged)], 100 + silent) == "lost":
             return round(silent, 1)
     return float("inf")
 
@@ -46,14 +46,14 @@ def test_a_node_with_a_full_buffer_is_not_lost() -> None:
 
 
 def test_a_packet_on_either_connection_is_enough() -> None:
-    silence, stuck = Silence(1.0), Traffic(60.0, 0.0, 9)
-    found = {silence.look([stuck, Traffic(n % 9 / 10, 0.0, 1)], 100 + n / 10) for n in range(100)}
+    silence, stuck = SilenceDetector(1.0), Traffic(60.0, 0.0, 9)
+    found = {silence.check([stuck, Traffic(n % 9 / 10, 0.0, 1)], 100 + n / 10) for n in range(100)}
     assert found == {"heard", "probe"}
 
 
 def test_an_answer_counts_although_the_mailroom_sees_it_late() -> None:
-    silence = Silence(1.0)
-    found = {silence.look([Traffic(2.004, 0.0, 1)], 100 + 2.0 * n) for n in range(20)}
+    silence = SilenceDetector(1.0)
+    found = {silence.check([Traffic(2.004, 0.0, 1)], 100 + 2.0 * n) for n in range(20)}
     assert found == {"probe"}
 
 
