@@ -185,12 +185,12 @@ OTP: Final[Mapping[str, str]] = {
             | {otp.zygote.adoption:ORDER_SECONDS_MAX seconds}
         how long a deploy waits for a start without `ready`, or for a worker with
             `shutdown: infinity` to finish its messages
-            | {otp.updates.replace:WAIT_SECONDS_MAX seconds}
+            | {otp.updates.policy:WAIT_SECONDS_MAX seconds}
         `per_key` processes that a deploy replaces at a time
             | {otp.updates.replace:PARALLEL_MAX}
-        warnings that one deploy reports | {otp.updates.code_change:WARNINGS_MAX}
+        warnings that one deploy reports | {otp.updates.progress:WARNINGS_MAX}
         the trial period of a program's previous version, after a failed restart or reload
-            | {otp.updates.update:ROLLBACK_TRIAL_SECONDS_MAX seconds}
+            | {otp.updates.policy:ROLLBACK_TRIAL_SECONDS_MAX seconds}
         paths of one program that are checked for moved links
             | {otp.releases.moved_links:PATHS_MAX}
         how long `otp status` looks for undeployed changes

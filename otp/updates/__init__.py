@@ -1,1 +1,9 @@
-"""Restarts, reloads and scaling, which the node carries out step by step."""
+"""Changes a running tree on request: restart, reload, scale, deploy and rollback.
+
+Start reading at `deploy.py`, which lists the steps of a deploy. `queue.py` turns each request into
+an `Update`, which holds its progress and cancellation, and builds the parts that do the work.
+`Restarter`, `Reloader` and `Deployer` choose the order of the children. `CodeChange` loads a
+release, watches it and undoes it, and `DurableSteps` protects stored data meanwhile. They all
+replace processes through `ProcessReplacer`, by the rules in `policy.py`. The parts are written as
+coroutines, which `steps.py` explains.
+"""

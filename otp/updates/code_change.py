@@ -1,4 +1,4 @@
-"""The base of all updates that load code: import, replacement, the shared trial, and the undo."""
+"""Moves running processes to a new release, and back again if the release fails."""
 
 from __future__ import annotations
 
@@ -7,12 +7,9 @@ from contextlib import contextmanager
 from itertools import groupby
 from typing import Any
 
-import msgspec
-from msgspec.structs import replace
-
 from otp.core.frames import Failure
 from otp.core.messages import Reason
-from otp.core.requests import DeployAction, DeployedChild, DeployInfo, WhyLeft
+from otp.core.requests import DeployInfo
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.releases.table import Release
 from otp.spec.diff import AnyChange, Replace
@@ -23,106 +20,64 @@ from otp.supervisor.supervisor import Respond, RunningSupervisor
 from otp.updates.deploy_plan import (
     address_of,
     is_dynamic,
-    is_one_child,
     is_within,
     leaves,
     path_of,
     runs_once,
     stable_seconds,
 )
-from otp.updates.replace import NewCode, Swapped, SwapUpdate, start_problem
-from otp.updates.rollout import Rollout
-from otp.updates.update import (
-    LOOK_SECONDS,
-    STABLE_SECONDS,
+from otp.updates.members import Member, members
+from otp.updates.policy import STABLE_SECONDS, Mode, options_of
+from otp.updates.progress import DeploySummary
+from otp.updates.replace import (
     TURN_SECONDS_MAX,
-    Ended,
-    Steps,
-    options_of,
+    ProcessReplacer,
+    SwapOptions,
+    SwapResult,
+    start_problem,
 )
+from otp.updates.rollout import Rollout
+from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.update import POLL_SECONDS, Update
 
 LOAD_SECONDS_MAX = 600.0
 """How long an update waits until a release is saved, or until a durable child is checked.
 Imports have a shorter limit of their own."""
 PASSES_MAX = 5
-"""How often an update looks again for processes that have started with the wrong code meanwhile."""
-WARNINGS_MAX = 20
-"""The limit of warnings in the result of a deploy, since each key may cause one."""
+"""How often an update checks for processes that have started with the wrong code meanwhile."""
 UNCHANGED = "nothing was changed"
 
 
-class Member(msgspec.Struct, frozen=True):
-    """A worker or program of the running tree. `shown` is the path of its row in the result."""
+class CodeChange:
+    """Loads a release, replaces processes, watches them for a trial period, and undoes that.
 
-    supervisor: RunningSupervisor
-    entry: e.ChildEntry
-    spec: WireChild
-    process: ChildProcess | None
-    address: str
-    shown: str
+    Only one runs at a time, since each may restore all pins of the release table.
+    """
 
-    @property
-    def runs_once(self) -> bool:
-        return runs_once(self.spec, self.supervisor.spec)
-
-    @property
-    def is_failing(self) -> bool:
-        """Whether it now waits for its next attempt, or is a program that is not ready.
-
-        Either may last for ever, and neither has work or state that an update must wait for.
-        """
-        machine = self.supervisor.machine
-        entry = machine.entry(self.entry.id)
-        if entry is None or machine.must_wait(entry.id):
-            return False
-        if (process := self.supervisor.processes.get(entry.key)) is None:
-            return entry.state == "restarting"
-        return process.starting and self.spec.kind == "program"
-
-
-def members(supervisor: RunningSupervisor | None, shown: str = "") -> Iterator[Member]:
-    """Yields all workers and programs below a supervisor, in start order."""
-    if supervisor is None:
-        return
-    machine = supervisor.machine
-    if not shown and is_one_child(supervisor.spec):
-        shown = supervisor.path
-    for entry in machine.entries():
-        spec = machine.spec.children[0] if is_dynamic(machine.spec) else machine.spec_of(entry.id)
-        if isinstance(spec, WireChild):
-            path, address = supervisor.child(entry.id)
-            process = supervisor.processes.get(entry.key)
-            yield Member(supervisor, entry, spec, process, address, shown or path)
-        else:
-            yield from members(supervisor.supervisors.get(entry.key), shown)
-
-
-class CodeUpdate(SwapUpdate):
-    """Only one of these runs at a time, since each may restore all pins of the release table."""
-
-    def set_up(self, releases: Releases, info: DeployInfo, steps: Steps[None]) -> None:
-        """Sets the `course`. No release is collected while it runs."""
-
-        def course() -> Steps[None]:
-            with releases.holding():
-                self._report(previous=releases.table.current.name)
-                yield from steps
-                self._report(step="")
-
-        self._releases = releases
-        self._deploy = info
-        self._rows: dict[tuple[str, DeployAction], DeployedChild] = {}
+    def __init__(self, update: Update, releases: Releases, info: DeployInfo) -> None:
+        self._update = update
+        self._progress = update.progress
+        self._supervisors = update.supervisors
+        self.replacer = ProcessReplacer(update)
+        self.releases = releases
+        self.summary = DeploySummary(update.progress, info)
+        self._mode: Mode = "deploy" if update.kind in ("deploy", "rollback") else "swap"
         self._crash = ""  # the first failure of the new code
         self._crashed_path = ""
-        self._has_passed = False  # the trial is over, so a crash is an ordinary one
+        self.has_passed = False  # the trial is over, so a crash is an ordinary one
         self._older: set[int] = set()  # the serials of the processes from before the trial
-        self._rebuilding = ""  # the address of the child that `_introduce` is replacing
-        self.info = replace(self.info, deploy=info)
-        self.course = course()
+        self._rebuilding = ""  # the address of the child that `introduce` is replacing
+
+    def run(self, steps: Steps[None]) -> Steps[None]:
+        """Takes the steps of the update. No release is deleted meanwhile: an undo may need it."""
+        with self.releases.holding():
+            self.summary.report(previous=self.releases.table.current.name)
+            yield from steps
+            self.summary.report(step="")
 
     # ------------------------------------------------------------ loading
 
-    def _save(
+    def save(
         self,
         tree: WireSupervisor,
         folder: str = "",
@@ -130,58 +85,67 @@ class CodeUpdate(SwapUpdate):
         setup: str | None = None,
     ) -> Steps[Release]:
         """Saves the code on disk, for this tree and for the children that requests have added."""
-        self._report(step="saving")
+        self.summary.report(step="saving")
         declared = {spec.modules for spec in leaves(self._supervisors.tree)}
         specs = leaves(tree)
-        for supervisor in self._supervisors.all(filter(None, [self._find(())])):
+        for supervisor in self._supervisors.all(
+            filter(None, [self._supervisors.supervisor_at(())])
+        ):
             for child in supervisor.machine.specs:
                 lasting = (spec for spec in leaves(child) if spec.restart != "temporary")
                 specs += [spec for spec in lasting if spec.modules not in declared]
-        modules = self._releases.modules_of(specs)
-        saved: Release | str = yield from self._load(
-            lambda then: self._releases.save(folder, modules, then, preload=preload, setup=setup)
+        modules = self.releases.modules_of(specs)
+        saved: Release | str = yield from self.await_result(
+            lambda then: self.releases.save(folder, modules, then, preload=preload, setup=setup)
         )
         if isinstance(saved, str):
-            raise Ended(f"{saved}; {UNCHANGED}")
+            raise UpdateAborted(f"{saved}; {UNCHANGED}")
         return saved
 
-    def _import(self, release: Release, tree: WireSupervisor) -> Steps[None]:
-        self._report(step="importing", release=release.name)
-        problem = yield from self._load(lambda then: self._releases.prepare(release, then, tree))
+    def import_release(self, release: Release, tree: WireSupervisor) -> Steps[None]:
+        """Imports a release in its fork server, to find errors before any process stops."""
+        self.summary.report(step="importing", release=release.name)
+        problem = yield from self.await_result(
+            lambda then: self.releases.prepare(release, then, tree)
+        )
         if problem:
-            raise Ended(f"cannot load release {release.name}: {problem}; {UNCHANGED}")
+            raise UpdateAborted(f"cannot load release {release.name}: {problem}; {UNCHANGED}")
 
-    def _load(self, begin: Callable[[Respond], None]) -> Steps[Any]:
+    def await_result(self, begin: Callable[[Respond], None]) -> Steps[Any]:
         """Returns the result of work outside the event loop. A cancellation does not wait."""
         results: list[Any] = []
 
         def done(result: Any) -> None:
             results.append(result)
-            self._wake_soon()
+            self._update.wake_soon()
 
         begin(done)
-        yield from self._until(lambda: bool(results or self._cancelled), LOAD_SECONDS_MAX)
-        if self._cancelled:
-            raise Ended(f"cancelled by {self._cancelled}; {UNCHANGED}", "cancelled")
+        yield from self._update.until(
+            lambda: bool(results or self._update.cancelled_by), LOAD_SECONDS_MAX
+        )
+        if self._update.cancelled_by:
+            raise UpdateAborted(
+                f"cancelled by {self._update.cancelled_by}; {UNCHANGED}", state="cancelled"
+            )
         if not results:
-            problem = f"{self._deploy.step} the release took more than {LOAD_SECONDS_MAX:g} s"
-            raise Ended(f"{problem}; {UNCHANGED}")
+            problem = f"{self.summary.info.step} the release took more than {LOAD_SECONDS_MAX:g} s"
+            raise UpdateAborted(f"{problem}; {UNCHANGED}")
         return results[0]
 
     # ------------------------------------------------------------ the trial
 
     @contextmanager
-    def _watching(self, rollout: Rollout) -> Iterator[None]:
+    def watching(self, rollout: Rollout) -> Iterator[None]:
         """Within the block, a crash of the new code reverts the rollout, and does not count."""
 
         def exited(above: RunningSupervisor, _: int, process: ChildProcess, reason: Reason) -> None:
-            self._wake_soon()
-            if process.stopping or process.ignored or not self._is_on_trial(rollout, process):
+            self._update.wake_soon()
+            if process.stopping or process.ignored or not self.is_on_trial(rollout, process):
                 return
             has_failed = reason.kind not in ("normal", "shutdown")
             is_job = runs_once(process.declared, above.spec)
             may_finish = is_job or process.spec.id in above.recurring
-            if is_within(process.address, filter(None, [self._rebuilding])):
+            if self._rebuilding and is_within(process.address, [self._rebuilding]):
                 if has_failed or not may_finish:  # the old spec starts next, with the old code
                     rollout.withdraw(self._rebuilding)
                     has_failed = True
@@ -198,7 +162,7 @@ class CodeUpdate(SwapUpdate):
                 self._crashed_path = process.path
             rollout.revert()
 
-        self._older = {*self._spawner.processes}
+        self._older = {*self._update.spawner.processes}
         rollout.begin()
         self._supervisors.exit_listeners.append(exited)
         try:
@@ -208,82 +172,92 @@ class CodeUpdate(SwapUpdate):
             rollout.end()
             self._older = set()
 
-    def _is_on_trial(self, rollout: Rollout, process: ChildProcess) -> bool:
+    def is_on_trial(self, rollout: Rollout, process: ChildProcess) -> bool:
+        """Whether this process got new code or a new spec from the rollout, and may be undone."""
         address = process.address
-        if process.serial in self._older or self._has_passed:
+        if process.serial in self._older or self.has_passed:
             return False
         if rollout.is_introduced(address):
             return True
         is_new = rollout.is_new(address, process.release, process.declared)
         return is_new and rollout.covers(address) and rollout.changes(address)
 
-    def _check_trial(self) -> None:
-        self._check_cancelled()
-        self._check_wanted(())
-        if self._find(()) is None:
-            raise Ended("the tree was stopped or restarted in the meantime")
+    def check_trial(self) -> None:
+        """Aborts the update if the new code has crashed, or the update cannot go on."""
+        self._update.check_cancelled()
+        self._update.check_may_start(())
+        if self._supervisors.supervisor_at(()) is None:
+            raise UpdateAborted("the tree was stopped or restarted in the meantime")
         if self._crash:
-            self._set(child=self._crashed_path)  # by now, it may be another child's turn
-            raise Ended(self._crash)
+            self._progress.set(child=self._crashed_path)  # by now, it may be another child's turn
+            raise UpdateAborted(self._crash)
 
-    def _shared_trial(self, rollout: Rollout, tree: WireSupervisor) -> Steps[None]:
+    def shared_trial(self, rollout: Rollout, tree: WireSupervisor) -> Steps[None]:
         """Watches all new processes for the longest `stable_for` among them."""
         yield from self._await_starts(rollout)
         seconds = max(
             (
-                stable_seconds(tree, one.address, one.process.declared, STABLE_SECONDS)
-                for one in members(self._find(()))
-                if one.process and not one.runs_once and self._is_on_trial(rollout, one.process)
+                stable_seconds(tree, member.address, member.process.declared, STABLE_SECONDS)
+                for member in members(self._supervisors.supervisor_at(()))
+                if member.process
+                and not member.runs_once
+                and self.is_on_trial(rollout, member.process)
             ),
             default=0.0,
         )
-        self._report(step="trial")
-        self._enter((), "on trial", seconds, waits=True)
-        yield from self._until(lambda: bool(self._crash or self._cancelled), seconds)
-        self._check_trial()
+        self.summary.report(step="trial")
+        self._progress.enter((), "on trial", seconds, waits=True)
+        yield from self._update.until(
+            lambda: bool(self._crash or self._update.cancelled_by), seconds
+        )
+        self.check_trial()
 
     def _await_starts(self, rollout: Rollout) -> Steps[None]:
-        """Supervisors may have started new code by themselves. It too has to become ready."""
-        deadline = self._reactor.now() + TURN_SECONDS_MAX
-        for one in list(self._swappable(rollout)):
-            if (process := one.process) is None or not self._is_on_trial(rollout, process):
+        """Waits for new processes that supervisors have started by themselves."""
+        deadline = self._update.reactor.now() + TURN_SECONDS_MAX
+        for member in list(self._swappable(rollout)):
+            if (process := member.process) is None or not self.is_on_trial(rollout, process):
                 continue
             while process.starting and self._supervisors.place_of(process):
-                self._check_trial()
-                if self._reactor.now() > deadline:
-                    raise Ended(f"{process.path} is not ready after {TURN_SECONDS_MAX:g} s")
-                yield from self._sleep(LOOK_SECONDS)
+                self.check_trial()
+                if self._update.reactor.now() > deadline:
+                    raise UpdateAborted(f"{process.path} is not ready after {TURN_SECONDS_MAX:g} s")
+                yield from self._update.sleep(POLL_SECONDS)
 
-    # ------------------------------------------------------------ forwards
+    # ------------------------------------------------------------ replacing
 
-    def _stale(self, rollout: Rollout) -> list[Member]:
+    def stale(self, rollout: Rollout) -> list[Member]:
         """The children that need a new process."""
-        return [one for one in self._swappable(rollout) if _is_stale(rollout, one)]
+        return [member for member in self._swappable(rollout) if _is_stale(rollout, member)]
 
     def _swappable(self, rollout: Rollout) -> Iterator[Member]:
-        for one in members(self._find(())):
-            is_wanted = one.entry.id not in one.supervisor.paused
-            is_wanted &= not one.supervisor.machine.stopping and rollout.covers(one.address)
-            if is_wanted and not one.runs_once and self._releases.includes(one.spec):
-                yield one
+        for member in members(self._supervisors.supervisor_at(())):
+            if member.entry.id in member.supervisor.paused or member.supervisor.machine.stopping:
+                continue
+            if member.runs_once or not self.releases.includes(member.spec):
+                continue
+            if rollout.covers(member.address):
+                yield member
 
-    def _replace_all(self, rollout: Rollout) -> Steps[None]:
+    def replace_all(self, rollout: Rollout) -> Steps[None]:
         """Replaces processes until none in the scope has the old code."""
-        self._report(step="replacing")
+        self.summary.report(step="replacing")
         for _ in range(PASSES_MAX):
-            stale = self._stale(rollout)
-            self._expect(stale)
+            stale = self.stale(rollout)
+            self.summary.expect(member.display_path for member in stale)
             for batch in _batches(stale):
-                yield from self._between_children()
-                self._check_trial()
+                yield from self._update.between_children()
+                self.check_trial()
                 yield from self._replace_batch(rollout, batch)
-            self._check_trial()
+            self.check_trial()
             # The work of a job cannot be undone, so jobs get the new code only after the trial.
             rollout.advance_all(but=self._jobs())
             if not stale:
                 return
-        if stale := self._stale(rollout):
-            raise Ended(f"{stale[0].shown} keeps restarting; see `otp logs {stale[0].shown}`")
+        if stale := self.stale(rollout):
+            raise UpdateAborted(
+                f"{stale[0].display_path} keeps restarting; see `otp logs {stale[0].display_path}`"
+            )
 
     def _jobs(self) -> Iterator[str]:
         for address, spec, above in walk(self._supervisors.tree):
@@ -297,53 +271,56 @@ class CodeUpdate(SwapUpdate):
             switch = rollout.switch_at(old.address)
             return switch.new if switch else None
 
-        def count(swapped: Swapped) -> None:
-            self._warn(swapped.warning)
-            self._check_trial()
+        def count(swapped: SwapResult) -> None:
+            self.summary.warn(swapped.warning)
+            self.check_trial()
             if swapped.new is not None:
-                self._count(first.shown, "replace", handed_over=swapped.handed_over)
+                self.summary.count(first.display_path, "replace", handed_over=swapped.handed_over)
                 if swapped.new.key is not None:  # the swap has announced all others
-                    self._tell(path_of(swapped.new.address), "started", swapped.new.os_pid)
+                    self._progress.emit(path_of(swapped.new.address), "started", swapped.new.os_pid)
 
         if first.is_failing:
             yield from self._start_failing(rollout, first)
             return
         if first.process is None:
             return  # it has started since, and the next pass finds its process
-        code = NewCode(
+        options = SwapOptions(
             switch=lambda old: rollout.advance(old.address),
             revert=lambda old: rollout.retreat(old.address),
-            hands_over=self._hands_over,
+            mode=self._mode,
             spec=new_spec,
             can_cancel=True,
         )
-        yield from self._swap_batch(batch, code, count)
-        self._pause_due = options_of(first.spec, first.supervisor).pause or 0.0
+        yield from self._swap_batch(batch, options, count)
+        self._update.next_pause = options_of(first.spec, first.supervisor).pause or 0.0
 
     def _swap_batch(
-        self, batch: Sequence[Member], code: NewCode, each: Callable[[Swapped], None]
+        self, batch: Sequence[Member], options: SwapOptions, each: Callable[[SwapResult], None]
     ) -> Steps[None]:
-        processes = [one.process for one in batch if one.process is not None]
+        processes = [member.process for member in batch if member.process is not None]
         if batch[0].supervisor.spec.per_key:
-            yield from self._swap_all(processes, code, each)
+            yield from self.replacer.swap_all(processes, options, each)
         else:
-            each((yield from self._swap(processes[0], code)))
+            result = yield from self.replacer.swap(processes[0], options)
+            each(result)
 
     def _start_failing(self, rollout: Rollout, member: Member) -> Steps[None]:
-        """The new code is probably the fix for a child in a crash loop, so it is tried at once."""
+        """Starts a child in a crash loop at once, since the new code is probably its fix."""
         path = path_of(member.address)
         switch = rollout.switch_at(member.address)
         rollout.advance(member.address)
-        self._enter(path, "starting")
+        self._progress.enter(path, "starting")
         request = e.ReplaceChild(path[-1], run=switch.new if switch else None, if_failed="resume")
-        answer = yield from self._try(path, request)
+        answer = yield from self.replacer.start(path, request)
         if isinstance(answer, Failure):
-            shown = self._shown(path)
-            hint = f"it was not running before either; use `otp stop {shown}` to leave it out"
-            raise Ended(f"{shown} did not start: {start_problem(answer)}; {hint}")
-        self._count(member.shown, "replace")
+            display_path = self._supervisors.display_path(path)
+            hint = (
+                f"it was not running before either; use `otp stop {display_path}` to leave it out"
+            )
+            raise UpdateAborted(f"{display_path} did not start: {start_problem(answer)}; {hint}")
+        self.summary.count(member.display_path, "replace")
 
-    def _introduce(self, rollout: Rollout, change: AnyChange, steps: Steps[None]) -> Steps[None]:
+    def introduce(self, rollout: Rollout, change: AnyChange, steps: Steps[None]) -> Steps[None]:
         """Takes the steps of a reload for one change, with the new code."""
         address = address_of(change)
         rollout.introduce(address)
@@ -353,40 +330,46 @@ class CodeUpdate(SwapUpdate):
         finally:
             self._rebuilding = ""
 
-    @property
-    def _hands_over(self) -> bool:
-        return self._deploy.kind in ("deploy", "rollback")
+    # ------------------------------------------------------------ the undo
 
-    # ------------------------------------------------------------ backwards
-
-    def _swap_back(self, rollout: Rollout) -> Steps[list[str]]:
+    def swap_back(self, rollout: Rollout) -> Steps[list[str]]:
         """Gives the old code to all that have the new code. Returns the problems with that."""
-        rollout.revert()
-        self._report(step="undoing")
-        code = NewCode(hands_over=self._hands_over)
+        rollout.revert()  # first, so that a crash during the undo also starts the old code
+        self.summary.report(step="undoing")
+        options = SwapOptions(mode=self._mode)
         problems: list[str] = []
 
+        def warn(result: SwapResult) -> None:
+            self.summary.warn(result.warning)
+
         def remaining() -> list[Member]:
-            running = ((one, one.process) for one in self._swappable(rollout) if one.process)
-            return [one for one, process in running if self._is_on_trial(rollout, process)]
+            return [
+                member
+                for member in self._swappable(rollout)
+                if member.process and self.is_on_trial(rollout, member.process)
+            ]
 
         for _ in range(PASSES_MAX):
             for batch in _batches(remaining()[::-1]):
                 path = path_of(batch[0].address)
                 try:
                     if batch[0].is_failing:
-                        yield from self._try(path, e.ReplaceChild(path[-1], if_failed="resume"))
+                        yield from self.replacer.start(
+                            path, e.ReplaceChild(path[-1], if_failed="resume")
+                        )
                     else:
-                        yield from self._swap_batch(batch, code, lambda it: self._warn(it.warning))
-                except Ended as ended:
-                    if ended.state == "failed":
-                        problems.append(str(ended))
-        return problems + [f"{one.shown} still runs {rollout.new.name}" for one in remaining()]
+                        yield from self._swap_batch(batch, options, warn)
+                except UpdateAborted as error:
+                    if error.state == "failed":
+                        problems.append(str(error))
+        return problems + [
+            f"{member.display_path} still runs {rollout.new.name}" for member in remaining()
+        ]
 
-    def _outcome(self, problems: Sequence[str]) -> str:
+    def outcome(self, problems: Sequence[str]) -> str:
         """Describes the node after an undo."""
-        root = self._find(())
-        table = self._releases.table
+        root = self._supervisors.supervisor_at(())
+        table = self.releases.table
         if root is None or root.machine.stopping:
             return f"the release is still {table.current.name}"
         if problems:
@@ -394,41 +377,6 @@ class CodeUpdate(SwapUpdate):
         if table.is_mixed:
             return "everything runs its previous code again"
         return f"everything runs {table.current.name} again"
-
-    # ------------------------------------------------------------ progress
-
-    def _report(self, **fields: Any) -> None:
-        rows = tuple(row for row in self._rows.values() if row.total)
-        self._deploy = replace(self._deploy, children=rows, **fields)
-        self._set(deploy=self._deploy)
-        if work := [row for row in rows if row.action != "leave"]:
-            self._set(changes=sum(row.total for row in work), done=sum(row.done for row in work))
-
-    def _list(self, shown: str, action: DeployAction, why: WhyLeft = "") -> None:
-        """Adds one process to the plan. The next report shows it."""
-        row = self._rows.get((shown, action), DeployedChild(shown, action, total=0, why=why))
-        self._rows[shown, action] = replace(row, total=row.total + 1)
-
-    def _expect(self, stale: Sequence[Member]) -> None:
-        """Corrects the totals, since keys and dynamic children come and go."""
-        for key, row in self._rows.items():
-            if row.action == "replace":
-                self._rows[key] = replace(row, total=row.done)
-        for one in stale:
-            self._list(one.shown, "replace")
-        self._report()
-
-    def _count(self, shown: str, action: DeployAction, *, handed_over: bool = False) -> None:
-        row = self._rows.get((shown, action), DeployedChild(shown, action))
-        done = row.done + 1
-        self._rows[shown, action] = replace(
-            row, done=done, total=max(row.total, done), handed_over=row.handed_over + handed_over
-        )
-        self._report()
-
-    def _warn(self, warning: str) -> None:
-        if warning and len(self._deploy.warnings) < WARNINGS_MAX:
-            self._report(warnings=(*self._deploy.warnings, warning))
 
 
 def _is_stale(rollout: Rollout, member: Member) -> bool:
@@ -439,8 +387,8 @@ def _is_stale(rollout: Rollout, member: Member) -> bool:
 
 def _batches(stale: Sequence[Member]) -> Iterator[list[Member]]:
     """The keys of a child are replaced together, and all other processes one at a time."""
-    for supervisor, group in groupby(stale, lambda one: one.supervisor):
+    for supervisor, group in groupby(stale, lambda member: member.supervisor):
         if supervisor.spec.per_key:
             yield list(group)
         else:
-            yield from ([one] for one in group)
+            yield from ([member] for member in group)

@@ -49,7 +49,7 @@ def receivers_in(tree: WireSupervisor) -> dict[str, Receiver]:
 
 
 class DataChecker:
-    """The owner of one such process. It is no child of a supervisor, so nothing restarts it."""
+    """Runs one data check in an unsupervised process, and collects its verdict."""
 
     def __init__(self, spawner: Spawner, supervisors: SupervisorRunner) -> None:
         self._spawner = spawner
@@ -68,7 +68,7 @@ class DataChecker:
         overrides: bool,
         is_dry_run: bool,
     ) -> None:
-        """`child` is the new spec. `then` gets the verdict, or why the process has none."""
+        """Checks the new spec `child`. `then` gets the verdict, or why there is none."""
         shards = shards_of(child)
         order = DataCheck(
             run_dir=self._spawner.run_dir,
@@ -86,7 +86,7 @@ class DataChecker:
     def senders(self) -> dict[str, WireSupervisor]:
         """Returns the durable children that are running."""
         running = self._supervisors.all(filter(None, [self._supervisors.at("")]))
-        return {one.address: one.spec for one in running if one.spec.durable}
+        return {group.address: group.spec for group in running if group.spec.durable}
 
     def start_for_calls(
         self,
@@ -95,7 +95,7 @@ class DataChecker:
         release: Release,
         then: Callable[[Verdict | str], None],
     ) -> None:
-        """`receivers` has the new spec for each address, or None if that is removed.
+        """Checks saved calls against `receivers`: the new spec by address, or None if removed.
 
         One process checks them all. It is set up like a sender, which imports their classes, too.
         """
@@ -103,7 +103,10 @@ class DataChecker:
         order = CallsCheck(
             run_dir=self._spawner.run_dir,
             verdict_file=str(self._file),
-            senders={at: bool(one.durable and one.durable.protect) for at, one in senders.items()},
+            senders={
+                at: bool(sender.durable and sender.durable.protect)
+                for at, sender in senders.items()
+            },
             receivers={
                 at: payloads.index(spec.payload) if spec else None for at, spec in receivers.items()
             },

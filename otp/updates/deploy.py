@@ -38,7 +38,7 @@ from otp.spec.diff import (
 )
 from otp.spec.replicas import expanded
 from otp.supervisor import events as e
-from otp.updates.code_change import UNCHANGED, Member, members
+from otp.updates.code_change import UNCHANGED, CodeChange
 from otp.updates.deploy_plan import (
     DeployPlan,
     TreeHistory,
@@ -49,12 +49,14 @@ from otp.updates.deploy_plan import (
     path_of,
     plan_deploy,
 )
-from otp.updates.durable import DurableUpdate
-from otp.updates.reload import ReloadUpdate
-from otp.updates.replace import start_problem
+from otp.updates.durable import DurableSteps
+from otp.updates.members import Member, members
+from otp.updates.reload import Reloader
+from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
 from otp.updates.rollout import Rollout
 from otp.updates.shard_guard import replaced_by
-from otp.updates.update import TURN_SECONDS_MAX, Ended, Steps, error_word
+from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.update import Update
 
 NO_HISTORY = (
     "there is no earlier release to go back to: a node only remembers its last deploys since it "
@@ -63,23 +65,41 @@ NO_HISTORY = (
 _ACTIONS: dict[type, DeployAction] = {Add: "add", Replace: "reload", Remove: "remove"}
 
 
-class DeployUpdate(DurableUpdate, ReloadUpdate):
-    """No other update runs at the same time, so only this one changes the declared tree."""
+class Deployer:
+    """Carries out a deploy or a rollback, in the steps listed above.
+
+    No other update runs at the same time, so only this one changes the declared tree.
+    """
+
+    def __init__(self, update: Update, code: CodeChange, durable: DurableSteps) -> None:
+        self._update = update
+        self._progress = update.progress
+        self._supervisors = update.supervisors
+        self._code = code
+        self._releases = code.releases
+        self._replacer = code.replacer
+        self._summary = code.summary
+        self._durable = durable
+        self._reloader = Reloader(update, code.replacer, holding=self._holding)
+        # An undo, and the steps after the commit, must not be left half done.
+        self._final_reloader = Reloader(
+            update, code.replacer, holding=self._holding, can_cancel=False
+        )
 
     def deploy(self, request: Deploy, history: TreeHistory) -> Steps[None]:
-        """The steps of a deploy."""
+        """Saves the code on disk as a release, and switches to it."""
         table = self._releases.table
         is_elsewhere = (
             request.folder and os.path.realpath(request.folder) != table.current.code.folder
         )
         if is_elsewhere and not self._releases.link:
-            raise Ended(f"{NO_LINK}; {UNCHANGED}")
+            raise UpdateAborted(f"{NO_LINK}; {UNCHANGED}")
         before = expanded(self._supervisors.tree)
         tree = expanded(request.tree or before)
         changes = self._plan(before, tree)
-        new = yield from self._save(tree, request.folder, request.preload, request.setup)
+        new = yield from self._code.save(tree, request.folder, request.preload, request.setup)
         if new is table.current:  # only migrations that have changed still need to run
-            changed = {address for address, one in changes.specs.items() if one.needs_restart}
+            changed = {address for address, switch in changes.specs.items() if switch.needs_restart}
             migrations = {at: spec for at, spec in changes.migrations.items() if at in changed}
             changes = replace(changes, migrations=migrations)
 
@@ -88,17 +108,17 @@ class DeployUpdate(DurableUpdate, ReloadUpdate):
                 table.pins = {}
             else:
                 table.commit(new)
-                history.deployed(before, tree, len(table.history))
+                history.deployed(before, tree, length=len(table.history))
 
         yield from self._switch(new, tree, changes, record)
 
     def rollback(self, history: TreeHistory) -> Steps[None]:
-        """The steps of a rollback. After a partial restart, it returns to the last deploy."""
+        """Switches to the previous release or, after `--new-code`, back to the current one."""
         table = self._releases.table
         now = expanded(self._supervisors.tree)
         is_partial = table.is_mixed
         if not (is_partial or table.history):
-            raise Ended(NO_HISTORY)
+            raise UpdateAborted(NO_HISTORY)
         new = table.current if is_partial else table.history[-1]
         tree = history.of_current(now) if is_partial else history.previous(now)
 
@@ -107,151 +127,172 @@ class DeployUpdate(DurableUpdate, ReloadUpdate):
                 table.pins = {}
             else:
                 table.commit(new, back=True)
-            history.rolled_back(len(table.history))
+            history.rolled_back(length=len(table.history))
 
         yield from self._switch(new, tree, replace(self._plan(now, tree), migrations={}), record)
 
     def _switch(
         self, new: Release, tree: WireSupervisor, changes: DeployPlan, record: Callable[[], None]
     ) -> Steps[None]:
-        """`record` makes the release the current one."""
+        """Takes all steps after saving. `record` makes the release the current one."""
         releases = self._releases
-        rising = yield from self._prepare(new, tree)
-        changes = changes.postponing(rising)
+        yield from self._code.import_release(new, tree)
+        upgrading = yield from self._durable.check(new, tree)
+        changes = changes.postponing(upgrading)
         if releases.link and (problem := link_problem(releases.link, new.code.folder)):
-            raise Ended(f"{problem}; {UNCHANGED}")
+            raise UpdateAborted(f"{problem}; {UNCHANGED}")
         before = expanded(self._supervisors.tree)
-        rollout = Rollout(releases.table, new, ("",), changes.specs, changes.leaving)
+        rollout = Rollout(
+            releases.table, new, scope=("",), specs=changes.specs, leaving=changes.leaving
+        )
         self._list_all(rollout, changes)
-        self._announce_upgrades(rising)
+        self._durable.announce_upgrades(upgrading)
         is_same = new is releases.table.current and not releases.table.is_mixed
-        self._report(is_unchanged=is_same and not (plan(before, tree) or self._stale(rollout)))
-        yield from self._check_shards(rollout, changes, rising)
-        if self._deploy.dry_run:
+        self._summary.report(
+            is_unchanged=is_same and not (plan(before, tree) or self._code.stale(rollout))
+        )
+        yield from self._check_shards(rollout, changes, upgrading)
+        if self._summary.info.dry_run:
             return
         self._supervisors.tree = before
-        with self._watching(rollout):
+        with self._code.watching(rollout):
             try:
                 yield from self._try_out(rollout, changes, tree)
                 yield from self._move_link(new)
-            except Ended as ended:
+            except UpdateAborted as error:
                 outcome = yield from self._undo(rollout, before)
-                raise Ended(f"{ended}; {outcome}", ended.state) from None
+                raise UpdateAborted(f"{error}; {outcome}", state=error.state) from None
+            # No wait until the pins are set again: `record` clears them, and a child that
+            # restarted in between would get code that no longer knows it.
             record()
             rollout.hold_back()
-            self._commit_upgrades(rising, new)
-            self._report(committed=True, step="reloading")
-            switched = [one.change for one in changes.specs.values()]
+            self._durable.commit_upgrades(upgrading, new)
+            self._summary.report(committed=True, step="reloading")
+            switched = [switch.change for switch in changes.specs.values()]
             yield from self._adopt(reduce(apply, switched, self._supervisors.tree), switched)
         try:
-            yield from self._upgrade(rising)
-            self._report(step="reloading")
+            yield from self._durable.upgrade(upgrading)
+            self._summary.report(step="reloading")
             yield from self._reload_rest(tree, new)
-        except Ended as ended:
+        except UpdateAborted as error:
             rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
-            raise Ended(f"{ended}; {rest}", ended.state) from None
+            raise UpdateAborted(f"{error}; {rest}", state=error.state) from None
 
     def _plan(self, before: WireSupervisor, tree: WireSupervisor) -> DeployPlan:
         try:
             changes = plan_deploy(before, tree, self._releases.includes)
         except ValueError as error:
-            raise Ended(f"{error}; {UNCHANGED}") from None
+            raise UpdateAborted(f"{error}; {UNCHANGED}") from None
         for change in changes.later:
             if isinstance(change, Template) and address_of(change) in changes.leaving:
-                above = self._find(change.supervisor)
+                above = self._supervisors.supervisor_at(change.supervisor)
                 if above is not None and above.machine.entries():
                     problem = f"the children of {above.path} cannot switch to their new template"
-                    raise Ended(f"{problem} while they run; stop them first; {UNCHANGED}")
+                    raise UpdateAborted(f"{problem} while they run; stop them first; {UNCHANGED}")
         return changes
 
     # ------------------------------------------------------------ before the commit
 
     def _check_shards(
-        self, rollout: Rollout, changes: DeployPlan, rising: Sequence[str]
+        self, rollout: Rollout, changes: DeployPlan, upgrading: Sequence[str]
     ) -> Steps[None]:
-        swapped = [*self._stale(rollout), *self._shards_in(rising)]
-        paths = dict.fromkeys(path_of(one.address) for one in swapped)
+        swapped = [*self._code.stale(rollout), *self._durable.shards_in(upgrading)]
+        paths = dict.fromkeys(path_of(member.address) for member in swapped)
         rebuilt = replaced_by([*changes.rebuilt, *changes.later])
-        self._guard.expect_upgrades(rising)
-        return self._guard.check({**paths, **rebuilt}, self._interrupt)
+        self._replacer.guard.expect_upgrades(upgrading)
+        return self._replacer.guard.check({**paths, **rebuilt}, self._update.check_interrupted)
 
     def _try_out(self, rollout: Rollout, changes: DeployPlan, tree: WireSupervisor) -> Steps[None]:
+        """Takes steps 2 to 5, which run the new code before the commit."""
         for address, spec in changes.migrations.items():
-            self._check_trial()
+            self._code.check_trial()
             if self._may_start(address):
-                self._report(step="migrating")
+                self._summary.report(step="migrating")
                 yield from self._migrate(path_of(address), spec, rollout.new)
         for added in changes.added:
-            self._report(step="adding")
+            self._summary.report(step="adding")
             yield from self._start_new(rollout, added)
-        yield from self._replace_all(rollout)
+        yield from self._code.replace_all(rollout)
         for rebuilt in changes.rebuilt:
             yield from self._start_new(rollout, rebuilt)
-        yield from self._shared_trial(rollout, tree)
+        yield from self._code.shared_trial(rollout, tree)
 
     def _may_start(self, address: str) -> bool:
         path = path_of(address)
-        supervisor = self._find(path[:-1])
+        supervisor = self._supervisors.supervisor_at(path[:-1])
         return supervisor is not None and path[-1] not in supervisor.paused
 
     def _migrate(self, path: Path, spec: WireChild, new: Release) -> Steps[None]:
         """Runs a migration once. Nothing repeats it, and a cancellation waits for its end."""
         id = path[-1]
-        shown = self._shown(path)
-        self._enter(path, "waiting")
-        yield from self._until(
-            lambda: self._process(path) is None or bool(self._cancelled), TURN_SECONDS_MAX
+        display_path = self._supervisors.display_path(path)
+        self._progress.enter(path, "waiting")
+        yield from self._update.until(
+            lambda: self._supervisors.process_at(path) is None or bool(self._update.cancelled_by),
+            TURN_SECONDS_MAX,
         )
-        self._check_trial()
-        supervisor = self._find(path[:-1])
-        if supervisor is None or self._process(path) or supervisor.machine.must_wait(id):
-            raise Ended(f"{shown} has not finished its previous run; see `otp status`")
+        self._code.check_trial()
+        supervisor = self._supervisors.supervisor_at(path[:-1])
+        if (
+            supervisor is None
+            or self._supervisors.process_at(path)
+            or supervisor.machine.must_wait(id)
+        ):
+            raise UpdateAborted(
+                f"{display_path} has not finished its previous run; see `otp status`"
+            )
         if supervisor.machine.entry(id) is None:  # it is temporary, and so was forgotten
-            yield from self._ask(path, e.Amend(supervisor.spec, (id,)))
+            yield from self._update.ask(path, e.Amend(supervisor.spec, (id,)))
         had_finished = supervisor.has_finished(id)
-        run = replace(spec)
-        self._enter(path, "starting")
+        run = replace(spec)  # a copy, since `once` recognizes the spec by its identity
+        self._progress.enter(path, "starting")
         with self._releases.once(run, new):
             request = e.ReplaceChild(id, run=run, if_failed="stay", may_finish=True)
-            answer = yield from self._ask(path, request)
+            answer = yield from self._update.ask(path, request)
         if not isinstance(answer, Failure):
-            self._tell(path, "finished")
-            self._count(self._row(path), "migrate")
+            self._progress.emit(path, "finished")
+            self._summary.count(self._row(path), "migrate")
             return
-        self._check_wanted(path)
+        self._update.check_may_start(path)
         if error_word(answer) != "start_failed":
-            yield from self._ask(path, e.StartAfter("", (id,)))  # its siblings must not wait for us
-            raise Ended(f"{shown} was interrupted; see `otp events`")
+            # Its siblings must not wait for this update.
+            yield from self._update.ask(path, e.StartAfter(first="", ids=(id,)))
+            raise UpdateAborted(f"{display_path} was interrupted; see `otp events`")
         if had_finished:  # which is still true of the release that stays
             supervisor.forget(id)
             supervisor.last_exit[id] = "normal"
-        raise Ended(f"{shown} failed: {start_problem(answer)}; see `otp logs {shown}`")
+        raise UpdateAborted(
+            f"{display_path} failed: {start_problem(answer)}; see `otp logs {display_path}`"
+        )
 
     def _start_new(self, rollout: Rollout, change: Add | Replace) -> Steps[None]:
-        self._check_trial()
-        is_back = self._deploy.kind == "rollback"
-        steps = self._apply_without_migration(change) if is_back else self._apply(change)
-        yield from self._introduce(rollout, change, steps)
+        self._code.check_trial()
+        if self._update.kind == "rollback":
+            steps = self._apply_without_migration(self._reloader, change)
+        else:
+            steps = self._reloader.apply(change)
+        yield from self._code.introduce(rollout, change, steps)
         self._count_change(change)
 
     def _holding(self, path: Path, steps: Steps[None]) -> Steps[None]:
-        """Unlike a reload, a deploy must not fail the calls to a child that it rebuilds."""
-        group = self._find(path)
+        """Holds a rebuilt child's messages. Unlike a reload, a deploy must not fail its calls."""
+        group = self._supervisors.supervisor_at(path)
         if group is not None and is_one_child(group.spec):
-            return self._holding_group(group, steps)
-        return self._holding_worker(path, steps, is_patient=True)
+            return self._replacer.drainer.holding_group(group, steps)
+        return self._replacer.drainer.holding_worker(path, steps, mode="deploy")
 
-    def _apply_without_migration(self, change: AnyChange) -> Steps[None]:
-        """Going back restores code, not data."""
+    def _apply_without_migration(self, reloader: Reloader, change: AnyChange) -> Steps[None]:
+        """Applies a change but runs no migration, since going back restores code, not data."""
         if not (isinstance(change, Add | Replace) and is_awaited(change.spec)):
-            return (yield from self._apply(change))
-        if self._process(path := path_of(address_of(change))) is not None:
-            yield from self._stop(path)
-        yield from self._declare(change, fresh=change.spec.id)
-        if (supervisor := self._find(change.supervisor)) is not None:
+            return (yield from reloader.apply(change))
+        if self._supervisors.process_at(path := path_of(address_of(change))) is not None:
+            yield from self._replacer.stop(path)
+        yield from reloader.declare(change, fresh=change.spec.id)
+        if (supervisor := self._supervisors.supervisor_at(change.supervisor)) is not None:
             supervisor.last_exit[change.spec.id] = "normal"
 
     def _move_link(self, new: Release) -> Steps[None]:
+        """Commits the deploy: from here on, a new node would start the new release."""
         link = self._releases.link
         warnings: list[str] = []
 
@@ -263,31 +304,35 @@ class DeployUpdate(DurableUpdate, ReloadUpdate):
             return ""
 
         # Only the disk decides from here on: a crash or a cancellation is too late.
-        self._has_passed = True
+        self._code.has_passed = True
         if link and (problem := (yield lambda resume: self._releases.in_thread(move, resume))):
-            self._has_passed = False
-            raise Ended(problem)
-        self._warn("".join(warnings))
+            self._code.has_passed = False
+            raise UpdateAborted(problem)
+        self._summary.warn("".join(warnings))
+
+    # ------------------------------------------------------------ the undo
 
     def _undo(self, rollout: Rollout, before: WireSupervisor) -> Steps[str]:
-        """Returns the state of the node afterwards, in words."""
-        failed = self.info.child
+        """Undoes a deploy before its commit. Returns the state of the node, in words."""
+        failed = self._progress.info.child
         rollout.revert()
-        self._report(step="undoing")
+        self._summary.report(step="undoing")
         changes = plan(self._supervisors.tree, before)
         # New workers may need an added child, so it normally goes last. In a group restart,
         # however, one that fails to start would keep all later siblings waiting.
-        first = [one for one in changes if self._restarts_in_group(one.supervisor)]
+        first = [change for change in changes if self._restarts_in_group(change.supervisor)]
         problems = yield from self._take_back(rollout, first)
-        problems += yield from self._swap_back(rollout)
+        problems += yield from self._code.swap_back(rollout)
         problems += yield from self._take_back(rollout, plan(self._supervisors.tree, before))
         rollout.withdraw_all()
         yield from self._adopt(before, changes)
-        for row in self._deploy.children:
+        for row in self._summary.info.children:
             if row.action == "migrate" and row.done:
-                self._warn(f"{row.path} has run for {rollout.new.name}, and its changes remain")
-        self._set(child=failed)  # the command shows its output
-        return self._outcome(problems)
+                self._summary.warn(
+                    f"{row.path} has run for {rollout.new.name}, and its changes remain"
+                )
+        self._progress.set(child=failed)  # the command shows its output
+        return self._code.outcome(problems)
 
     def _restarts_in_group(self, path: Path) -> bool:
         above = (spec_at(self._supervisors.tree, path[:n]) for n in range(len(path) + 1))
@@ -300,79 +345,75 @@ class DeployUpdate(DurableUpdate, ReloadUpdate):
             if not isinstance(change, Remove):  # a removed child may restart until it is stopped
                 rollout.withdraw(address_of(change))
             try:
-                yield from self._apply_without_migration(change)
-            except Ended as ended:
-                problems.append(str(ended))
-        for above in filter(None, map(self._find, {one.supervisor for one in changes})):
+                yield from self._apply_without_migration(self._final_reloader, change)
+            except UpdateAborted as error:
+                problems.append(str(error))
+        for above in filter(
+            None, map(self._supervisors.supervisor_at, {change.supervisor for change in changes})
+        ):
             # The next attempt of a removed child would have started its siblings too.
             for spec in above.machine.specs:
                 entry = above.machine.entry(spec.id)
                 if entry is None or entry.waits or not above.machine.must_wait(spec.id):
                     continue
-                shown, address = above.child(spec.id)
-                answer = yield from self._ask(path_of(address), RestartChild(spec.id))
+                display_path, address = above.child(spec.id)
+                answer = yield from self._update.ask(path_of(address), RestartChild(spec.id))
                 if isinstance(answer, Failure) and error_word(answer) == "start_failed":
-                    problems.append(f"{shown} did not start: {start_problem(answer)}")
+                    problems.append(f"{display_path} did not start: {start_problem(answer)}")
         return problems
 
     # ------------------------------------------------------------ after the commit
 
     def _adopt(self, tree: WireSupervisor, changes: Iterable[AnyChange]) -> Steps[None]:
-        """Declares a tree in one step. Unlike `_declare`, this holds even if supervisors restart.
+        """Declares a tree in one step. Unlike a reload, this holds even if supervisors restart.
 
         Parents come first, so a supervisor that misses its new spec gets it at its next start.
         """
         self._supervisors.tree = tree
-        paths = {one.supervisor[:n] for one in changes for n in range(len(one.supervisor) + 1)}
+        paths = {
+            change.supervisor[:n] for change in changes for n in range(len(change.supervisor) + 1)
+        }
         for path in sorted(paths, key=len):
             spec = spec_at(tree, path)
-            answer = yield from self._ask((*path, ""), e.Amend(spec))
-            if not isinstance(answer, Failure) and (supervisor := self._find(path)) is not None:
+            answer = yield from self._update.ask((*path, ""), e.Amend(spec))
+            if (
+                not isinstance(answer, Failure)
+                and (supervisor := self._supervisors.supervisor_at(path)) is not None
+            ):
                 supervisor.spec = spec
 
     def _reload_rest(self, tree: WireSupervisor, new: Release) -> Steps[None]:
         for change in plan(self._supervisors.tree, tree):
-            yield from self._apply(change)
+            yield from self._final_reloader.apply(change)
             if isinstance(change, Remove | Replace | Template):
                 self._releases.table.pin(address_of(change), new)  # its old code is gone
             self._count_change(change)
-
-    @property
-    def _can_cancel(self) -> bool:
-        return self._deploy.step not in ("undoing", "reloading")
-
-    def _between_children(self) -> Steps[None]:
-        if self._can_cancel:
-            yield from super()._between_children()
-
-    def _interrupt(self) -> None:
-        self._check_wanted(())
-        if self._can_cancel:
-            self._check_cancelled()
 
     # ------------------------------------------------------------ the plan, as it is shown
 
     def _list_all(self, rollout: Rollout, changes: DeployPlan) -> None:
         for address in filter(self._may_start, changes.migrations):
-            self._list(self._row(path_of(address)), "migrate")
+            self._summary.plan(self._row(path_of(address)), "migrate")
         self._list_changes(changes.added)
-        stale = self._stale(rollout)
-        self._expect(stale)
+        stale = self._code.stale(rollout)
+        self._summary.expect(member.display_path for member in stale)
         rest = [*changes.rebuilt, *changes.later]
         self._list_changes(rest)
-        for path in (path_of(address_of(one)) for one in changes.rebuilt):
-            if self._find(path) or self._process(path):
-                shown = self._shown(path)
-                self._warn(f"{shown} changes too much for a hand-over: it restarts as a whole")
-        changed = [address_of(one) for one in rest if type(one) in _ACTIONS]
-        replaced = {one.address for one in stale} | changes.migrations.keys()
-        for one in members(self._find(())):
-            is_left = one.address not in replaced and not is_within(one.address, changed)
-            if is_left and (why := self._why_left(rollout, one)):
-                self._list(one.shown, "leave", why)
+        for path in (path_of(address_of(change)) for change in changes.rebuilt):
+            if self._supervisors.supervisor_at(path) or self._supervisors.process_at(path):
+                display_path = self._supervisors.display_path(path)
+                self._summary.warn(
+                    f"{display_path} changes too much for a hand-over: it restarts as a whole"
+                )
+        changed = [address_of(change) for change in rest if type(change) in _ACTIONS]
+        replaced = {member.address for member in stale} | changes.migrations.keys()
+        for member in members(self._supervisors.supervisor_at(())):
+            is_left = member.address not in replaced and not is_within(member.address, changed)
+            if is_left and (why := self._why_left(rollout, member)):
+                self._summary.plan(member.display_path, "leave", why)
 
     def _why_left(self, rollout: Rollout, member: Member) -> WhyLeft:
-        """Empty if the child is not worth a mention, like a database beside release folders."""
+        """Returns why a child keeps its process, or "" if that is not worth a mention."""
         spec = member.spec
         above = member.supervisor.spec
         if self._releases.includes(spec):
@@ -389,12 +430,16 @@ class DeployUpdate(DurableUpdate, ReloadUpdate):
     def _list_changes(self, changes: Sequence[AnyChange]) -> None:
         for change in changes:
             if action := _ACTIONS.get(type(change)):
-                self._list(self._row(path_of(address_of(change))), action)
+                self._summary.plan(self._row(path_of(address_of(change))), action)
 
     def _count_change(self, change: AnyChange) -> None:
         if action := _ACTIONS.get(type(change)):
-            self._count(self._row(path_of(address_of(change))), action)
+            self._summary.count(self._row(path_of(address_of(change))), action)
 
     def _row(self, path: Path) -> str:
-        above = self._find(path[:-1])
-        return above.path if above and is_one_child(above.spec) else self._shown(path)
+        above = self._supervisors.supervisor_at(path[:-1])
+        return (
+            above.path
+            if above and is_one_child(above.spec)
+            else self._supervisors.display_path(path)
+        )

@@ -64,7 +64,11 @@ class DeployPlan(msgspec.Struct, frozen=True):
 
     def postponing(self, addresses: list[str]) -> DeployPlan:
         """Returns the plan in which these children keep their code until the commit."""
-        late = [c for c in self.rebuilt if any(is_within(at, [address_of(c)]) for at in addresses)]
+        late = [
+            change
+            for change in self.rebuilt
+            if any(is_within(at, [address_of(change)]) for at in addresses)
+        ]
         return msgspec.structs.replace(
             self,
             rebuilt=[change for change in self.rebuilt if change not in late],
@@ -146,15 +150,19 @@ class TreeHistory:
         self._reloads: tuple[WireSupervisor, WireSupervisor] | None = None
 
     def reloaded(self, before: WireSupervisor, after: WireSupervisor) -> None:
-        """A reload with new code has declared specs that the current release may not accept."""
+        """Records a reload with new code, whose specs the current release may not accept."""
         self._reloads = self.of_current(before), after
 
     def deployed(self, before: WireSupervisor, after: WireSupervisor, length: int) -> None:
-        """`length` is that of the table's history afterwards, as in `rolled_back`."""
+        """Records the trees before and after a deploy.
+
+        Keeps `length` entries, to match the release history.
+        """
         self._deploys = [*self._deploys, (self.of_current(before), after)][-length:]
         self._reloads = None
 
     def rolled_back(self, length: int) -> None:
+        """Forgets the deploy that was rolled back, leaving `length` entries."""
         del self._deploys[length:]
         self._reloads = None
 
@@ -217,14 +225,14 @@ def stable_seconds(tree: WireSupervisor, address: str, spec: WireChild, default:
     """Returns the `stable_for` of a child, or else that of its nearest supervisor in this tree."""
     chain: list[WireSpec] = [tree]
     for id in path_of(address)[:-1]:
-        inner = [one for one in tree.children if one.id == id or is_dynamic(tree)]
+        inner = [child for child in tree.children if child.id == id or is_dynamic(tree)]
         if not inner or not isinstance(inner[0], WireSupervisor):
             break  # a request has added it
         tree = inner[0]
         chain.append(tree)
-    for one in (spec, *reversed(chain)):
-        if one.update is not None and one.update.stable_for is not None:
-            return one.update.stable_for
+    for child in (spec, *reversed(chain)):
+        if child.update is not None and child.update.stable_for is not None:
+            return child.update.stable_for
     return default
 
 

@@ -1,4 +1,4 @@
-"""`otp restart --new-code` and `otp reload --new-code`.
+"""Gives new code to single children: `otp restart --new-code` and `otp reload --new-code`.
 
 Only some children get the code on disk, so the current release stays, and they are pinned to the
 new one. No state is handed over, because a restart must clear bad state.
@@ -7,112 +7,144 @@ new one. No state is handed over, because a restart must clear bad state.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from otp.core.tree import FRONT, RECORDS, WireSupervisor
 from otp.releases.table import Release
 from otp.spec.diff import Add, AnyChange, Path, Replace, Template
 from otp.spec.replicas import expanded
-from otp.updates.code_change import members
-from otp.updates.deploy_plan import (
-    TreeHistory,
-    address_of,
-    is_one_child,
-    is_within,
-    leaves,
-)
-from otp.updates.durable import DurableUpdate
-from otp.updates.reload import ReloadUpdate
-from otp.updates.restart import RestartUpdate
+from otp.updates.code_change import CodeChange
+from otp.updates.deploy_plan import TreeHistory, address_of, is_one_child, is_within, leaves
+from otp.updates.durable import DurableSteps
+from otp.updates.members import members
+from otp.updates.reload import Reloader
+from otp.updates.restart import Restarter
 from otp.updates.rollout import Rollout
-from otp.updates.update import Ended, Steps
+from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.update import Update
 
 
-class CodeRestartUpdate(DurableUpdate, RestartUpdate):
+class CodeRestarter:
     """Replaces the processes whose code has changed, and restarts the other children as usual."""
 
-    def restart(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
-        """The steps of the restart."""
-        tree = expanded(self._supervisors.tree)
-        new = yield from self._save(tree)
-        rising = yield from self._prepare(new, tree)
-        self._announce_upgrades(rising)
-        self._guard.expect_upgrades(rising)
-        yield from self._guard.check(dict.fromkeys(self.paths), self._interrupt)
-        scope = ["/".join(path) for path in self.paths]
-        rollout = Rollout(self._releases.table, new, scope, {}, rising)
-        with self._watching(rollout):
-            try:
-                yield from self._replace_all(rollout)
-                yield from self._shared_trial(rollout, tree)
-            except Ended as ended:
-                failed = self.info.child
-                problems = yield from self._swap_back(rollout)
-                self._set(child=failed)  # the command shows its output
-                raise Ended(f"{ended}; {self._outcome(problems)}", ended.state) from None
-            rest = [group for group in groups if not self._is_replaced(rollout, group, rising)]
-            rollout.advance_all()
-        self._commit_upgrades(rising, new)
-        self._pin_whole_groups(new)
-        self._report(committed=True)
-        yield from self._upgrade(rising)
-        self._set(changes=self.info.done + sum(map(len, rest)))
-        yield from self.steps(rest, rolling=rolling)
+    def __init__(self, update: Update, code: CodeChange, durable: DurableSteps) -> None:
+        self._update = update
+        self._progress = update.progress
+        self._supervisors = update.supervisors
+        self._code = code
+        self._releases = code.releases
+        self._replacer = code.replacer
+        self._summary = code.summary
+        self._durable = durable
+        self._restarter = Restarter(update, code.replacer)
 
-    def _is_replaced(self, rollout: Rollout, group: Sequence[Path], rising: list[str]) -> bool:
+    def restart(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
+        """Saves the code on disk, and gives it to all of these children or to none."""
+        tree = expanded(self._supervisors.tree)
+        new = yield from self._code.save(tree)
+        yield from self._code.import_release(new, tree)
+        upgrading = yield from self._durable.check(new, tree)
+        self._durable.announce_upgrades(upgrading)
+        self._replacer.guard.expect_upgrades(upgrading)
+        yield from self._replacer.guard.check(
+            dict.fromkeys(self._update.paths), self._update.check_interrupted
+        )
+        scope = ["/".join(path) for path in self._update.paths]
+        rollout = Rollout(self._releases.table, new, scope=scope, specs={}, leaving=upgrading)
+        with self._code.watching(rollout):
+            try:
+                yield from self._code.replace_all(rollout)
+                yield from self._code.shared_trial(rollout, tree)
+            except UpdateAborted as error:
+                failed = self._progress.info.child
+                problems = yield from self._code.swap_back(rollout)
+                self._progress.set(child=failed)  # the command shows its output
+                raise UpdateAborted(
+                    f"{error}; {self._code.outcome(problems)}", state=error.state
+                ) from None
+            rest = [group for group in groups if not self._is_replaced(rollout, group, upgrading)]
+            rollout.advance_all()
+        self._durable.commit_upgrades(upgrading, new)
+        self._pin_whole_groups(new)
+        self._summary.report(committed=True)
+        yield from self._durable.upgrade(upgrading)
+        self._progress.set(changes=self._progress.info.done + sum(map(len, rest)))
+        yield from self._restarter.restart(rest, rolling=rolling)
+
+    def _is_replaced(self, rollout: Rollout, group: Sequence[Path], upgrading: list[str]) -> bool:
         """Whether these children have only new processes, so that they need no further restart."""
         for path in group:
-            if self._find(path) is None and self._process(path) is None:
+            if (
+                self._supervisors.supervisor_at(path) is None
+                and self._supervisors.process_at(path) is None
+            ):
                 return False
         scope = ["/".join(path) for path in group]
         return all(
-            one.process is not None and self._is_on_trial(rollout, one.process)
-            for one in members(self._find(()))
-            if is_within(one.address, scope)
-            and not is_within(one.address, rising)
-            and not (one.supervisor.spec.durable and one.spec.id in (FRONT, RECORDS))
+            member.process is not None and self._code.is_on_trial(rollout, member.process)
+            for member in members(self._supervisors.supervisor_at(()))
+            if is_within(member.address, scope)
+            and not is_within(member.address, upgrading)
+            and not (member.supervisor.spec.durable and member.spec.id in (FRONT, RECORDS))
         )
 
     def _pin_whole_groups(self, new: Release) -> None:
         """Once all replicas or keys have the new code, those that start later need it too."""
         table = self._releases.table
-        for above in filter(None, map(self._find, {path[:-1] for path in self.paths})):
-            own = (one for one in members(above) if self._releases.includes(one.spec))
-            if is_one_child(above.spec) and all(table.at(one.address) is new for one in own):
+        for above in filter(
+            None, map(self._supervisors.supervisor_at, {path[:-1] for path in self._update.paths})
+        ):
+            own = (member for member in members(above) if self._releases.includes(member.spec))
+            if is_one_child(above.spec) and all(table.at(member.address) is new for member in own):
                 table.pin(above.address, new)
 
 
-class CodeReloadUpdate(DurableUpdate, ReloadUpdate):
+class CodeReloader:
     """A reload in which each added or changed child gets the new code with its new spec."""
+
+    def __init__(self, update: Update, code: CodeChange, durable: DurableSteps) -> None:
+        self._supervisors = update.supervisors
+        self._code = code
+        self._releases = code.releases
+        self._replacer = code.replacer
+        self._summary = code.summary
+        self._durable = durable
+        self._reloader = Reloader(update, code.replacer)
 
     def reload(
         self, tree: WireSupervisor, planned: Callable[[], Sequence[AnyChange]], history: TreeHistory
     ) -> Steps[None]:
-        """The steps of the reload."""
-        self._new = yield from self._save(tree)
-        self._rising = yield from self._prepare(self._new, tree)
-        self._guard.expect_upgrades(self._rising)
-        self._report(step="reloading")
+        """Saves the code on disk, and applies the planned changes with it."""
+        new = yield from self._code.save(tree)
+        yield from self._code.import_release(new, tree)
+        upgrading = yield from self._durable.check(new, tree)
+        self._replacer.guard.expect_upgrades(upgrading)
+        self._summary.report(step="reloading")
         table = self._releases.table
         before = expanded(self._supervisors.tree)
         try:
-            yield from self.steps(planned)
+            yield from self._reloader.reload(
+                planned, apply_change=partial(self._apply_with_code, new, upgrading)
+            )
         finally:
             if table.is_mixed:
                 history.reloaded(before, expanded(self._supervisors.tree))
 
-    def _apply(self, change: AnyChange) -> Steps[None]:
+    def _apply_with_code(
+        self, new: Release, upgrading: Sequence[str], change: AnyChange
+    ) -> Steps[None]:
         specs = leaves(change.spec) if isinstance(change, Add | Replace | Template) else []
         if not any(map(self._releases.includes, specs)):
-            return (yield from super()._apply(change))
-        if any(is_within(address, [address_of(change)]) for address in self._rising):
-            self._commit_upgrades([address_of(change)], self._new)
-            return (yield from super()._apply(change))
+            return (yield from self._reloader.apply(change))
+        if any(is_within(address, [address_of(change)]) for address in upgrading):
+            self._durable.commit_upgrades([address_of(change)], new)
+            return (yield from self._reloader.apply(change))
         before = self._supervisors.tree
-        rollout = Rollout(self._releases.table, self._new, (), {}, ())
-        with self._watching(rollout):
+        rollout = Rollout(self._releases.table, new, scope=(), specs={}, leaving=())
+        with self._code.watching(rollout):
             try:
-                yield from self._introduce(rollout, change, super()._apply(change))
+                yield from self._code.introduce(rollout, change, self._reloader.apply(change))
             finally:  # however the change has ended, the code must stay with its spec
                 rollout.withdraw_all()
                 if self._supervisors.tree != before:
-                    self._releases.table.pin(address_of(change), self._new)
+                    self._releases.table.pin(address_of(change), new)

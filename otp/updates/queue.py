@@ -1,4 +1,4 @@
-"""All updates of a node: which of them runs, who waits for their news, and how they have ended."""
+"""Accepts requests for updates, builds each from its parts, and decides when it may run."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -20,28 +20,32 @@ from otp.spec.rules import tree_problem
 from otp.supervisor.spawner import Spawner
 from otp.supervisor.started_with import as_started
 from otp.supervisor.supervisor import Respond, SupervisorRunner
-from otp.updates.reload import ReloadUpdate, ScaleUpdate
-from otp.updates.restart import RestartUpdate
-from otp.updates.update import Update
+from otp.updates.reload import Reloader
+from otp.updates.replace import ProcessReplacer
+from otp.updates.restart import Restarter
+from otp.updates.update import Kind, Update
 
 if TYPE_CHECKING:  # only a node with releases has these modules, so `_releases` precedes imports
     from otp.supervisor.release_manager import Releases
+    from otp.updates.code_change import CodeChange
     from otp.updates.deploy_plan import TreeHistory
+    from otp.updates.durable import DurableSteps
 
-U = TypeVar("U", bound=Update)
 AnyUpdate = requests.Update | requests.UpdateCode | requests.Deploy | requests.Rollback
 
 UPDATES_MAX = 100
 """The limit of updates that run or wait, and of those that are remembered after their end."""
 WATCHERS_MAX = 1_000
-"""The limit of requests that wait for news. The oldest are dropped: their senders may be gone."""
+"""The limit of requests that wait for progress. The oldest, perhaps abandoned, are dropped."""
 NO_SOURCES = (
     "the node has not saved its sources; pass `release=` with the app's folder to `otp.start`"
 )
 
 
 class UpdateQueue:
-    """An update waits for earlier ones with which it shares a child. Others run side by side.
+    """Schedules the updates of a node, and remembers their results.
+
+    An update waits for earlier ones with which it shares a child. Others run side by side.
 
     `reloaded` is called when the declared tree may have changed. `no_sources` explains a failure to
     save the first release.
@@ -54,7 +58,9 @@ class UpdateQueue:
         reloaded: Callable[[], None],
         no_sources: str = "",
     ) -> None:
-        self._reactor, self._spawner, self._supervisors = supervisors.reactor, spawner, supervisors
+        self._reactor = supervisors.reactor
+        self._spawner = spawner
+        self._supervisors = supervisors
         self._reloaded = reloaded
         self._no_sources = no_sources
         self._current: list[Update] = []
@@ -81,17 +87,21 @@ class UpdateQueue:
     def reload(self, request: requests.Reload, respond: Respond) -> None:
         """Answers the request of an older command, when the reload has ended."""
 
-        def news(info: UpdateInfo) -> None:
+        def progressed(info: UpdateInfo) -> None:
             if info.has_ended:
                 respond(Reloaded(info.changes, info.done, info.problem))
             else:
-                self.watch(WatchUpdate(info.id, info.version), news)
+                self.watch(WatchUpdate(info.id, info.version), progressed)
 
         if request.seen != digest(self._supervisors.tree):  # it does not know all fields
-            respond(Reloaded(0, 0, "this command is older than the node; upgrade it"))
+            respond(
+                Reloaded(
+                    changes=0, done=0, problem="this command is older than the node; upgrade it"
+                )
+            )
             return
         id = f"reload-{self._reactor.now()}"
-        news(self.begin(requests.Update(id, tree=request.tree, seen=request.seen)))
+        progressed(self.begin(requests.Update(id, tree=request.tree, seen=request.seen)))
 
     def watch(self, request: WatchUpdate, respond: Respond) -> None:
         """Responds when there is something new about an update."""
@@ -112,7 +122,7 @@ class UpdateQueue:
         """A request stops this child: all updates that include it end."""
         for update in self._current[::-1]:  # those that wait must not begin meanwhile
             if not path or any(overlap(path, other) for other in update.paths):
-                update.cancel("`otp stop`", path)
+                update.cancel("`otp stop`", stopped=path)
 
     def infos(self) -> list[UpdateInfo]:
         """The answer to `ListUpdates`."""
@@ -127,7 +137,9 @@ class UpdateQueue:
             return
         from otp.updates.release_info import describe_releases
 
-        is_deploying = any(one.info.deploy and not _is_dry_run(one) for one in self._current)
+        is_deploying = any(
+            update.info.deploy and not _is_dry_run(update) for update in self._current
+        )
         root = self._supervisors.at("")
         describe_releases(
             releases, root, respond, compare=request.compare, is_deploying=is_deploying
@@ -136,7 +148,11 @@ class UpdateQueue:
     def as_started(self) -> WireSupervisor:
         """The declared tree, with the values of env files that its processes have."""
         processes = self._spawner.processes.values()
-        running = {one.address: one for one in processes if not self._supervisors.is_second(one)}
+        running = {
+            process.address: process
+            for process in processes
+            if not self._supervisors.is_second(process)
+        }
         return as_started(self._supervisors.tree, running, self._supervisors.folder)
 
     # ------------------------------------------------------------ new updates
@@ -155,46 +171,57 @@ class UpdateQueue:
 
     def _update(
         self,
-        kind: type[U],
+        kind: Kind,
         request: requests.Update | requests.Deploy | requests.Rollback,
         paths: Sequence[Path],
-    ) -> U:
+    ) -> Update:
         if len(self._current) >= UPDATES_MAX:
             raise ValueError(
                 f"{UPDATES_MAX} updates are already running or queued; see `otp status` "
                 "and `otp cancel`"
             )
-        return kind(
-            request.id, paths, request.pause, self._spawner, self._supervisors, self._changed
+        return Update(
+            request.id,
+            kind,
+            paths,
+            pause=request.pause,
+            spawner=self._spawner,
+            supervisors=self._supervisors,
+            changed=self._changed,
         )
 
     def _restart(self, request: requests.Update, code: requests.UpdateCode | None) -> Update:
-        groups = [[tuple(one.split("/")) for one in group] for group in request.restart if group]
+        groups = [
+            [tuple(address.split("/")) for address in group] for group in request.restart if group
+        ]
         paths = [path for group in groups for path in group]
         if code and any(map(self._has_code, paths)):
             releases = self._releases()
-            from otp.updates.new_code import CodeRestartUpdate
+            from otp.updates.new_code import CodeRestarter
 
-            loading = self._update(CodeRestartUpdate, request, paths)
-            steps = loading.restart(groups, rolling=request.rolling)
-            loading.skips_data_check = code.skip_data_check
-            loading.set_up(releases, DeployInfo("restart"), steps)
-            return loading
-        update = self._update(RestartUpdate, request, paths)
-        update.course = update.steps(groups, rolling=request.rolling)
+            update = self._update("restart", request, paths)
+            change, durable = _code_parts(update, releases, DeployInfo("restart"), code)
+            restarter = CodeRestarter(update, change, durable)
+            update.steps = change.run(restarter.restart(groups, rolling=request.rolling))
+            return update
+        update = self._update("restart", request, paths)
+        replacer = ProcessReplacer(update)
+        update.steps = Restarter(update, replacer).restart(groups, rolling=request.rolling)
         return update
 
     def _scale(self, request: requests.Update) -> Update:
         assert request.scale is not None
         address, count = request.scale
         parse_count(count)
-        update = self._update(ScaleUpdate, request, [tuple(address.split("/"))])
-        update.course = update.steps(lambda: update.plan(count))
+        path = tuple(address.split("/"))
+        update = self._update("scale", request, [path])
+        update.steps = Reloader(update, ProcessReplacer(update)).scale(path, count)
         return update
 
     def _reload(self, request: requests.Update, code: requests.UpdateCode | None) -> Update:
         """Raises ValueError if the tree cannot be reloaded now."""
-        tree, supervisors = request.tree, self._supervisors
+        tree = request.tree
+        supervisors = self._supervisors
         assert tree is not None
         self._check_no_deploy()  # the changes were shown for a tree that may not stay
         if any(map(_is_reload, self._current)):
@@ -217,45 +244,49 @@ class UpdateQueue:
         paths = changed_children(plan(running(), tree))
         if code and self._uses_code(tree):
             releases = self._releases()
-            from otp.updates.new_code import CodeReloadUpdate
+            from otp.updates.new_code import CodeReloader
 
-            loading = self._update(CodeReloadUpdate, request, paths)
-            steps = loading.reload(tree, changes, self._trees)
-            loading.skips_data_check = code.skip_data_check
-            loading.set_up(releases, DeployInfo("reload"), steps)
-            return loading
-        update = self._update(ReloadUpdate, request, paths)
-        update.course = update.steps(changes)
+            update = self._update("reload", request, paths)
+            change, durable = _code_parts(update, releases, DeployInfo("reload"), code)
+            reloader = CodeReloader(update, change, durable)
+            update.steps = change.run(reloader.reload(tree, changes, self._trees))
+            return update
+        update = self._update("reload", request, paths)
+        update.steps = Reloader(update, ProcessReplacer(update)).reload(changes)
         return update
 
     def _deploy(self, request: requests.Deploy | requests.Rollback) -> Update:
         releases = self._releases()
-        from otp.updates.deploy import NO_HISTORY, DeployUpdate
+        from otp.updates.deploy import NO_HISTORY, Deployer
 
         self._check_no_deploy()
         if self._supervisors.find("/") is None:
             raise ValueError("the tree is not running; try again later")
-        update = self._update(DeployUpdate, request, [()])
-        update.skips_data_check = request.skip_data_check
+        info = DeployInfo(
+            "rollback" if isinstance(request, requests.Rollback) else "deploy",
+            dry_run=request.dry_run,
+        )
+        update = self._update(info.kind, request, paths=[()])
+        change, durable = _code_parts(update, releases, info, request)
+        deployer = Deployer(update, change, durable)
         if isinstance(request, requests.Rollback):
             if not (releases.table.history or releases.table.is_mixed or self._current):
                 raise ValueError(NO_HISTORY)
-            steps = update.rollback(self._trees)
-            update.set_up(releases, DeployInfo("rollback", request.dry_run), steps)
+            update.steps = change.run(deployer.rollback(self._trees))
             return update
         if request.folder and ("\0" in request.folder or not request.folder.startswith("/")):
             raise ValueError(f"{request.folder!r} is not an absolute path; nothing was changed")
         if request.tree and (problem := tree_problem(request.tree)):
             raise ValueError(f"{problem}; nothing was changed")
-        steps = update.deploy(request, self._trees)
-        update.set_up(releases, DeployInfo("deploy", request.dry_run), steps)
+        update.steps = change.run(deployer.deploy(request, self._trees))
         return update
 
     def _check_no_deploy(self) -> None:
         for update in self._current:
-            if update.info.deploy and _is_deploy(update) and not _is_dry_run(update):
-                kind = update.info.deploy.kind
-                raise ValueError(f"a {kind} is already running; use `otp wait` or `otp cancel`")
+            if _is_deploy(update) and not _is_dry_run(update):
+                raise ValueError(
+                    f"a {update.kind} is already running; use `otp wait` or `otp cancel`"
+                )
 
     def _releases(self) -> Releases:
         """Raises ValueError if the node cannot load new code."""
@@ -284,15 +315,15 @@ class UpdateQueue:
 
         return TreeHistory()
 
-    # ------------------------------------------------------------ their course
+    # ------------------------------------------------------------ scheduling
 
     def _begin_next(self) -> None:
         for update in list(self._current):
             if update.info.state != "waiting":
                 continue
             earlier = self._current[: self._current.index(update)]
-            if not any(_conflict(update, one) for one in earlier):
-                self._outdated |= {one for one in self._ended if self._follows(update, one)}
+            if not any(_conflict(update, other) for other in earlier):
+                self._outdated |= {other for other in self._ended if self._follows(update, other)}
                 update.begin()
 
     def _follows(self, update: Update, earlier: Update) -> bool:
@@ -301,8 +332,8 @@ class UpdateQueue:
             return False
         if _is_deploy(earlier):  # restarting one child does not make up for a failed deploy
             return _is_deploy(update) or (earlier.info.state != "failed")
-        is_failed_deploy = earlier.info.state == "failed" and type(earlier) is not ScaleUpdate
-        if is_failed_deploy and type(update) is ScaleUpdate:
+        has_failed = earlier.info.state == "failed" and earlier.kind != "scale"
+        if has_failed and update.kind == "scale":
             return False  # scaling repairs nothing, and an autoscaler must not silence the warning
         return (_is_reload(update) and _is_reload(earlier)) or _share(update, earlier)
 
@@ -310,14 +341,14 @@ class UpdateQueue:
         self._reactor.at_end_of_round(self._answer_watchers)
         if not update.info.has_ended:
             return
-        update.info = replace(update.info, ended=time.time(), is_reload=_is_reload(update))
+        update.progress.info = replace(update.info, ended=time.time(), is_reload=_is_reload(update))
         self._current.remove(update)
         if len(self._ended) == UPDATES_MAX:  # failures are warnings, so they are forgotten last
             self._ended.remove(min(self._ended, key=self._is_warning))
         self._ended.append(update)
         if _is_dry_run(update):  # its failure is no warning about the node
             self._outdated.add(update)
-        if isinstance(update, ReloadUpdate):
+        if update.kind != "restart":
             self._reloaded()
         self._outdated.intersection_update(self._ended)
         self._begin_next()
@@ -330,7 +361,7 @@ class UpdateQueue:
         self._watchers.clear()
         for update, request, respond in watchers:
             if update.info.has_ended or update.info.version > request.version:
-                respond(replace(update.info, news=tuple(update.news[request.news :])))
+                respond(replace(update.info, news=tuple(update.progress.events[request.news :])))
             else:
                 self._watchers.append((update, request, respond))
 
@@ -342,8 +373,22 @@ class UpdateQueue:
         return next((update for update in self._all() if update.info.id == id), None)
 
 
+def _code_parts(
+    update: Update,
+    releases: Releases,
+    info: DeployInfo,
+    request: requests.UpdateCode | requests.Deploy | requests.Rollback,
+) -> tuple[CodeChange, DurableSteps]:
+    """Builds the parts that every update with new code needs."""
+    from otp.updates.code_change import CodeChange
+    from otp.updates.durable import DurableSteps
+
+    change = CodeChange(update, releases, info)
+    return change, DurableSteps(update, change, skip_data_check=request.skip_data_check)
+
+
 def _is_deploy(update: Update) -> bool:
-    return update.info.deploy is not None and update.info.deploy.kind in ("deploy", "rollback")
+    return update.kind in ("deploy", "rollback")
 
 
 def _is_dry_run(update: Update) -> bool:
@@ -351,21 +396,21 @@ def _is_dry_run(update: Update) -> bool:
 
 
 def _is_reload(update: Update) -> bool:
-    deploy = update.info.deploy
-    return type(update) is ReloadUpdate or (deploy is not None and deploy.kind == "reload")
+    return update.kind == "reload"
 
 
-def _conflict(one: Update, other: Update) -> bool:
+def _conflict(first: Update, other: Update) -> bool:
     """Whether the later of two updates waits. A reload sets the number of all replicas."""
-    both = (one, other)
+    both = (first, other)
     if any(map(_is_deploy, both)) or all(update.info.deploy for update in both):
         return True
-    return (any(map(_is_reload, both)) and ScaleUpdate in map(type, both)) or _share(one, other)
+    return {first.kind, other.kind} == {"reload", "scale"} or _share(first, other)
 
 
-def _share(one: Update, other: Update) -> bool:
+def _share(first: Update, other: Update) -> bool:
     """Whether two updates have a child in common."""
-    own, others = {*one.paths}, {*other.paths}
+    own = {*first.paths}
+    others = {*other.paths}
     return any(
         path[:length] in theirs
         for paths, theirs in ((own, others), (others, own))

@@ -1,4 +1,4 @@
-"""The facts about releases from which commands make their warnings."""
+"""Reports which releases are running, so that `otp status` can warn about mixed or old code."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from otp.core.requests import ReleaseInfo
 from otp.releases.table import Release
 from otp.supervisor.release_manager import Releases
 from otp.supervisor.supervisor import Respond, RunningSupervisor
-from otp.updates.code_change import members
 from otp.updates.deploy_plan import is_dynamic, leaves, runs_once
+from otp.updates.members import members
 
 
 def describe_releases(
@@ -54,13 +54,16 @@ def describe_releases(
 def _used(releases: Releases, root: RunningSupervisor) -> Iterator[tuple[str, Release]]:
     """The path and release of each child, also if it has no process now. Jobs end anyway."""
     table = releases.table
-    for one in members(root):
-        if not one.runs_once and releases.includes(one.spec):
-            yield one.shown, (one.process and one.process.release) or table.at(one.address)
+    for member in members(root):
+        if not member.runs_once and releases.includes(member.spec):
+            yield (
+                member.display_path,
+                (member.process and member.process.release) or table.at(member.address),
+            )
     for supervisor in _below(root):
         spec = supervisor.machine.spec
         templates = leaves(spec) if is_dynamic(spec) else []
-        if any(releases.includes(one) and not runs_once(one, spec) for one in templates):
+        if any(releases.includes(leaf) and not runs_once(leaf, spec) for leaf in templates):
             yield supervisor.path, table.at(supervisor.address)
 
 

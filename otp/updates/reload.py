@@ -8,6 +8,7 @@ then shows the rest, and the next reload continues with it.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -28,21 +29,44 @@ from otp.spec.diff import (
 )
 from otp.spec.replicas import expanded
 from otp.supervisor import events as e
-from otp.updates.replace import SwapUpdate
+from otp.updates.replace import ProcessReplacer, error_word, start_error
 from otp.updates.shard_guard import replaced_by
-from otp.updates.update import (
-    Ended,
-    Steps,
-    error_word,
-    start_error,
-)
+from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.update import Update
+
+Holding = Callable[[Path, Steps[None]], Steps[None]]
+"""Holds the messages for a child while the steps replace it."""
 
 
-class ReloadUpdate(SwapUpdate):
-    """Adds, removes and replaces children, and changes their specs."""
+class Reloader:
+    """Adds, removes and replaces children, and changes their specs.
 
-    def steps(self, planned: Callable[[], Sequence[AnyChange]]) -> Steps[None]:
-        """The steps of a reload. The changes are planned when it is its turn."""
+    Without `can_cancel`, `apply` neither pauses nor ends early, as an undo requires.
+    """
+
+    def __init__(
+        self,
+        update: Update,
+        replacer: ProcessReplacer,
+        *,
+        holding: Holding | None = None,
+        can_cancel: bool = True,
+    ) -> None:
+        self._update = update
+        self._progress = update.progress
+        self._supervisors = update.supervisors
+        self._replacer = replacer
+        self._holding = holding or replacer.drainer.holding_worker
+        self._can_cancel = can_cancel
+
+    def reload(
+        self,
+        planned: Callable[[], Sequence[AnyChange]],
+        *,
+        apply_change: Callable[[AnyChange], Steps[None]] | None = None,
+    ) -> Steps[None]:
+        """Plans the changes, now that earlier updates have ended, and applies each one."""
+        apply_change = apply_change or self.apply
         declared = expanded(self._supervisors.tree)
         changes = planned()
         # The plan starts from the folders that processes run in. If the reload fails, the
@@ -50,26 +74,30 @@ class ReloadUpdate(SwapUpdate):
         self._supervisors.tree = merged(
             declared, self._supervisors.tree, lambda was, now: replace(now, cwd=was.cwd)
         )
-        self._set(changes=len(changes))
-        yield from self._guard.check(replaced_by(changes), self._interrupt)
+        self._progress.set(changes=len(changes))
+        yield from self._replacer.guard.check(replaced_by(changes), self._update.check_interrupted)
         for change in changes:
-            self._check_cancelled()
-            yield from self._apply(change)
-            self._set(done=self.info.done + 1)
+            self._update.check_cancelled()
+            yield from apply_change(change)
+            self._progress.set(done=self._progress.info.done + 1)
 
-    def _apply(self, change: AnyChange) -> Steps[None]:
-        here, before = change.supervisor, self._supervisors.tree
-        supervisor = self._find(here)
+    def apply(self, change: AnyChange) -> Steps[None]:
+        """Makes one change, to both the processes and the declared tree."""
+        here = change.supervisor
+        before = self._supervisors.tree
+        supervisor = self._supervisors.supervisor_at(here)
         if supervisor is None or not isinstance(change, Add | Replace | Remove):
-            yield from self._declare(change)
+            yield from self.declare(change)
             return
         if isinstance(change, Remove):
-            yield from self._stop((*here, change.id))
-            yield from self._declare(change)
+            yield from self._replacer.stop((*here, change.id))
+            yield from self.declare(change)
             supervisor.forget(change.id)
             return
-        spec, path = change.spec, (*here, change.spec.id)
-        entry, is_kept = supervisor.machine.entry(spec.id), spec.id in supervisor.kept
+        spec = change.spec
+        path = (*here, spec.id)
+        entry = supervisor.machine.entry(spec.id)
+        is_kept = spec.id in supervisor.kept
         restarts = isinstance(change, Add) or is_restarted(
             before,
             change,
@@ -78,69 +106,82 @@ class ReloadUpdate(SwapUpdate):
             stays=is_kept or (entry is not None and entry.waits),
         )
         if isinstance(change, Replace) and entry is not None and restarts:
-            yield from self._between_children()
-            steps = self._replace(path, spec, on_trial=True, then=self._declare(change))
+            if self._can_cancel:
+                yield from self._update.between_children()
+            steps = self._replacer.restart(path, spec, mode="trial", then=self.declare(change))
             held = self._holding(path, steps)
-            yield from self._guard.replacing({path: spec}, held, self._interrupt)
+            interrupt = partial(self._update.check_interrupted, can_cancel=self._can_cancel)
+            yield from self._replacer.guard.replacing({path: spec}, held, interrupt)
         elif isinstance(change, Replace) and not restarts:
             fresh = "" if is_forgotten(spec.restart, spec.autostart) else spec.id
-            yield from self._declare(change, fresh)
+            yield from self.declare(change, fresh)
         else:  # it is new, or its supervisor has forgotten it
             if entry is not None:  # a program has added a child with this id
-                yield from self._stop(path)
+                yield from self._replacer.stop(path)
             supervisor.forget(spec.id)
-            yield from self._declare(change, fresh=spec.id)
+            yield from self.declare(change, fresh=spec.id)
             if spec.autostart and not is_kept:
                 is_new = isinstance(change, Add)
                 undo = Remove(here, spec.id) if is_new else Replace(here, spec_at(before, path))
                 yield from self._start_added(path, undo)
 
     def _start_added(self, path: Path, undo: AnyChange) -> Steps[None]:
-        self._enter(path, "starting")
+        self._progress.enter(path, "starting")
         try:
-            answer = yield from self._try(path, e.ReplaceChild(path[-1], if_failed="stay"))
-            answer = yield from self._unless_delayed(path, answer)
-        except Ended as ended:
-            if ended.state == "failed":  # a tree that starts again must not have it
+            answer = yield from self._replacer.start(
+                path, e.ReplaceChild(path[-1], if_failed="stay")
+            )
+            answer = yield from self._replacer.check_replicas(path, answer)
+        except UpdateAborted as error:
+            if error.state == "failed":  # a tree that starts again must not have it
                 self._supervisors.tree = apply(self._supervisors.tree, undo)
             raise
         if isinstance(answer, Failure):
-            yield from self._declare(undo)
+            yield from self.declare(undo)
             problem = f"did not start: {start_error(answer)}; it was removed"
-            raise Ended(f"{self._shown(path)} {problem}")
+            raise UpdateAborted(f"{self._supervisors.display_path(path)} {problem}")
 
-    def _declare(self, change: AnyChange, fresh: str = "") -> Steps[None]:
-        """Change the declared tree, and give the new specs to the supervisor and all above it.
+    def declare(self, change: AnyChange, fresh: str = "") -> Steps[None]:
+        """Changes the declared tree, and gives the new specs to the supervisor and all above it.
 
         `fresh` is the id of a child that is started next, which needs an entry (see `Amend`).
         """
-        path, supervisors, before = change.supervisor, self._supervisors, self._supervisors.tree
-        supervisors.tree = after = apply(before, change)  # first: another child may be scaled, too
+        path = change.supervisor
+        supervisors = self._supervisors
+        before = supervisors.tree
+        after = apply(before, change)
+        supervisors.tree = after  # before any wait, since another update may scale another child
         for length in range(len(path), -1, -1):
             here = path[:length]
             spec = spec_at(supervisors.tree, here)
             request = e.Amend(spec, (fresh,) if fresh and here == path else ())
-            answer = yield from self._ask((*here, ""), request)
+            answer = yield from self._update.ask((*here, ""), request)
             if isinstance(answer, Failure) and not (here and error_word(answer) == "noproc"):
-                supervisors.tree = before if supervisors.tree is after else supervisors.tree
-                self._check_wanted(here)
+                if supervisors.tree is after:
+                    supervisors.tree = before
+                self._update.check_may_start(here)
                 if error_word(answer) in ("noproc", "disconnected"):
-                    raise Ended("the tree was stopped or restarted in the meantime; try again")
-                raise Ended(f"{self._shown(here)} rejected its new spec: {answer.text}")
-            if (supervisor := self._find(here)) is not None:
+                    raise UpdateAborted(
+                        "the tree was stopped or restarted in the meantime; try again"
+                    )
+                raise UpdateAborted(
+                    f"{self._supervisors.display_path(here)} rejected its new spec: {answer.text}"
+                )
+            if (supervisor := self._supervisors.supervisor_at(here)) is not None:
                 supervisor.spec = spec
 
+    def scale(self, path: Path, count: int | str) -> Steps[None]:
+        """Changes the number of replicas. "+2" counts from what earlier updates have left."""
+        return self.reload(lambda: self._plan_scale(path, count))
 
-class ScaleUpdate(ReloadUpdate):
-    """Changes the number of replicas of one child."""
-
-    def plan(self, count: int | str) -> list[AnyChange]:
-        """Returns the changes for `steps`. "+2" counts from what earlier updates have left."""
-        tree = self._supervisors.tree = expanded(self._supervisors.tree)
-        path = self.paths[0]
+    def _plan_scale(self, path: Path, count: int | str) -> list[AnyChange]:
+        tree = expanded(self._supervisors.tree)
+        self._supervisors.tree = tree
         try:
             new = scaled(tree, path, count)
         except (LookupError, ValueError) as error:
-            raise Ended(f"{self._shown(path)}: {error}") from None
-        self._set(scaled=(len(spec_at(tree, path).children), len(spec_at(new, path).children)))
+            raise UpdateAborted(f"{self._supervisors.display_path(path)}: {error}") from None
+        self._progress.set(
+            scaled=(len(spec_at(tree, path).children), len(spec_at(new, path).children))
+        )
         return plan(tree, new)

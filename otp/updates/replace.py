@@ -1,64 +1,80 @@
-"""Replaces a process of any kind without losing its messages or its state.
+"""Replaces one process with a new one, and restores the old version if the new one fails.
+
+`policy.py` decides how. The supervisor's state machine does the stop, the start and the trial
+period (`ReplaceChild`). Every attempt goes through `start`, and every undo through `_restore`.
+
+`restart` works on any child, even a stopped one or a whole supervisor. `swap` needs a running
+process, and loses none of its messages:
 
     stop_first:   hold, drain, stop the old process, start the new one, release
     start_first:  start the new one, hold, drain calls, release, drain streams, stop the old one
 
-Every hold lives in a `with` block, so it ends however the steps end. The caller chooses the code of
-the next start: this module knows nothing about releases.
+This module knows nothing about releases: the caller chooses the code of the next start.
 """
 
 from __future__ import annotations
 
-import contextlib
+import math
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from functools import cached_property, partial
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from otp.core.frames import CALLS_DONE, MAILBOX_READ, STREAMS_DONE, Failure, Shutdown
+from otp.core.frames import CALLS_DONE, STREAMS_DONE, Failure, Shutdown
 from otp.core.messages import Reason
-from otp.core.requests import StopChild
+from otp.core.requests import (
+    ChildInfo,
+    StopChild,
+)
 from otp.core.tree import WireChild
 from otp.spec.diff import Path
+from otp.spec.replicas import is_replica_group
 from otp.supervisor import events as e
 from otp.supervisor.replacement import Replacement
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.supervisor import Respond, RunningSupervisor
-from otp.updates.shard_guard import ShardGuard
-from otp.updates.update import (
-    Ended,
-    Steps,
-    Update,
-    error_word,
+from otp.supervisor.started_with import previous_version, what_changed
+from otp.supervisor.supervisor import RunningSupervisor
+from otp.updates.drain import Drainer, has_dynamic_children, has_messages, process_path, serves
+from otp.updates.policy import (
+    BRIEF_SECONDS,
+    ROLLBACK_TRIAL_SECONDS_MAX,
+    WAIT_SECONDS_MAX,
+    ChildState,
+    Mode,
+    ReplacePolicy,
+    drain_seconds,
+    grace_seconds,
     options_of,
-    serves,
-    start_error,
+    replace_policy,
+    runs_to_completion,
 )
+from otp.updates.shard_guard import ShardGuard
+from otp.updates.steps import RolledBack, Steps, UpdateAborted
+from otp.updates.update import POLL_SECONDS, Update
 
+TRIALS_MAX = 3
+"""How often a trial begins again because the child has restarted with its siblings."""
+TURN_SECONDS_MAX = 600.0
+"""How long it then waits until the siblings before the child are ready."""
 PARALLEL_MAX = 8
 """How many keys are replaced at a time. With more, each key's callers would wait longer."""
-WAIT_SECONDS_MAX = 600.0
-"""The time for draining with `shutdown: infinity`, and for a start without a `ready` probe."""
-BRIEF_SECONDS = 0.25
-"""The time for draining in a plain restart, which is often meant to get rid of a stuck worker.
-Also the time with `shutdown: brutal_kill`, and for reading the last messages after a late drain."""
 
 
 def _nothing(old: ChildProcess) -> None:
     return None
 
 
-class NewCode(msgspec.Struct, frozen=True):
-    """The caller's part of a swap. Each function gets the old process."""
+class SwapOptions(msgspec.Struct, frozen=True):
+    """Lets the caller of a swap choose the new code. Each function gets the old process."""
 
     switch: Callable[[ChildProcess], None] = _nothing
     """Makes the next start of this child use the new code."""
     revert: Callable[[ChildProcess], None] = _nothing
     """Undoes `switch`, because the new process has not started."""
-    hands_over: bool = False
+    mode: Mode = "swap"
     spec: Callable[[ChildProcess], WireChild | None] = _nothing
     """Returns the spec for the new process, unless it is the child's current one."""
     can_cancel: bool = False
@@ -67,7 +83,7 @@ class NewCode(msgspec.Struct, frozen=True):
     """Otherwise, the supervisor keeps trying the new code after a failed start."""
 
 
-class Swapped(msgspec.Struct, frozen=True):
+class SwapResult(msgspec.Struct, frozen=True):
     """The result of a swap. `new` is None if the child has ended, or needs no process."""
 
     old: ChildProcess
@@ -76,438 +92,518 @@ class Swapped(msgspec.Struct, frozen=True):
     warning: str = ""
 
 
-class SwapUpdate(Update):
-    """The base of updates that replace running workers."""
+class _Swap(msgspec.Struct, frozen=True):
+    """A swap in progress, as its steps pass it on."""
 
-    @cached_property
-    def _watchers(self) -> dict[Callable[[], None], None]:
-        return {}
+    replacement: Replacement
+    request: e.ReplaceChild
+    policy: ReplacePolicy
+    options: SwapOptions
 
-    @cached_property
-    def _guard(self) -> ShardGuard:
-        def waiting(path: Path) -> None:
-            if (self.info.child, self.info.phase) != (self._shown(path), "waiting"):
-                self._enter(path, "waiting")
 
-        return ShardGuard(self._supervisors, self._spawner.run_dir, waiting)
+class ProcessReplacer:
+    """Stops, starts and restores processes for one update. Its callers choose the order."""
 
-    def _interrupt(self) -> None:
-        """Ends a wait of the guard if the update was cancelled, or the node stops."""
-        self._check_wanted(())
-        self._check_cancelled()
+    def __init__(self, update: Update) -> None:
+        self._update = update
+        self._progress = update.progress
+        self._supervisors = update.supervisors
+        self.drainer = Drainer(update)
+        self.guard = ShardGuard(update)
 
-    def cancel(self, by: str, stopped: Path | None = None) -> None:
-        super().cancel(by, stopped)
-        self._wake_soon()
+    # ------------------------------------------------------------ restarting a child
 
-    # ------------------------------------------------------------ one process
+    def restart(
+        self,
+        path: Path,
+        spec: e.ChildTree | None = None,
+        *,
+        mode: Mode = "restart",
+        why: str = "",
+        then: Steps[None] | None = None,
+        run: WireChild | None = None,
+        stopped: bool = False,
+        old: ChildProcess | None = None,
+    ) -> Steps[None]:
+        """Gives a child a new process, perhaps with a new `spec`. Rolls back if that fails.
 
-    def _swap(self, old: ChildProcess, code: NewCode) -> Steps[Swapped]:
-        """Replaces a process. If the new one fails, starts the old code and raises `Ended`."""
+        The steps `then` follow the trial period. `run` is the spec for this one start. `stopped`
+        means that this update has stopped the child already, and `old` was its process.
+        """
+        id = path[-1]
+        current = self._update.spec_at(path)
+        supervisor = self._supervisors.supervisor_at(path[:-1])
+        assert supervisor is not None, "it has the spec"
+        options = options_of(spec or current, supervisor)
+        entry = supervisor.machine.entry(id)
+        ran = entry is not None and entry.state != "undefined"
+        old = old or self._supervisors.process_at(path)
+        child = ChildState(
+            spec=current,
+            parent=supervisor.spec,
+            is_active=ran,
+            is_serving=old is not None and serves(old),
+            is_recurring=_is_recurring(supervisor, id),
+        )
+        policy = replace_policy(mode, child, spec or current, options)
+        if_failed: e.IfFailed
+        if spec is not None:  # after a failed reload, whatever ran must run again
+            if_failed = "again" if ran else "stay"
+        elif run is None and self._differs(old, current):
+            if_failed = "again"
+        else:  # going back would only repeat the start that has failed
+            if_failed = "fail"
+        request = replace(_request(id, policy), spec=spec, run=run, if_failed=if_failed)
 
-        def interrupt() -> None:
-            self._check_wanted(_path(old))
-            if code.can_cancel:
-                self._check_cancelled()
+        def begin() -> None:
+            seconds = policy.stable_for
+            self._progress.enter(path, "on trial" if seconds else "starting", seconds, waits=True)
 
-        return self._guard.replacing({_path(old): None}, self._swap_now(old, code), interrupt)
+        def has_stopped(answer: Any) -> None:
+            if ran and not isinstance(answer, Failure):
+                self._progress.emit(path, "stopped")
+            begin()
 
-    def _swap_now(self, old: ChildProcess, code: NewCode) -> Steps[Swapped]:
-        if (place := self._supervisors.place_of(old)) is None:
-            return Swapped(old)
-        supervisor, key = place
-        with self._replacing(old) as one:
-            yield from self._await_start(one, code)
-            if one.has_exited:
-                return Swapped(old)
-            self._check_wanted(_path(old))
-            request = _request(old, supervisor, key, code.spec(old))
+        self._update.check_may_start(path)
+        if policy.start_first or stopped:
+            begin()
+        else:  # without waiting for the answer, so that no other request comes between the two
+            self._progress.enter(path, "stopping", _shutdown_seconds(current))
+            self._supervisors.request(supervisor.pid, StopChild(id, returns=True), has_stopped)
+        answer = yield from self.start(path, request, why)
+        if spec is not None and ran and not isinstance(answer, Failure):
+            answer = yield from self.check_replicas(path, answer)
+            if isinstance(answer, Failure):  # the machine has taken the new spec already
+                problem = f"did not start: {start_error(answer)}"
+                yield from self._roll_back(path, old, problem, spec=current)
+        if isinstance(answer, Failure):
+            yield from self._abort_restart(path, request, old, answer)
+        if spec is not None and answer.process:
+            supervisor.recurring.discard(id)  # the new version may be a server
+        if then is not None:
+            yield from then
+        if policy.start_first:
+            self._progress.enter(path, "stopping the old one", _shutdown_seconds(current))
+            yield from self._update.ask(path, e.AwaitStop(id))
+        self._update.check_stopped(path)
+        self._update.next_pause = options.pause or 0.0
+
+    def _differs(self, old: ChildProcess | None, spec: e.ChildTree) -> bool:
+        """Whether a new process would get other variables or folders than the old one had."""
+        if old is None or not isinstance(spec, WireChild) or runs_to_completion(spec):
+            return False
+        new = self._supervisors.next_spec(spec, old.address)
+        return old.has_started and bool(what_changed(old, new))
+
+    def _abort_restart(
+        self, path: Path, tried: e.ReplaceChild, old: ChildProcess | None, failure: Failure
+    ) -> Steps[None]:
+        """Aborts the update after a failed start, rolling back first if that can help."""
+        display_path = self._supervisors.display_path(path)
+        problem = f"did not start: {start_error(failure)}"
+        if tried.start_first and self._supervisors.process_at(path) is not None:
+            raise RolledBack(f"{display_path} {problem}; its previous version is still running")
+        if tried.if_failed == "fail":
+            raise UpdateAborted(self._progress.with_log_hint(path, problem))
+        if tried.if_failed == "stay":
+            raise UpdateAborted(f"{display_path} {problem}; it stays stopped, with its old spec")
+        yield from self._roll_back(path, old, problem)
+
+    def _roll_back(
+        self, path: Path, old: ChildProcess | None, problem: str, spec: e.ChildTree | None = None
+    ) -> Steps[None]:
+        """Restores the previous version, with a trial period of its own, and aborts the update."""
+        id = path[-1]
+        display_path = self._supervisors.display_path(path)
+        previous = spec or self._update.spec_at(path)
+        supervisor = self._supervisors.supervisor_at(path[:-1])
+        seconds = 0.0
+        if isinstance(previous, WireChild):
+            stable_for = options_of(previous, supervisor).stable_for or 0.0
+            seconds = min(stable_for, ROLLBACK_TRIAL_SECONDS_MAX)
+        may_finish = previous.restart != "permanent"
+        if supervisor is not None and _is_recurring(supervisor, id):
+            may_finish = True
+        self._progress.enter(path, "rolling back", seconds, waits=True)
+        run = None if old is None else previous_version(old)
+        request = e.ReplaceChild(id, spec, run=run, stable_for=seconds, may_finish=may_finish)
+        failure = yield from self._restore(path, request)
+        if failure is not None:
+            text = "its previous version did not start either, and will keep being retried"
+            raise UpdateAborted(f"{display_path} {problem}; {text}: {start_error(failure)}")
+        raise RolledBack(f"{display_path} {problem}; its previous version is running again")
+
+    # ------------------------------------------------------------ swapping a running process
+
+    def swap(self, old: ChildProcess, options: SwapOptions) -> Steps[SwapResult]:
+        """Replaces a running process. If the new one fails, restores the old code and aborts."""
+        interrupt = partial(
+            self._update.check_interrupted, process_path(old), can_cancel=options.can_cancel
+        )
+        return self.guard.replacing(
+            {process_path(old): None}, self._swap_now(old, options), interrupt
+        )
+
+    def swap_all(
+        self,
+        processes: Sequence[ChildProcess],
+        options: SwapOptions,
+        each: Callable[[SwapResult], None],
+    ) -> Steps[None]:
+        """Replaces keys in parallel. After a failure, only the swaps that have begun go on."""
+        pending = deque(processes)
+
+        def one_by_one() -> Steps[None]:
             try:
-                if not _has_messages(old, supervisor):
-                    in_time = yield from self._swap_plainly(one, request, code)
+                while pending:
+                    result = yield from self.swap(pending.popleft(), options)
+                    each(result)
+            except UpdateAborted:
+                pending.clear()
+                raise
+
+        return self._update.driver.gather([one_by_one() for _ in range(PARALLEL_MAX)])
+
+    def _swap_now(self, old: ChildProcess, options: SwapOptions) -> Steps[SwapResult]:
+        if (place := self._supervisors.place_of(old)) is None:
+            return SwapResult(old)
+        supervisor, key = place
+        with self.drainer.tracking(old) as replacement:
+            yield from self.drainer.await_start(replacement, can_cancel=options.can_cancel)
+            if replacement.has_exited:
+                return SwapResult(old)
+            self._update.check_may_start(process_path(old))
+            run = options.spec(old)
+            policy = _swap_policy(options.mode, old, supervisor, run)
+            request = replace(_request(process_path(old)[-1], policy), run=run)
+            if has_dynamic_children(supervisor):
+                request = replace(request, key=key)
+            swap = _Swap(replacement, request, policy, options)
+            try:
+                if not has_messages(old, supervisor):
+                    yield from self._start_successor(swap)
+                    in_time = True
                 elif request.start_first:
-                    in_time = yield from self._start_first(one, request, code)
+                    in_time = yield from self._start_first(swap)
                 else:
-                    in_time = yield from self._stop_first(one, request, code)
+                    in_time = yield from self._stop_first(swap)
             finally:
-                self._supervisors.replacer.release(one)
-                self._spawner.stop_deferred(old)
+                # In this order, so that no message goes to a process that is stopping.
+                self._supervisors.replacer.release(replacement)
+                self._update.spawner.stop_deferred(old)
             if request.start_first:
-                yield from self._ask(_path(old), e.AwaitStop(request.id))
-            is_taken = one.new is not None and one.taken_by is one.new
-            return Swapped(old, one.new, is_taken, _warning(one, code, in_time=in_time))
+                yield from self._update.ask(process_path(old), e.AwaitStop(request.id))
+            is_taken = replacement.new is not None and replacement.taken_by is replacement.new
+            return SwapResult(
+                old,
+                replacement.new,
+                handed_over=is_taken,
+                warning=_warning(replacement, policy, in_time=in_time),
+            )
 
-    def _await_start(self, one: Replacement, code: NewCode) -> Steps[None]:
-        def is_settled() -> bool:
-            return one.has_exited or serves(one.old)
-
-        yield from self._until(lambda: is_settled() or self._gives_up(code), WAIT_SECONDS_MAX)
-        if self._gives_up(code):
-            self._check_cancelled()
-        if not is_settled():
-            state = "starting" if one.old.starting else "stopping"
-            raise Ended(f"{one.old.path} is still {state} after {WAIT_SECONDS_MAX:g} s")
-
-    def _swap_plainly(
-        self, one: Replacement, request: e.ReplaceChild, code: NewCode
-    ) -> Steps[bool]:
-        yield from self._start_successor(one, request, code)
-        return True
-
-    def _stop_first(self, one: Replacement, request: e.ReplaceChild, code: NewCode) -> Steps[bool]:
-        """Returns whether the old process has drained in time."""
-        old = one.old
-        path = _path(old)
-        seconds = _drain_seconds(old)
-        deadline = self._reactor.now() + seconds
-        self._enter(path, "stopping", seconds)
-        self._supervisors.replacer.hold(one)
-        in_time = yield from self._drain(one, STREAMS_DONE, seconds, code)
-        if self._gives_up(code):
-            self._check_cancelled()
-        in_time = yield from self._finish_drain(one, STREAMS_DONE, deadline, in_time=in_time)
-        self._check_wanted(path)
+    def _stop_first(self, swap: _Swap) -> Steps[bool]:
+        """Drains and stops the old process, then starts the new. False if the drain was late."""
+        replacement = swap.replacement
+        options = swap.options
+        old = replacement.old
+        path = process_path(old)
+        seconds = drain_seconds(swap.options.mode, old.spec)
+        deadline = self._update.reactor.now() + seconds
+        self._progress.enter(path, "stopping", seconds)
+        self._supervisors.replacer.hold(replacement)
+        in_time = yield from self.drainer.drain(
+            replacement, STREAMS_DONE, seconds, can_cancel=options.can_cancel
+        )
+        if options.can_cancel:
+            self._update.check_cancelled()
+        in_time = yield from self.drainer.finish(
+            replacement, STREAMS_DONE, deadline, in_time=in_time
+        )
+        self._update.check_may_start(path)
         if not serves(old):  # it has crashed, or somebody else is stopping it
-            yield from self._until(lambda: one.has_exited, WAIT_SECONDS_MAX)
-            if not self._comes_back(old, request):
+            yield from self._update.until(lambda: replacement.has_exited, WAIT_SECONDS_MAX)
+            if not self._comes_back(old, swap.request):
                 return True
-        old.last_order = Shutdown(hands_over=code.hands_over, is_overdue=not in_time)
-        yield from self._start_successor(one, request, code)
+        old.last_order = Shutdown(hands_over=swap.policy.hands_over, is_overdue=not in_time)
+        yield from self._start_successor(swap)
         return in_time
 
-    def _start_first(self, one: Replacement, request: e.ReplaceChild, code: NewCode) -> Steps[bool]:
-        """Returns whether the old process has drained in time."""
-        old = one.old
+    def _start_first(self, swap: _Swap) -> Steps[bool]:
+        """Starts the new process, then drains the old. False if the drain was late."""
+        replacement = swap.replacement
+        old = replacement.old
         old.defers_stop = True
-        yield from self._start_successor(one, request, code)
-        seconds = _drain_seconds(old)
-        deadline = self._reactor.now() + seconds
-        self._enter(_path(old), "stopping the old one", seconds)
-        self._supervisors.replacer.hold(one)
-        in_time = yield from self._drain(one, CALLS_DONE, seconds)
-        yield from self._finish_drain(one, CALLS_DONE, deadline, in_time=in_time)
-        self._supervisors.replacer.release(one)
-        rest = max(deadline - self._reactor.now(), BRIEF_SECONDS)
-        return (yield from self._drain(one, STREAMS_DONE, rest))
-
-    def _drain(
-        self, one: Replacement, goal: int, seconds: float, code: NewCode | None = None
-    ) -> Steps[bool]:
-        """Returns False if the old process is still at work after this time."""
-
-        def is_done() -> bool:
-            return one.stage >= goal or one.has_exited or not serves(one.old)
-
-        def is_over() -> bool:
-            is_cancelled = code is not None and self._gives_up(code)
-            return is_done() or is_cancelled or self._is_stopped(_path(one.old))
-
-        self._supervisors.replacer.drain(one, goal)
-        yield from self._until(is_over, seconds)
-        return is_done()
-
-    def _finish_drain(
-        self, one: Replacement, goal: int, deadline: float, *, in_time: bool
-    ) -> Steps[bool]:
-        """Drains the lanes, which stay open until now for callbacks. Then nothing gets through."""
-        if one.old.has_lanes:
-            self._supervisors.replacer.take_lanes(one)
-            rest = max(deadline - self._reactor.now(), BRIEF_SECONDS)
-            in_time = yield from self._drain(one, goal, rest)
-        if not in_time:
-            yield from self._drain(one, MAILBOX_READ, BRIEF_SECONDS)
-        return in_time
+        yield from self._start_successor(swap)
+        seconds = drain_seconds(swap.options.mode, old.spec)
+        deadline = self._update.reactor.now() + seconds
+        self._progress.enter(process_path(old), "stopping the old one", seconds)
+        self._supervisors.replacer.hold(replacement)
+        in_time = yield from self.drainer.drain(replacement, CALLS_DONE, seconds)
+        yield from self.drainer.finish(replacement, CALLS_DONE, deadline, in_time=in_time)
+        self._supervisors.replacer.release(replacement)
+        rest = max(deadline - self._update.reactor.now(), BRIEF_SECONDS)
+        return (yield from self.drainer.drain(replacement, STREAMS_DONE, rest))
 
     def _comes_back(self, old: ChildProcess, request: e.ReplaceChild) -> bool:
         """Whether the supervisor restarts a child whose process has exited by itself."""
-        supervisor = self._find(_path(old)[:-1])
+        supervisor = self._supervisors.supervisor_at(process_path(old)[:-1])
         if old.key is not None or supervisor is None or supervisor.machine.stopping:
             return False
         return supervisor.machine.upcoming(request.id) is not None
 
-    # ------------------------------------------------------------ the next process
-
-    def _start_successor(
-        self, one: Replacement, request: e.ReplaceChild, code: NewCode
-    ) -> Steps[None]:
-        old = one.old
-        path = _path(old)
+    def _start_successor(self, swap: _Swap) -> Steps[None]:
+        """Switches to the new code and starts it. After a failure, switches back and aborts."""
+        replacement = swap.replacement
+        request = swap.request
+        options = swap.options
+        old = replacement.old
+        path = process_path(old)
         seconds = request.stable_for
-        self._enter(path, "on trial" if seconds else "starting", seconds, waits=True)
+        self._progress.enter(path, "on trial" if seconds else "starting", seconds, waits=True)
         if old.key is not None:
-            yield from self._ask(path, StopChild(old.pid))
-        code.switch(old)
+            yield from self._update.ask(path, StopChild(old.pid))
+        options.switch(old)
         try:
-            failure = yield from self._start(one, request, code)
-        except Ended:
-            code.revert(old)
+            failure = yield from self._start_tracked(
+                replacement, request, can_cancel=options.can_cancel
+            )
+        except UpdateAborted:
+            options.revert(old)
             if request.key and not self._comes_back(old, request):
                 return  # dynamic children come and go, which is no fault of the new code
             raise
         if failure is None:
             return
-        code.revert(old)
+        options.revert(old)
         whose = "" if old.key is None else f" the key {self._supervisors.key_at(old.path)!r}"
         problem = f"{old.path} did not start{whose}: {start_problem(failure)}"
-        if not code.can_go_back:
-            yield from self._start(one, replace(request, if_failed="resume"))
+        if not options.can_go_back:
+            yield from self._start_tracked(replacement, replace(request, if_failed="resume"))
         elif not request.start_first:
-            self._enter(path, "rolling back")
-            problem += yield from self._restore(one, request, code)
-        if self._gives_up(code):
-            self._check_cancelled()
-        raise Ended(problem)
+            self._progress.enter(path, "rolling back")
+            # `revert` has chosen the code and the spec of this start.
+            failure = yield from self._restore(path, replace(request, run=None), replacement)
+            if failure is not None:
+                problem += f"; its previous version did not start either: {start_problem(failure)}"
+            elif warning := _warning(replacement, swap.policy, in_time=True):
+                problem += f"; {warning}"
+        if options.can_cancel:
+            self._update.check_cancelled()
+        raise UpdateAborted(problem)
 
-    def _restore(self, one: Replacement, tried: e.ReplaceChild, code: NewCode) -> Steps[str]:
-        """Starts the old code again. Returns what the error has to add."""
-        request = replace(tried, run=None)
-        if one.has_state:
-            if (failure := (yield from self._start(one, request))) is None:
-                return ""
-            one.has_state = False  # running without it is better than not running
-            one.state_problem = f"the old code did not take it back: {start_problem(failure)}"
-        elif one.old.key is not None:
-            return ""  # its next message starts it
-        if failure := (yield from self._start(one, replace(request, if_failed="resume"))):
-            return f"; its previous version did not start either: {start_problem(failure)}"
-        warning = _warning(one, code, in_time=True)
-        return warning and f"; {warning}"
-
-    def _start(
-        self, one: Replacement, request: e.ReplaceChild, code: NewCode | None = None
+    def _start_tracked(
+        self, replacement: Replacement, request: e.ReplaceChild, *, can_cancel: bool = False
     ) -> Steps[Failure | None]:
         """Starts one successor, and ends its start if it hangs or is no longer wanted."""
-        path = _path(one.old)
-        key = one.old.key
+        path = process_path(replacement.old)
+        key = replacement.old.key
 
         def interrupt() -> None:
-            new = one.new
-            if code and self._gives_up(code) and new and new.starting:
-                self._spawner.stop_for(new, Reason("killed", "the update was cancelled"))
+            new = replacement.new
+            if can_cancel and self._update.cancelled_by and new and new.starting:
+                self._update.spawner.stop_for(new, Reason("killed", "the update was cancelled"))
 
         def time_out() -> None:
-            new = one.new
+            new = replacement.new
             if new and new.starting and not (new.spec.health and new.spec.health.ready):
                 text = f"it was still starting after {WAIT_SECONDS_MAX:g} s"
-                self._spawner.kill_late(new, Reason("killed", text))
+                self._update.spawner.kill_late(new, Reason("killed", text))
 
-        self._watchers[interrupt] = None
-        timer = self._reactor.after(_drain_seconds(one.old) + WAIT_SECONDS_MAX, time_out)
+        timer = self._update.reactor.after(
+            grace_seconds(replacement.old.spec) + WAIT_SECONDS_MAX, time_out
+        )
         try:
-            if key is None:
-                answer = yield from self._try(path, request)
-            else:
-                self._check_wanted(path)
-                child = "/".join(path[:-1])
-                answer = yield lambda then: self._supervisors.start_key(child, key, then, path[-1])
-                self._check_wanted(path)
+            with self._update.on_wake(interrupt):
+                if key is None:
+                    answer = yield from self.start(path, request)
+                else:
+                    self._update.check_may_start(path)
+                    child = "/".join(path[:-1])
+                    answer = yield lambda then: self._supervisors.start_key(
+                        child, key, then, path[-1]
+                    )
+                    self._update.check_may_start(path)
         finally:
             timer.cancel()
-            del self._watchers[interrupt]
         has_failed = isinstance(answer, Failure) and error_word(answer) == "start_failed"
         return answer if has_failed else None
 
-    def _gives_up(self, code: NewCode) -> bool:
-        return code.can_cancel and bool(self._cancelled)
+    # ------------------------------------------------------------ the undo
 
-    # ------------------------------------------------------------ many processes
+    def _restore(
+        self, path: Path, request: e.ReplaceChild, replacement: Replacement | None = None
+    ) -> Steps[Failure | None]:
+        """Starts the previous version, with any state that it had handed over.
 
-    def _swap_all(
-        self, olds: Sequence[ChildProcess], code: NewCode, each: Callable[[Swapped], None]
-    ) -> Steps[None]:
-        """Replaces keys in parallel. After a failure, only the swaps that have begun go on."""
-        todo = deque(olds)
-        failures: list[Ended] = []
+        Returns the failure if that version does not start. Its supervisor then keeps trying.
+        """
+        last_attempt = replace(request, if_failed="resume")
+        if replacement is None:
+            answer = yield from self.start(path, last_attempt)
+            return answer if isinstance(answer, Failure) else None
+        if replacement.has_state:
+            failure = yield from self._start_tracked(replacement, request)
+            if failure is None:
+                return None
+            replacement.has_state = False  # running without it is better than not running
+            replacement.state_problem = (
+                f"the old code did not take it back: {start_problem(failure)}"
+            )
+        elif replacement.old.key is not None:
+            return None  # its next message starts it
+        return (yield from self._start_tracked(replacement, last_attempt))
 
-        def one_by_one() -> Steps[None]:
-            try:
-                while todo and not failures:
-                    each((yield from self._swap(todo.popleft(), code)))
-            except Ended as ended:
-                failures.append(ended)
+    # ------------------------------------------------------------ requests to the supervisor
 
-        yield lambda resume: _run_together([one_by_one() for _ in range(PARALLEL_MAX)], resume)
-        if failures:
-            raise failures[0]
+    def start(self, path: Path, request: e.ReplaceChild, why: str = "") -> Steps[Any]:
+        """Starts a process. Returns the child after its trial period, or the `Failure`."""
+        answer = yield from self._ask_in_turn(path, request)
+        if isinstance(answer, ChildInfo):
+            self._progress.emit(path, "started" if answer.process else "finished", answer.pid, why)
+        if isinstance(answer, ChildInfo) or error_word(answer) == "start_failed":
+            return answer
+        self._update.check_may_start(path)
+        child = self._supervisors.display_path(path)
+        if error_word(answer) in ("interrupted", "waiting"):
+            # Leave the start to the supervisor, or the later siblings would wait forever.
+            yield from self._update.ask(path, e.StartAfter(first="", ids=path[-1:]))
+            self._update.check_cancelled()
+        if error_word(answer) == "cancelled":
+            raise UpdateAborted(f"cancelled: {child} was stopped", state="cancelled")
+        texts = {
+            "interrupted": (
+                f"{child} keeps being restarted along with its siblings; see `otp events`"
+            ),
+            "waiting": f"{child} is waiting for an earlier child and will start without a trial",
+            "not_found": f"{child} no longer exists",
+            "disconnected": "the tree was stopped or restarted in the meantime; try again",
+            "noproc": (
+                f"the supervisor of {child} was stopped or restarted in the meantime; try again"
+            ),
+        }
+        raise UpdateAborted(texts.get(error_word(answer)) or f"{child}: {answer.text}")
 
-    # ------------------------------------------------------------ restarts and reloads
+    def _ask_in_turn(self, path: Path, request: e.ReplaceChild) -> Steps[Any]:
+        """Repeats the request while the child restarts with its siblings. Returns the answer."""
+        info_before_wait = self._progress.info
+        interruptions = 0
+        deadline = math.inf
+        while True:
+            self._update.check_may_start(path)
+            answer = yield from self._update.ask(path, request)
+            word = error_word(answer) if isinstance(answer, Failure) else ""
+            if word == "interrupted":
+                interruptions += 1
+            is_late = word == "waiting" and (
+                self._update.cancelled_by or self._update.reactor.now() > deadline
+            )
+            if word not in ("interrupted", "waiting") or is_late or interruptions > TRIALS_MAX:
+                return answer
+            if self._progress.info.phase != "waiting":
+                info_before_wait = self._progress.info
+                deadline = self._update.reactor.now() + TURN_SECONDS_MAX
+                self._progress.enter(path, "waiting")
+            yield from self._update.sleep(POLL_SECONDS)
+            supervisor = self._supervisors.supervisor_at(path[:-1])
+            if supervisor is None or not supervisor.machine.must_wait(path[-1]):
+                phase = info_before_wait.phase
+                self._progress.enter(
+                    path, phase, info_before_wait.seconds, waits=phase == "on trial"
+                )
 
-    def _holding(self, path: Path, steps: Steps[None]) -> Steps[None]:
-        """Holds the messages of a worker during steps that restart it in the ordinary way."""
-        return self._holding_worker(path, steps, is_patient=False)
+    def check_replicas(self, path: Path, answer: Any) -> Steps[Any]:
+        """Returns the answer to a start, or a `Failure` if a replica did not start.
 
-    def _holding_worker(self, path: Path, steps: Steps[None], *, is_patient: bool) -> Steps[None]:
-        old = self._process(path)
-        supervisor = self._find(path[:-1])
-        if not (old and supervisor and serves(old) and _has_messages(old, supervisor)):
-            return (yield from steps)
-        replacer = self._supervisors.replacer
+        With `give_up: wait`, their supervisor counts as started, and retries. It is stopped here.
+        """
+        if isinstance(answer, Failure) or (inner := self._supervisors.supervisor_at(path)) is None:
+            return answer
+        reasons = [
+            why
+            for id, why in inner.last_exit.items()
+            if (slot := inner.machine.upcoming(id)) is not None and slot.last_start_failed
+        ]
+        if not (reasons and is_replica_group(inner.spec)):
+            return answer
+        yield from self.stop(path, returns=True)
+        return Failure("supervisor", f"start_failed: {reasons[0]}")
 
-        def release_early() -> None:  # a worker may need messages to pass its `ready` probe
-            if one.new is not None and one.new.starts_in_background and not supervisor.spec.pool:
-                replacer.release(one)
-
-        with self._replacing(old, is_seamless=False) as one:
-            replacer.hold(one)
-            goal = STREAMS_DONE if is_patient else CALLS_DONE
-            seconds = _drain_seconds(old) if is_patient else BRIEF_SECONDS
-            if not (yield from self._drain(one, goal, seconds)):
-                replacer.drain(one, MAILBOX_READ)  # which lets no more messages through
-            self._watchers[release_early] = None
-            try:
-                yield from steps
-            finally:
-                del self._watchers[release_early]
-
-    def _holding_group(self, group: RunningSupervisor, steps: Steps[None]) -> Steps[None]:
-        """Drains a pool or a child with keys, and holds its messages while the steps rebuild it."""
-        replacer = self._supervisors.replacer
-        with replacer.holding_group(group.pid, group.address, group.spec.name or "", group.path):
-            begun = self._reactor.now()
-            for old in reversed(list(group.processes.values())):  # a front before its shards
-                if old.spec.kind != "server" or self._supervisors.place_of(old) is None:
-                    continue
-                deadline = begun + _drain_seconds(old)
-                with self._replacing(old, is_seamless=False) as one:
-                    yield from self._await_start(one, NewCode())
-                    rest = max(deadline - self._reactor.now(), 0.0)
-                    yield from self._drain(one, STREAMS_DONE, rest)
-            yield from steps
-
-    # ------------------------------------------------------------ waiting
-
-    @contextlib.contextmanager
-    def _replacing(self, old: ChildProcess, *, is_seamless: bool = True) -> Iterator[Replacement]:
-        place = self._supervisors.place_of(old)
-        assert place is not None
-
-        def is_successor(process: ChildProcess) -> bool:
-            if process.address != old.address or process.key != old.key:
-                return False
-            is_same_slot = self._supervisors.place_of(process) == place
-            if old.defers_stop:  # a restart of the old process is not the one on trial
-                return not is_same_slot
-            return is_same_slot or not _is_dynamic(place[0])  # labels need not be unique
-
-        one = Replacement(old, is_successor, self._wake_soon, is_seamless)
-        self._supervisors.replacer.begin(one)
-        try:
-            yield one
-        finally:
-            self._supervisors.replacer.end(one)
-
-    def _until(self, is_over: Callable[[], bool], seconds: float) -> Steps[None]:
-        """Waits for news about a replacement. Unlike `_sleep`, it works in parallel steps."""
-
-        def begin(resume: Respond) -> None:
-            def end() -> None:
-                timer.cancel()
-                del self._watchers[look]
-                resume(None)
-
-            def look() -> None:
-                if is_over():
-                    end()
-
-            timer = self._reactor.after(seconds, end)
-            self._watchers[look] = None
-
-        if not is_over():
-            yield begin
-
-    def _wake_soon(self) -> None:
-        # Not at once: the supervisor has yet to handle the start or the exit.
-        self._reactor.at_end_of_round(self._wake)
-
-    def _wake(self) -> None:
-        for watcher in list(self._watchers):
-            if watcher in self._watchers:
-                watcher()
+    def stop(self, path: Path, *, returns: bool = False) -> Steps[None]:
+        """Stops a child. `returns` means that this update will start it again."""
+        supervisor = self._supervisors.supervisor_at(path[:-1])
+        spec = supervisor.machine.spec_of(path[-1]) if supervisor else None
+        self._progress.enter(path, "stopping", _shutdown_seconds(spec) if spec else 0.0)
+        answer = yield from self._update.ask(path, StopChild(path[-1], returns=returns))
+        if not isinstance(answer, Failure):
+            self._progress.emit(path, "stopped")
+        elif error_word(answer) not in ("not_found", "noproc"):
+            raise UpdateAborted(
+                f"cannot stop {self._supervisors.display_path(path)}: {answer.text}"
+            )
 
 
-def _run_together(courses: list[Steps[None]], done: Respond) -> None:
-    """Runs several courses of steps side by side. Calls `done` after the last one."""
-    running = set(courses)
-    answers: deque[tuple[Steps[None], Any]] = deque()
+def _request(id: str, policy: ReplacePolicy) -> e.ReplaceChild:
+    return e.ReplaceChild(
+        id,
+        start_first=policy.start_first,
+        stable_for=policy.stable_for,
+        if_failed="again",
+        may_finish=policy.may_finish,
+    )
 
-    def resume(course: Steps[None], answer: Any) -> None:
-        answers.append((course, answer))
-        if len(answers) > 1:
-            return  # it has arrived during a step, so the loop below is running
-        while answers:
-            course, answer = answers[0]
-            try:
-                begin = course.send(answer)
-            except StopIteration:
-                running.remove(course)
-            else:
-                begin(partial(resume, course))
-            answers.popleft()
-        if not running:
-            done(None)
 
-    for course in courses:
-        resume(course, None)
+def _swap_policy(
+    mode: Mode, old: ChildProcess, supervisor: RunningSupervisor, run: WireChild | None
+) -> ReplacePolicy:
+    id = process_path(old)[-1]
+    child = ChildState(
+        spec=supervisor.machine.spec_of(id) or old.spec,
+        parent=supervisor.spec,
+        is_recurring=id in supervisor.recurring,
+        has_hooks=old.has_hooks,
+    )
+    new = run or child.spec
+    return replace_policy(mode, child, new, options_of(new, supervisor))
+
+
+def _is_recurring(supervisor: RunningSupervisor, id: str) -> bool:
+    """Whether a child is known to exit when its work is done, and to be started again."""
+    if is_replica_group(supervisor.spec):  # this replica may still be busy with its first run
+        return bool(supervisor.recurring)
+    return id in supervisor.recurring
+
+
+def _shutdown_seconds(spec: e.ChildTree) -> float:
+    return 0.0 if isinstance(spec.shutdown, str) else float(spec.shutdown)
+
+
+def error_word(failure: Failure) -> str:
+    """OTP's word for the error."""
+    return failure.text.partition(":")[0] if failure.kind == "supervisor" else failure.kind
+
+
+def start_error(failure: Failure) -> str:
+    return failure.text.removeprefix("start_failed: ")
 
 
 def start_problem(failure: Failure) -> str:
     return start_error(failure).removeprefix("crash: ")
 
 
-def _path(process: ChildProcess) -> Path:
-    return tuple(process.address.split("/"))
-
-
-def _is_dynamic(supervisor: RunningSupervisor) -> bool:
-    return supervisor.spec.strategy == "simple_one_for_one" and not supervisor.spec.per_key
-
-
-def _has_messages(process: ChildProcess, supervisor: RunningSupervisor) -> bool:
-    """Shards need no hold, because their front repeats calls."""
-    return process.spec.kind == "server" and supervisor.spec.durable is None
-
-
-def _drain_seconds(process: ChildProcess) -> float:
-    shutdown = process.spec.shutdown
-    if isinstance(shutdown, str):
-        return WAIT_SECONDS_MAX if shutdown == "infinity" else BRIEF_SECONDS
-    return float(shutdown)
-
-
-def _request(
-    old: ChildProcess, supervisor: RunningSupervisor, key: int, run: WireChild | None
-) -> e.ReplaceChild:
-    id = _path(old)[-1]
-    current = supervisor.machine.spec_of(id) or old.spec
-    spec = run or current
-    options = options_of(spec, supervisor)
-    if old.spec.kind == "program":
-        has_same_socket = getattr(spec, "socket", "") == getattr(current, "socket", "")
-        start_first = options.order == "start_first" and has_same_socket
-    else:  # a worker does not inherit the order, and a state can only follow a stop
-        is_wanted = spec.update is not None and spec.update.order == "start_first"
-        start_first = is_wanted and not old.has_hooks
-    start_first &= supervisor.spec.strategy != "simple_one_for_one" and not supervisor.spec.durable
-    return e.ReplaceChild(
-        id,
-        run=run,
-        start_first=start_first,
-        stable_for=options.stable_for or 0.0,
-        if_failed="again",
-        may_finish=not start_first and id in supervisor.recurring,
-        key=key if _is_dynamic(supervisor) else 0,
-    )
-
-
-def _warning(one: Replacement, code: NewCode, *, in_time: bool) -> str:
-    old = one.old
+def _warning(replacement: Replacement, policy: ReplacePolicy, *, in_time: bool) -> str:
+    old = replacement.old
     problems = []
     if not in_time:
-        seconds = _drain_seconds(old)
+        seconds = grace_seconds(old.spec)
         problems.append(f"was still busy after {seconds:g} s (shutdown), so it was told to stop")
-    if code.hands_over and old.has_hooks and one.new is not None and one.taken_by is not one.new:
+    if (
+        policy.hands_over
+        and old.has_hooks
+        and replacement.new is not None
+        and replacement.taken_by is not replacement.new
+    ):
         why = "it exited before on_hand_over had finished"
-        if one.has_state:
+        if replacement.has_state:
             why = "the new class does not define both on_hand_over and on_take_over"
-        problems.append(f"lost its state: {one.state_problem or why}")
+        problems.append(f"lost its state: {replacement.state_problem or why}")
     return f"{old.path} {', and '.join(problems)}" if problems else ""

@@ -1,4 +1,4 @@
-"""`otp restart`, with and without `--rolling`."""
+"""Restarts children for `otp restart`: together, or one at a time with `--rolling`."""
 
 from __future__ import annotations
 
@@ -14,49 +14,56 @@ from otp.supervisor.probes import HealthMonitor, PollingProbe
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.started_with import previous_version, real_folder, what_changed
 from otp.supervisor.supervisor import RunningSupervisor
-from otp.updates.replace import NewCode, SwapUpdate
-from otp.updates.update import (
-    LOOK_SECONDS,
-    Ended,
-    RolledBack,
-    Steps,
-    is_crash,
-    options_of,
-    serves,
-)
+from otp.updates.drain import serves
+from otp.updates.policy import options_of
+from otp.updates.replace import ProcessReplacer, SwapOptions
+from otp.updates.steps import RolledBack, Steps, UpdateAborted
+from otp.updates.update import POLL_SECONDS, Update
 
 
-class RestartUpdate(SwapUpdate):
+class Restarter:
     """Restarts children with the specs that they have."""
 
-    def steps(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
-        """The steps of a restart. The children of a group all stop before the first starts."""
+    def __init__(self, update: Update, replacer: ProcessReplacer) -> None:
+        self._update = update
+        self._progress = update.progress
+        self._supervisors = update.supervisors
+        self._replacer = replacer
+
+    def restart(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
+        """Restarts each group in turn. The children of a group all stop before the first starts."""
 
         def guarded(paths: Sequence[Path], steps: Steps[None]) -> Steps[None]:
-            if not (rolling or self.info.deploy):
+            if not (rolling or self._progress.info.deploy):
                 return steps  # a plain restart is an order to stop, whatever follows
-            return self._guard.replacing(dict.fromkeys(paths), steps, self._interrupt)
+            return self._replacer.guard.replacing(
+                dict.fromkeys(paths), steps, self._update.check_interrupted
+            )
 
-        if rolling and not self.info.deploy:  # with new code, this check has come first
-            yield from self._guard.check(dict.fromkeys(self.paths), self._interrupt)
+        if rolling and not self._progress.info.deploy:  # with new code, this check has come first
+            yield from self._replacer.guard.check(
+                dict.fromkeys(self._update.paths), self._update.check_interrupted
+            )
         for group in groups:
             if len(group) > 1:
                 yield from guarded(group, self._restart_together(group))
                 continue
             paths = self._one_by_one(group[0], rolling=rolling)
-            self._set(changes=self.info.changes + len(paths) - 1)
+            self._progress.set(changes=self._progress.info.changes + len(paths) - 1)
             for path in paths:
-                yield from self._between_children()
-                if (keys := self._find(path[:-1])) is not None and keys.spec.per_key:
+                yield from self._update.between_children()
+                if (
+                    keys := self._supervisors.supervisor_at(path[:-1])
+                ) is not None and keys.spec.per_key:
                     yield from self._replace_key(path, keys)
                 elif not self._was_scaled_away(path):
-                    steps = self._roll(path) if rolling else self._replace(path)
-                    yield from guarded([path], self._holding(path, steps))
-                self._set(done=self.info.done + 1)
+                    steps = self._roll(path) if rolling else self._replacer.restart(path)
+                    yield from guarded([path], self._replacer.drainer.holding_worker(path, steps))
+                self._progress.set(done=self._progress.info.done + 1)
 
     def _one_by_one(self, path: Path, *, rolling: bool) -> list[Path]:
         """The child, or its replicas or keys if they must not all stop at the same time."""
-        group = self._find(path)
+        group = self._supervisors.supervisor_at(path)
         if rolling and group is not None and group.spec.per_key and not group.machine.stopping:
             return [(*path, entry.id) for entry in group.machine.entries()]
         if group is None or group.machine.stopping or not is_replica_group(group.spec):
@@ -72,55 +79,61 @@ class RestartUpdate(SwapUpdate):
         return [(*path, spec.id) for spec in specs if spec.id not in left_out]
 
     def _replace_key(self, path: Path, keys: RunningSupervisor) -> Steps[None]:
-        """Give a running key a new process. The mailroom holds its messages meanwhile."""
+        """Gives a running key a new process. The mailroom holds its messages meanwhile."""
         label = path[-1]
         old = next(filter(serves, keys.processes_of(label)), None)
         if old is None:
             return  # it has stopped since the update was planned
+        options = SwapOptions(switch=lambda _: self._progress.emit(path, "stopped"))
         try:
-            swapped = yield from self._swap(old, NewCode(lambda _: self._tell(path, "stopped")))
-        except Ended as ended:
-            if ended.state != "failed":
+            swapped = yield from self._replacer.swap(old, options)
+        except UpdateAborted as error:
+            if error.state != "failed":
                 raise
-            problem = str(ended).removeprefix(f"{old.path} ")
-            raise Ended(self._with_logs(path[:-1], problem)) from None
+            problem = str(error).removeprefix(f"{old.path} ")
+            raise UpdateAborted(self._progress.with_log_hint(path[:-1], problem)) from None
         if swapped.new is not None:
-            self._tell(path, "started", swapped.new.os_pid)
-        self._pause_due = options_of(keys.spec.children[0], keys).pause or 0.0
+            self._progress.emit(path, "started", swapped.new.os_pid)
+        self._update.next_pause = options_of(keys.spec.children[0], keys).pause or 0.0
 
     def _was_scaled_away(self, path: Path) -> bool:
-        group = self._find(path[:-1])
+        group = self._supervisors.supervisor_at(path[:-1])
         return bool(group and is_replica_group(group.spec) and not group.machine.key_of(path[-1]))
 
     def _restart_together(self, paths: Sequence[Path]) -> Steps[None]:
-        """Stop siblings in reverse order, then start them. None stays behind as stopped."""
-        yield from self._between_children()
-        before = {path: self._process(path) for path in paths}
+        """Stops siblings in reverse order, then starts them. None stays behind as stopped."""
+        yield from self._update.between_children()
+        before = {path: self._supervisors.process_at(path) for path in paths}
         for path in reversed(paths):
-            if not self._is_stopped(path):
-                yield from self._stop(path, returns=True)
-        first_end: Ended | None = None
+            if not self._update.is_stopped(path):
+                yield from self._replacer.stop(path, returns=True)
+        first_error: UpdateAborted | None = None
         for number, path in enumerate(paths):
             old = before[path]
-            run = previous_version(old) if old and isinstance(first_end, RolledBack) else None
+            run = None
+            if old and isinstance(first_error, RolledBack):  # later siblings go back with it
+                run = previous_version(old)
             try:
-                yield from self._replace(path, run=run, stopped=True, old=old)
-                self._set(done=self.info.done + (first_end is None))
-            except Ended as ended:
-                if first_end is None:
-                    first_end = ended
-                    failed = self._shown(path)
-                if ended.state == "failed" and not isinstance(ended, RolledBack):
+                yield from self._replacer.restart(path, run=run, stopped=True, old=old)
+                if first_error is None:
+                    self._progress.set(done=self._progress.info.done + 1)
+            except UpdateAborted as error:
+                if first_error is None:
+                    first_error = error
+                    failed = self._supervisors.display_path(path)
+                if error.state == "failed" and not isinstance(error, RolledBack):
                     later = tuple(other[-1] for other in paths[number + 1 :])
-                    yield from self._ask(path, e.StartAfter(path[-1], later))
+                    yield from self._update.ask(path, e.StartAfter(first=path[-1], ids=later))
                     break
-        if first_end is not None:
-            self._set(child=failed)  # the command shows its output
-            raise first_end
+        if first_error is not None:
+            self._progress.set(child=failed)  # the command shows its output
+            raise first_error
 
     def _roll(self, path: Path) -> Steps[None]:
         """One step of a rolling restart: a new process on trial, or the `reload_signal`."""
-        spec, process, why = self._spec(path), self._process(path), ""
+        spec = self._update.spec_at(path)
+        process = self._supervisors.process_at(path)
+        why = ""
         if isinstance(spec, WireChild) and spec.reload_signal and process and serves(process):
             new = self._supervisors.next_spec(spec, process.address)
             why = what_changed(process, new, after_signal=True)
@@ -133,26 +146,26 @@ class RestartUpdate(SwapUpdate):
                 return
             why = f"{why}, so it was restarted instead of being sent its `reload_signal`"
         if isinstance(spec, WireChild):
-            yield from self._replace(path, on_trial=True, why=why)
+            yield from self._replacer.restart(path, mode="trial", why=why)
         else:
             yield from self._roll_supervisor(path)
 
     def _roll_supervisor(self, path: Path) -> Steps[None]:
-        """Restart a supervisor as a whole. If that fails, its exits must not stop the tree."""
-        parent = self._find(path[:-1])
+        """Restarts a supervisor as a whole. If that fails, its exits must not stop the tree."""
+        parent = self._supervisors.supervisor_at(path[:-1])
         assert parent is not None, "it has the spec"
-        yield from self._replace(path, on_trial=True)
-        if (inner := self._find(path)) is not None:
+        yield from self._replacer.restart(path, mode="trial")
+        if (inner := self._supervisors.supervisor_at(path)) is not None:
             parent.machine.set_recovering(path[-1], True)
             yield from self._check_programs(path, inner)
             parent.machine.set_recovering(path[-1], False)
 
     def _signal(self, path: Path, spec: WireChild, process: ChildProcess) -> Steps[None]:
-        """Let a program reload itself. It must stay, and pass a probe that asks it again."""
-        options = options_of(spec, self._find(path[:-1]))
-        self._spawner.kill(process, spec.reload_signal)
-        self._tell(path, "reloading", process.os_pid)
-        self._enter(path, "on trial", options.stable_for or 0.0, waits=True)
+        """Lets a program reload itself. It must stay, and pass a probe that asks it again."""
+        options = options_of(spec, self._supervisors.supervisor_at(path[:-1]))
+        self._update.spawner.kill(process, spec.reload_signal)
+        self._progress.emit(path, "reloading", process.os_pid)
+        self._progress.enter(path, "on trial", options.stable_for or 0.0, waits=True)
         yield from self._watch(path, process, options.stable_for or 0.0, lambda: False)
         ready = process.spec.health and process.spec.health.ready
         if ready and ready.how in ("tcp", "http", "exec"):
@@ -162,41 +175,49 @@ class RestartUpdate(SwapUpdate):
             probe.start()
             seconds = ready.timeout or READY_SECONDS_MAX
             try:
-                self._enter(path, "starting", seconds)
+                self._progress.enter(path, "starting", seconds)
                 yield from self._watch(path, process, seconds, lambda: "" in results)
             finally:
                 probe.stop()
             if "" not in results:
                 problem = f"is not ready {seconds:g} s after its `reload_signal`: {probe.problem}"
-                raise Ended(self._with_logs(path, problem))
-        self._pause_due = options.pause or 0.0
+                raise UpdateAborted(self._progress.with_log_hint(path, problem))
+        self._update.next_pause = options.pause or 0.0
 
     def _watch(
         self, path: Path, process: ChildProcess, seconds: float, is_over: Callable[[], bool]
     ) -> Steps[None]:
-        deadline = self._reactor.now() + seconds
-        while serves(process) and not is_over() and self._reactor.now() < deadline:
-            yield from self._sleep(LOOK_SECONDS)
+        deadline = self._update.reactor.now() + seconds
+        while serves(process) and not is_over() and self._update.reactor.now() < deadline:
+            yield from self._update.sleep(POLL_SECONDS)
         if not serves(process):
-            self._check_wanted(path)
-            supervisor = self._find(path[:-1])
+            self._update.check_may_start(path)
+            supervisor = self._supervisors.supervisor_at(path[:-1])
             why = (supervisor and supervisor.last_exit.get(path[-1])) or "killed"
-            raise Ended(self._with_logs(path, f"exited after its `reload_signal`: {why}"))
+            raise UpdateAborted(
+                self._progress.with_log_hint(path, f"exited after its `reload_signal`: {why}")
+            )
 
     def _check_programs(self, path: Path, inner: RunningSupervisor) -> Steps[None]:
-        """The children of a supervisor that restarts as a whole have no trial: look afterwards."""
+        """Watches the programs of a restarted supervisor, which had no trial of their own."""
         programs = [
             (below, spec)
             for below in self._supervisors.all([inner])
             for spec in below.machine.specs
             if isinstance(spec, WireChild) and spec.kind == "program" and spec.autostart
         ]
-        seconds = max((options_of(s, below).stable_for or 0.0 for below, s in programs), default=0)
-        self._enter(path, "on trial", seconds, waits=True)
-        yield from self._sleep(seconds, lambda: self._is_stopped(path))
-        self._check_wanted(path)
+        seconds = max(
+            (options_of(spec, below).stable_for or 0.0 for below, spec in programs), default=0
+        )
+        self._progress.enter(path, "on trial", seconds, waits=True)
+        yield from self._update.sleep(seconds, unless=lambda: self._update.is_stopped(path))
+        self._update.check_may_start(path)
         for below, spec in programs:
             why = below.last_exit.get(spec.id, "")
-            if is_crash(why) or below.restarts.get(spec.id):
+            if _is_crash(why) or below.restarts.get(spec.id):
                 child = (*below.address.split("/"), spec.id)
-                raise Ended(self._with_logs(child, f"exited again: {why}"))
+                raise UpdateAborted(self._progress.with_log_hint(child, f"exited again: {why}"))
+
+
+def _is_crash(last_exit: str) -> bool:
+    return last_exit.partition(":")[0] in ("crash", "killed")

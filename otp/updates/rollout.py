@@ -14,7 +14,7 @@ from otp.updates.deploy_plan import SpecSwitch, is_within, nearest
 
 
 class Rollout:
-    """The way of the children in `scope` to the release `new`, and back. It does no I/O.
+    """Switches the next starts of the children in `scope` to the release `new`, or back.
 
     Children in `leaving` keep their code, unless `introduce` gives their address to a new child.
     """
@@ -39,7 +39,7 @@ class Rollout:
         self._current_before = table.current
         self._old_releases = {table.current, *table.pins.values()}
 
-    # ------------------------------------------------------------ questions
+    # ------------------------------------------------------------ queries
 
     def covers(self, address: str) -> bool:
         """Whether the processes at this address are to be swapped for new ones."""
@@ -86,7 +86,7 @@ class Rollout:
             self._table.pins[address] = self.new
 
     def advance_all(self, but: Iterable[str] = ()) -> None:
-        """So do all other children, including those that are down or do not exist yet."""
+        """Gives the new code to all next starts, even of children that do not exist yet."""
         if self.is_reverted:
             return
         self.begin()
@@ -131,7 +131,7 @@ class Rollout:
             self._table.pin(address, self.new)
 
     def end(self) -> None:
-        """The supervisors have the right specs again."""
+        """Stops overriding specs, once the supervisors have the right ones."""
         for release in (self.new, *self._old_releases):
             release.specs = {}
 

@@ -14,14 +14,15 @@ import msgspec
 from otp.core.tree import FRONT, RECORDS, DurableConfig, WireSupervisor
 from otp.spec.diff import AnyChange, Path, Replace
 from otp.supervisor.events import ChildTree
-from otp.supervisor.supervisor import SupervisorRunner
 from otp.telemetry.durable_health import CATCHING_UP, CheckStore, GetHealth, Health, PingShard
 from otp.updates import failover
-from otp.updates.update import Ended, Steps, T, serves
+from otp.updates.drain import serves
+from otp.updates.steps import Steps, T, UpdateAborted
+from otp.updates.update import Update
 from otp.updates.worker_call import call_worker
 
 ANSWER_SECONDS_MAX = 10.0
-"""The timeout of one question. A front needs 3 s if another node is frozen."""
+"""The timeout of one query. A front needs 3 s if another node is frozen."""
 REFUSE_AFTER_SECONDS = 6.0
 """How long an update waits until a copy may stop: the previous node may still be catching up."""
 NEW_WRITER_SECONDS_MAX = 2.0
@@ -32,23 +33,27 @@ CATCH_UP_SECONDS_MAX = 600.0
 """The same while another copy serves, and the new process is still reading its log."""
 FIRST_PAUSE_SECONDS = 0.01
 PAUSE_SECONDS_MAX = 0.25
-"""The pause between two surveys doubles up to this."""
+"""The pause between two health checks doubles up to this."""
 
 Replaced = Mapping[Path, ChildTree | None]
 """The children that an update replaces, each with its new spec if it gets one."""
 Interrupt = Callable[[], None]
-"""Raises `Ended` if the update should no longer wait."""
+"""Raises `UpdateAborted` if the update should no longer wait."""
 
 
 def replaced_by(changes: Sequence[AnyChange]) -> Replaced:
-    return {(*one.supervisor, one.spec.id): one.spec for one in changes if isinstance(one, Replace)}
+    return {
+        (*change.supervisor, change.spec.id): change.spec
+        for change in changes
+        if isinstance(change, Replace)
+    }
 
 
 class _Affected(msgspec.Struct, frozen=True):
     """A durable child, and the numbers of its running shards that are to be replaced."""
 
     address: str
-    shown: str
+    display_path: str
     copies: int
     shards: list[int]
     restarts_records: bool
@@ -56,21 +61,20 @@ class _Affected(msgspec.Struct, frozen=True):
 
 
 class ShardGuard:
-    """The guard of one update. `waiting` is told the path of each child that delays it."""
+    """Delays replacing a shard's copy until the others can take over, then awaits its return."""
 
-    def __init__(
-        self, supervisors: SupervisorRunner, run_dir: str, waiting: Callable[[Path], None]
-    ) -> None:
-        self._supervisors = supervisors
-        self._reactor = supervisors.reactor
-        self._run_dir = run_dir
-        self._waiting = waiting
+    def __init__(self, update: Update) -> None:
+        self._update = update
+        self._progress = update.progress
+        self._supervisors = update.supervisors
+        self._reactor = update.reactor
+        self._run_dir = update.spawner.run_dir
         self._patience = REFUSE_AFTER_SECONDS
-        self._rising: Sequence[str] = ()
+        self._upgrading: Sequence[str] = ()
 
     def expect_upgrades(self, addresses: Sequence[str]) -> None:
         """Notes the children or shards whose class gets a new version."""
-        self._rising = addresses
+        self._upgrading = addresses
 
     def check(self, replaced: Replaced, interrupt: Interrupt) -> Steps[None]:
         """Refuses an update before its first change, if `replacing` would refuse a part of it."""
@@ -78,8 +82,8 @@ class ShardGuard:
             for child in list(self._affected(replaced)):
                 if child.copies > 1:
                     yield from self._await_safe_stop(child, interrupt)
-        except Ended as ended:
-            raise Ended(f"{ended}; nothing was changed", ended.state) from None
+        except UpdateAborted as error:
+            raise UpdateAborted(f"{error}; nothing was changed", state=error.state) from None
 
     def replacing(self, replaced: Replaced, steps: Steps[T], interrupt: Interrupt) -> Steps[T]:
         """Takes the steps once that is safe, then waits for the shards that served before."""
@@ -97,22 +101,30 @@ class ShardGuard:
         for path, spec in replaced.items():
             above = self._supervisors.at("/".join(path[:-1]))
             if above is not None and above.spec.durable:
-                found.setdefault(above.address, (above.spec.durable, set()))[1].add(path[-1])
+                _, ids = found.setdefault(above.address, (above.spec.durable, set()))
+                ids.add(path[-1])
             elif (top := self._supervisors.at("/".join(path))) is not None:
-                for one in self._supervisors.all([top]):
-                    below = one.address.split("/")[len(path) :]
-                    new = one.spec.durable if spec is None else _config_at(spec, below)
-                    found[one.address] = (new, {child.id for child in one.spec.children})
+                for inner in self._supervisors.all([top]):
+                    below = inner.address.split("/")[len(path) :]
+                    new = inner.spec.durable if spec is None else _config_at(spec, below)
+                    found[inner.address] = (new, {child.id for child in inner.spec.children})
         for address, (new, ids) in found.items():
             group = self._supervisors.at(address)
             old = group.spec.durable if group else None
             if not (group and old and new and new.dir == old.dir):
                 continue  # not durable, or the new tree gives up these copies on purpose
-            running = ids & {one.spec.id for one in group.processes.values() if serves(one)}
+            running = ids & {
+                process.spec.id for process in group.processes.values() if serves(process)
+            }
             if shards := [number for number in range(old.shards) if str(number) in running]:
                 changes_store = _store_of(new) != _store_of(old)
                 yield _Affected(
-                    address, group.path, old.copies, shards, RECORDS in running, changes_store
+                    address,
+                    display_path=group.path,
+                    copies=old.copies,
+                    shards=shards,
+                    restarts_records=RECORDS in running,
+                    changes_store=changes_store,
                 )
 
     # ------------------------------------------------------------ before
@@ -126,24 +138,24 @@ class ShardGuard:
                 shards = [health.shards[number] for number in child.shards]
                 problem = yield from self._stop_problem(child, health)
                 is_early = self._reactor.now() - begun < NEW_WRITER_SECONDS_MAX
-                is_changing = any(failover.is_changing_writer(health, one) for one in shards)
+                is_changing = any(failover.is_changing_writer(health, shard) for shard in shards)
                 if not (problem or (is_early and is_changing)):
-                    return [one.shard for one in shards if failover.is_working(health, one)]
+                    return [shard.shard for shard in shards if failover.is_working(health, shard)]
             elif child.copies == 1:
                 return []  # without its front, it serves nobody
             else:
                 problem = f"its front cannot say whether other copies can take over ({health})"
             if problem and self._reactor.now() - begun >= self._patience:
                 self._patience = 0.0  # an undo need not wait for each shard again
-                raise Ended(
-                    f"{child.shown} cannot be replaced without an outage: {problem}; "
+                raise UpdateAborted(
+                    f"{child.display_path} cannot be replaced without an outage: {problem}; "
                     "try again when `otp status` no longer reports that"
                 )
             yield from self._pause(child, begun, interrupt)
 
     def _stop_problem(self, child: _Affected, health: Health) -> Steps[str]:
         shards = [health.shards[number] for number in child.shards]
-        writers = {one.writer for one in shards if failover.is_working(health, one)}
+        writers = {shard.writer for shard in shards if failover.is_working(health, shard)}
         needs_store = health.node in writers or (writers and child.restarts_records)
         store_problem = ""
         # A new address or certificate for the store may be the very repair.
@@ -156,7 +168,9 @@ class ShardGuard:
             else:
                 store_problem = store.problem or health.note
         for shard in shards:
-            rises = any(f"{child.address}/{shard.shard}/".startswith(f"{a}/") for a in self._rising)
+            rises = any(
+                f"{child.address}/{shard.shard}/".startswith(f"{a}/") for a in self._upgrading
+            )
             if problem := failover.stop_problem(health, shard, store_problem, rises=rises):
                 return problem
         return ""
@@ -174,7 +188,7 @@ class ShardGuard:
                 problem = failover.return_problem(health, shard)
                 if health.serves(shard) and shard.missing.get(health.node) == CATCHING_UP:
                     limit = CATCH_UP_SECONDS_MAX
-                if shard.busy and not problem:  # a survey cannot tell slow methods from a hang
+                if shard.busy and not problem:  # a poll cannot tell slow methods from a hang
                     answer = yield from self._ask(child, FRONT, PingShard(number), limit)
                     problem = "it does not answer" if isinstance(answer, Exception) else ""
             else:
@@ -182,9 +196,9 @@ class ShardGuard:
             if not problem:
                 return
             if self._reactor.now() - begun >= limit:
-                raise Ended(
-                    f"{child.shown}/{number} does not serve {limit:g} s after its replacement: "
-                    f"{problem}; see `otp logs {child.shown}`"
+                raise UpdateAborted(
+                    f"{child.display_path}/{number} does not serve {limit:g} s "
+                    f"after its replacement: {problem}; see `otp logs {child.display_path}`"
                 )
             yield from self._pause(child, begun, interrupt)
 
@@ -200,9 +214,11 @@ class ShardGuard:
     def _pause(self, child: _Affected, begun: float, interrupt: Interrupt) -> Steps[None]:
         interrupt()
         seconds = min(max(self._reactor.now() - begun, FIRST_PAUSE_SECONDS), PAUSE_SECONDS_MAX)
-        if seconds == PAUSE_SECONDS_MAX:
-            self._waiting(tuple(child.address.split("/")))
-        yield lambda resume: self._reactor.after(seconds, lambda: resume(None))
+        info = self._progress.info
+        is_reported = info.child == child.display_path and info.phase == "waiting"
+        if seconds == PAUSE_SECONDS_MAX and not is_reported:
+            self._progress.enter(tuple(child.address.split("/")), "waiting")
+        yield from self._update.sleep(seconds)
 
 
 def _config_at(spec: ChildTree | None, path: Sequence[str]) -> DurableConfig | None:
@@ -210,7 +226,9 @@ def _config_at(spec: ChildTree | None, path: Sequence[str]) -> DurableConfig | N
         return None
     if not path:
         return spec.durable
-    return _config_at(next((one for one in spec.children if one.id == path[0]), None), path[1:])
+    return _config_at(
+        next((child for child in spec.children if child.id == path[0]), None), path[1:]
+    )
 
 
 def _store_of(config: DurableConfig) -> list[object]:

@@ -1,0 +1,87 @@
+"""Coroutines for the node's event loop, so that an update reads as sequential code.
+
+The node uses callbacks, not asyncio. `yield from` plays the role of `await`: wherever it appears,
+processes may exit and requests may arrive, so earlier lookups in the tree may be out of date.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Generator, Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+from otp.core.requests import (
+    UpdateState,
+)
+from otp.supervisor.supervisor import Respond
+
+T = TypeVar("T")
+Steps = Generator[Callable[[Respond], object], Any, T]
+"""Yields a function that takes a callback, then resumes with the callback's value."""
+
+
+class UpdateAborted(Exception):
+    """Ends an update that has failed or was cancelled. The user sees the message."""
+
+    def __init__(self, problem: str, state: UpdateState = "failed") -> None:
+        super().__init__(problem)
+        self.state = state
+
+
+class RolledBack(UpdateAborted):
+    """Ends an update whose new process has failed, while the previous version is running."""
+
+
+Finished = Callable[[UpdateAborted | None], None]
+
+
+class Driver:
+    """Runs the coroutines of one update, one step at a time."""
+
+    def __init__(self) -> None:
+        self._ready: deque[tuple[Steps[None], Finished, Any]] = deque()
+        self._is_running = False
+
+    def start(self, steps: Steps[None], finished: Finished) -> None:
+        """Starts a coroutine. `finished` gets the error that ended it, or None."""
+        self._resume(steps, finished, answer=None)
+
+    def gather(self, coroutines: Sequence[Steps[None]]) -> Steps[None]:
+        """Runs coroutines concurrently. Waits for all of them, then raises the first error."""
+        results: list[UpdateAborted | None] = []
+
+        def start_all(resume: Respond) -> None:
+            def finished(error: UpdateAborted | None) -> None:
+                results.append(error)
+                if len(results) == len(coroutines):
+                    resume(None)
+
+            for steps in coroutines:
+                self.start(steps, finished)
+
+        if coroutines:
+            yield start_all
+        for error in results:
+            if error is not None:
+                raise error
+
+    def _resume(self, steps: Steps[None], finished: Finished, answer: Any) -> None:
+        # An answer may arrive while its request is being sent. Queueing it keeps the stack flat.
+        self._ready.append((steps, finished, answer))
+        if self._is_running:
+            return
+        self._is_running = True
+        while self._ready:
+            self._step(*self._ready.popleft())
+        self._is_running = False
+
+    def _step(self, steps: Steps[None], finished: Finished, answer: Any) -> None:
+        try:
+            begin = steps.send(answer)
+        except StopIteration:
+            finished(None)
+        except UpdateAborted as error:
+            finished(error)
+        else:
+            begin(partial(self._resume, steps, finished))
