@@ -25,7 +25,9 @@ from otp.updates.deploy_plan import (
     path_of,
     runs_once,
     stable_seconds,
+    with_fixed_variables,
 )
+from otp.updates.drain import serves
 from otp.updates.members import Member, members
 from otp.updates.policy import STABLE_SECONDS, Mode, options_of
 from otp.updates.progress import DeploySummary
@@ -163,6 +165,7 @@ class CodeChange:
             rollout.revert()
 
         self._older = {*self._update.spawner.processes}
+        self._remember_variables(rollout)
         rollout.begin()
         self._supervisors.exit_listeners.append(exited)
         try:
@@ -171,6 +174,21 @@ class CodeChange:
             self._supervisors.exit_listeners.remove(exited)
             rollout.end()
             self._older = set()
+
+    def _remember_variables(self, rollout: Rollout) -> None:
+        """Makes the old code start with the values that it had: an env file may be what is broken.
+
+        The rollout keeps them, since a supervisor may restart a child before the undo reaches it.
+        """
+        for member in members(self._supervisors.supervisor_at(())):
+            if member.process is None or member.runs_once:
+                continue
+            env_file = member.process.spec.env_file
+            if env_file is None or not is_within(member.address, rollout.scope):
+                continue
+            above = member.supervisor
+            address = above.address if is_dynamic(above.spec) else member.address
+            rollout.remember(address, with_fixed_variables(member.spec, env_file.values))
 
     def is_on_trial(self, rollout: Rollout, process: ChildProcess) -> bool:
         """Whether this process got new code or a new spec from the rollout, and may be undone."""
@@ -372,11 +390,18 @@ class CodeChange:
         table = self.releases.table
         if root is None or root.machine.stopping:
             return f"the release is still {table.current.name}"
+        problems = [*problems, *self._still_down()]
         if problems:
             return f"going back failed too: {problems[0]}; see `otp status`"
         if table.is_mixed:
             return "everything runs its previous code again"
         return f"everything runs {table.current.name} again"
+
+    def _still_down(self) -> Iterator[str]:
+        for path in self.replacer.not_restored:
+            process = self._supervisors.process_at(path)
+            if process is None or not serves(process):
+                yield f"{self._supervisors.display_path(path)} is not running"
 
 
 def _is_stale(rollout: Rollout, member: Member) -> bool:

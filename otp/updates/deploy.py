@@ -24,6 +24,7 @@ from otp.core.requests import Deploy, DeployAction, RestartChild, WhyLeft
 from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor
 from otp.releases.current_link import link_problem, move_link
 from otp.releases.table import Release, is_task
+from otp.spec import environment
 from otp.spec.diff import (
     Add,
     AnyChange,
@@ -41,6 +42,7 @@ from otp.supervisor import events as e
 from otp.updates.code_change import UNCHANGED, CodeChange
 from otp.updates.deploy_plan import (
     DeployPlan,
+    SpecSwitch,
     TreeHistory,
     address_of,
     is_migration,
@@ -48,6 +50,7 @@ from otp.updates.deploy_plan import (
     is_within,
     path_of,
     plan_deploy,
+    with_fixed_variables,
 )
 from otp.updates.durable import DurableSteps
 from otp.updates.members import Member, members
@@ -129,7 +132,31 @@ class Deployer:
                 table.commit(new, back=True)
             history.rolled_back(length=len(table.history))
 
-        yield from self._switch(new, tree, replace(self._plan(now, tree), migrations={}), record)
+        changes = self._plan(now, tree)
+        specs = {
+            address: self._with_earlier_variables(switch, new)
+            for address, switch in changes.specs.items()
+        }
+        yield from self._switch(new, tree, replace(changes, migrations={}, specs=specs), record)
+
+    def _with_earlier_variables(self, switch: SpecSwitch, release: Release) -> SpecSwitch:
+        """Makes a rollback undo the changes to an env file that came with the deploy.
+
+        A file that was edited since then wins, so that a rollback never brings back a key that was
+        rotated after the deploy.
+        """
+        deployed = switch.old.env_file
+        earlier = switch.new.env_file
+        if deployed is None or earlier is None or deployed.values == earlier.values:
+            return switch
+        spec = self._releases.with_env_files(switch.new, release)
+        on_disk, _ = environment.complete(spec, self._supervisors.node)
+        if on_disk.env_file is None or on_disk.env_file.values != deployed.values:
+            return switch
+        fixed = with_fixed_variables(switch.new, earlier.values)
+        if not self._releases.includes(fixed):  # only the file's path ties it to the release
+            return switch
+        return replace(switch, new=fixed)
 
     def _switch(
         self, new: Release, tree: WireSupervisor, changes: DeployPlan, record: Callable[[], None]

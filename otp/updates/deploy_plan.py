@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
-from otp.core.tree import WireChild, WireSupervisor, walk
+from otp.core.tree import EnvFile, WireChild, WireSupervisor, walk
 from otp.spec.diff import (
     Add,
     Adjust,
@@ -137,6 +137,11 @@ def _spec_before(tree: WireSupervisor, change: Replace | Adjust | Template) -> W
     if isinstance(change, Template):
         return above.children[0]
     return next(child for child in above.children if child.id == change.spec.id)
+
+
+def with_fixed_variables(spec: WireChild, values: dict[str, str]) -> WireChild:
+    """Returns a spec that starts with these values instead of reading its env files."""
+    return msgspec.structs.replace(spec, env_file=EnvFile(path="", values=values))
 
 
 class TreeHistory:

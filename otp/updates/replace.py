@@ -110,6 +110,8 @@ class ProcessReplacer:
         self._supervisors = update.supervisors
         self.drainer = Drainer(update)
         self.guard = ShardGuard(update)
+        self.not_restored: list[Path] = []
+        """The children whose previous version did not start either."""
 
     # ------------------------------------------------------------ restarting a child
 
@@ -437,21 +439,25 @@ class ProcessReplacer:
 
         Returns the failure if that version does not start. Its supervisor then keeps trying.
         """
-        last_attempt = replace(request, if_failed="resume")
+        if replacement is not None:
+            if replacement.has_state:
+                failure = yield from self._start_tracked(replacement, request)
+                if failure is None:
+                    return None
+                replacement.has_state = False  # running without it is better than not running
+                problem = start_problem(failure)
+                replacement.state_problem = f"the old code did not take it back: {problem}"
+            elif replacement.old.key is not None:
+                return None  # its next message starts it
+        request = replace(request, if_failed="resume")
         if replacement is None:
-            answer = yield from self.start(path, last_attempt)
-            return answer if isinstance(answer, Failure) else None
-        if replacement.has_state:
-            failure = yield from self._start_tracked(replacement, request)
-            if failure is None:
-                return None
-            replacement.has_state = False  # running without it is better than not running
-            replacement.state_problem = (
-                f"the old code did not take it back: {start_problem(failure)}"
-            )
-        elif replacement.old.key is not None:
-            return None  # its next message starts it
-        return (yield from self._start_tracked(replacement, last_attempt))
+            answer = yield from self.start(path, request)
+        else:
+            answer = yield from self._start_tracked(replacement, request)
+        if not isinstance(answer, Failure):
+            return None
+        self.not_restored.append(path)
+        return answer
 
     # ------------------------------------------------------------ requests to the supervisor
 

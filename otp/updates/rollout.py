@@ -32,6 +32,7 @@ class Rollout:
         self.is_reverted = False
         self._table = table
         self._specs = specs
+        self._old_specs = {address: switch.old for address, switch in specs.items()}
         self._leaving = {*leaving}
         self._introduced: set[str] = set()
         self._advanced: set[str] = set()
@@ -72,6 +73,10 @@ class Rollout:
         return nearest(self._pins_before, address, self._current_before)
 
     # ------------------------------------------------------------ forwards
+
+    def remember(self, address: str, spec: WireChild) -> None:
+        """Sets the spec with which the old code starts. A template has its supervisor's address."""
+        self._old_specs[address] = spec
 
     def begin(self) -> None:
         """From now on, the release of a start decides its spec."""
@@ -121,6 +126,8 @@ class Rollout:
         """Undoes `introduce`."""
         self._introduced.discard(address)
         self._restore(address)
+        if self.is_reverted:
+            self._use_old_specs()
 
     def revert(self) -> None:
         """From now on, each start has the old code and the old spec."""
@@ -144,4 +151,10 @@ class Rollout:
     def _use_old_specs(self) -> None:
         # A start that was requested with the new spec may only happen after `revert`.
         for release in self._old_releases:
-            release.specs = {address: switch.old for address, switch in self._specs.items()}
+            release.specs = self._old_specs
+        if self.new in self._old_releases:  # only specs change, so a rebuilt child needs its own
+            self.new.specs = {
+                address: spec
+                for address, spec in self._old_specs.items()
+                if not self.is_introduced(address)
+            }
