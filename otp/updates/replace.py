@@ -14,9 +14,10 @@ This module knows nothing about releases: the caller chooses the code of the nex
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -25,6 +26,7 @@ from msgspec.structs import replace
 
 from otp.core.frames import CALLS_DONE, STREAMS_DONE, Failure, Shutdown
 from otp.core.messages import Reason
+from otp.core.reactor import Timer
 from otp.core.requests import (
     ChildInfo,
     StopChild,
@@ -334,8 +336,9 @@ class ProcessReplacer:
         """Starts the new process, then drains the old. False if the drain was late."""
         replacement = swap.replacement
         old = replacement.old
-        old.defers_stop = True
-        yield from self._start_successor(swap)
+        old.defers_stop = True  # the supervisor would stop it before it has drained
+        with self._obeying_early_stop(old):
+            yield from self._start_successor(swap)
         seconds = drain_seconds(swap.options.mode, old.spec)
         deadline = self._update.reactor.now() + seconds
         self._progress.enter(process_path(old), "stopping the old one", seconds)
@@ -345,6 +348,29 @@ class ProcessReplacer:
         self._supervisors.replacer.release(replacement)
         rest = max(deadline - self._update.reactor.now(), BRIEF_SECONDS)
         return (yield from self.drainer.drain(replacement, STREAMS_DONE, rest))
+
+    @contextlib.contextmanager
+    def _obeying_early_stop(self, old: ChildProcess) -> Iterator[None]:
+        """Lets the supervisor stop the old process while its successor is not ready yet.
+
+        In a group restart or a shutdown, the supervisor answers no request until that process has
+        exited. Deferring the stop until the answer would be a deadlock.
+        """
+        timer: Timer
+
+        def poll() -> None:
+            nonlocal timer
+            if old.is_stop_due:
+                self._update.spawner.stop_deferred(old)
+                old.defers_stop = True  # `Drainer.tracking` still needs it to find the successor
+            else:
+                timer = self._update.reactor.after(POLL_SECONDS, poll)
+
+        timer = self._update.reactor.after(POLL_SECONDS, poll)
+        try:
+            yield
+        finally:
+            timer.cancel()
 
     def _comes_back(self, old: ChildProcess, request: e.ReplaceChild) -> bool:
         """Whether the supervisor restarts a child whose process has exited by itself."""
