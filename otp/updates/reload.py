@@ -29,10 +29,14 @@ from otp.spec.diff import (
 )
 from otp.spec.replicas import expanded
 from otp.supervisor import events as e
+from otp.supervisor.supervisor import RunningSupervisor
 from otp.updates.replace import ProcessReplacer, error_word, start_error
 from otp.updates.shard_guard import replaced_by
 from otp.updates.steps import Steps, UpdateAborted
 from otp.updates.update import Update
+
+REMOVE_ATTEMPTS_MAX = 3
+"""How often a removed child is stopped, if it keeps restarting with its siblings."""
 
 Holding = Callable[[Path, Steps[None]], Steps[None]]
 """Holds the messages for a child while the steps replace it."""
@@ -90,9 +94,7 @@ class Reloader:
             yield from self.declare(change)
             return
         if isinstance(change, Remove):
-            yield from self._replacer.stop((*here, change.id))
-            yield from self.declare(change)
-            supervisor.forget(change.id)
+            yield from self._remove(supervisor, change)
             return
         spec = change.spec
         path = (*here, spec.id)
@@ -124,6 +126,20 @@ class Reloader:
                 is_new = isinstance(change, Add)
                 undo = Remove(here, spec.id) if is_new else Replace(here, spec_at(before, path))
                 yield from self._start_added(path, undo)
+
+    def _remove(self, supervisor: RunningSupervisor, change: Remove) -> Steps[None]:
+        """Stops a child and drops its spec. In between, a group restart may start it again."""
+        for attempts_left in reversed(range(REMOVE_ATTEMPTS_MAX)):
+            yield from self._replacer.stop((*change.supervisor, change.id))
+            try:
+                yield from self.declare(change)
+                break
+            except UpdateAborted as error:
+                entry = supervisor.machine.entry(change.id)
+                is_back = entry is not None and entry.state != "undefined"
+                if not (is_back and attempts_left and error.state == "failed"):
+                    raise
+        supervisor.forget(change.id)
 
     def _start_added(self, path: Path, undo: AnyChange) -> Steps[None]:
         self._progress.enter(path, "starting")
