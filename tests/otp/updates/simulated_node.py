@@ -1,0 +1,252 @@
+"""A node without processes: real supervisors and updates, with a fake spawner and a fake clock.
+
+Everything that would take time is a timer, so a test can act between any two events.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import heapq
+import itertools
+from types import SimpleNamespace
+
+from otp.core.frames import NodeConfig
+from otp.core.messages import NORMAL, SHUTDOWN, Reason
+from otp.core.reactor import Timer
+from otp.core.release import Code, Project
+from otp.spec.diff import is_awaited
+from otp.supervisor.release_manager import Releases
+from otp.supervisor.spawner import ChildProcess, ProcessState
+from otp.supervisor.supervisor import SupervisorRunner
+from otp.updates.queue import UpdateQueue
+
+LATENCY = 0.01
+EVENTS_MAX = 1_000
+CRASH = Reason("crash", "injected")
+
+
+def ignore(*args):
+    pass
+
+
+class FakeReactor:
+    def __init__(self):
+        self._now = 0.0
+        self._timers = []
+        self._order = itertools.count()
+        self._end_of_round = {}
+
+    def now(self):
+        return self._now
+
+    def after(self, seconds, callback):
+        timer = Timer(self._now + seconds, callback)
+        heapq.heappush(self._timers, (timer.at, next(self._order), timer))
+        return timer
+
+    def at_end_of_round(self, callback):
+        self._end_of_round[callback] = None
+
+    def step(self):
+        """Handles one event. Returns False if there is none."""
+        if self._end_of_round:
+            callbacks = self._end_of_round
+            self._end_of_round = {}
+            for callback in callbacks:
+                callback()
+            return True
+        while self._timers:
+            at, _, timer = heapq.heappop(self._timers)
+            if timer.callback is not None:
+                self._now = at
+                timer.callback()
+                return True
+        return False
+
+
+class FakeSpawner:
+    """A process becomes ready after a moment, unless `is_broken` says that it crashes."""
+
+    run_dir = ""
+    sockets = SimpleNamespace(users=())
+
+    def __init__(self, reactor):
+        self.processes = {}
+        self.is_broken = lambda process: False
+        self._reactor = reactor
+        self._serials = itertools.count(1)
+
+    def must_wait(self):
+        return False
+
+    def spawn(self, spec, address, owner, **options):
+        serial = next(self._serials)
+        process = ChildProcess(serial, f"<c.{serial}@node>", address, spec, owner)
+        process.control = object()  # None would mean that the spawn has failed
+        self.processes[serial] = process
+        self._reactor.after(LATENCY, lambda: self._initialize(process))
+        return process, None
+
+    def _initialize(self, process):
+        if process.serial not in self.processes or not process.starting:
+            return
+        if self.is_broken(process):
+            self.exit(process, CRASH)
+        elif is_awaited(process.spec):
+            self.exit(process, NORMAL)
+        else:
+            process.state = ProcessState.STARTED
+            process.owner.process_started(process)
+
+    def stop(self, process, shutdown):
+        if process.defers_stop and process.exit_order is None:
+            process.is_stop_due = True
+            return
+        if process.starting:
+            process.state = ProcessState.CANCELLED
+        elif process.state is ProcessState.STARTED:
+            self.stopping(process)
+            process.state = ProcessState.STOPPING
+        self._reactor.after(LATENCY, lambda: self.exit(process, process.exit_order or SHUTDOWN))
+
+    def stop_for(self, process, reason):
+        process.exit_order = reason
+        self.stop(process, process.spec.shutdown)
+
+    def stop_deferred(self, process):
+        process.defers_stop = False
+        if process.is_stop_due and process.serial in self.processes:
+            self.stop(process, process.spec.shutdown)
+
+    def exit(self, process, reason):
+        if self.processes.pop(process.serial, None):
+            process.wait_status = 0
+            process.owner.process_exited(process, reason)
+
+
+class FakeMailroom:
+    """Is both the `Replacer` and the `TreeObserver`. Workers drain after a moment."""
+
+    report = root_started = root_exited = supervisor_started = supervisor_exited = ignore
+
+    def __init__(self, reactor):
+        self.replacements = []
+        self.holds = set()
+        self._reactor = reactor
+
+    def begin(self, replacement):
+        self.replacements.append(replacement)
+
+    def hold(self, replacement):
+        self.holds.add(replacement)
+
+    @contextlib.contextmanager
+    def holding_group(self, pid, *names):
+        self.holds.add(pid)
+        try:
+            yield
+        finally:
+            self.holds.remove(pid)
+
+    def drain(self, replacement, goal):
+        def drained():
+            replacement.stage = goal
+            replacement.changed()
+
+        replacement.stage = 0
+        self._reactor.after(LATENCY, drained)
+
+    def release(self, replacement):
+        self.holds.discard(replacement)
+
+    def end(self, replacement):
+        self.release(replacement)
+        self.replacements.remove(replacement)
+
+    def process_spawned(self, process, mailbox):
+        for replacement in self.replacements:
+            if replacement.is_successor(process):
+                replacement.new = process
+                replacement.changed()
+
+    def process_serves(self, process, serves):
+        for replacement in self.replacements:
+            if process in (replacement.old, replacement.new):
+                replacement.changed()
+
+    def process_exited(self, process, reason):
+        self.process_serves(process, serves=False)
+        for replacement in self.replacements:
+            if process is replacement.old:
+                replacement.has_exited = True
+            elif process is replacement.new:
+                replacement.new = None
+
+
+def code(name):
+    return Code(name, hash=name, project=Project(()))
+
+
+class FakeReleases(Releases):
+    """Saves and imports nothing. Both fail while `problem` is set."""
+
+    on_disk = "v2"
+    problem = ""
+    collect_soon = ignore
+
+    def save(self, folder, modules, then, **options):
+        release = self.table.add(code(self.on_disk), modules, preload=(), setup="")
+        self._reactor.after(LATENCY, lambda: then(self.problem or release))
+
+    def prepare(self, release, then, tree):
+        self._reactor.after(LATENCY, lambda: then(self.problem))
+
+    def fork_server(self, spec, release):
+        return ""
+
+
+class SimulatedNode:
+    """Starts a tree with the release `v1`. The release on its disk is `v2`."""
+
+    def __init__(self, tree):
+        self.reactor = FakeReactor()
+        self.spawner = FakeSpawner(self.reactor)
+        self.mailroom = FakeMailroom(self.reactor)
+        self.supervisors = SupervisorRunner(
+            self.reactor, self.spawner, self.mailroom, node="node", creation="c", tree=tree
+        )
+        config = NodeConfig("node", run_dir="", root=tree, authkey=b"")
+        self.releases = FakeReleases(config, code("v1"), self.reactor, self.spawner, ignore)
+        self.supervisors.releases = self.releases
+        self.supervisors.replacer = self.mailroom
+        self.updates = UpdateQueue(self.spawner, self.supervisors, reloaded=ignore)
+        self.supervisors.start(tree)
+        self.settle()
+
+    @property
+    def processes(self):
+        return list(self.spawner.processes.values())
+
+    @property
+    def info(self):
+        """The state of the latest update."""
+        return self.updates.infos()[-1]
+
+    def advance(self, events):
+        """Handles so many events. Returns False as soon as the latest update has ended."""
+        for _ in range(events):
+            if self.info.has_ended:
+                break
+            assert self.reactor.step(), f"the update waits for nothing: {self.info}"
+        return not self.info.has_ended
+
+    def finish(self):
+        assert not self.advance(EVENTS_MAX), f"the update does not end: {self.info}"
+        return self.info
+
+    def run(self, request):
+        self.updates.begin(request)
+        return self.finish()
+
+    def settle(self):
+        assert not all(self.reactor.step() for _ in range(EVENTS_MAX)), "the tree keeps restarting"
