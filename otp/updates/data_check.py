@@ -147,7 +147,7 @@ class DataChecker:
     def process_ignored(self, process: ChildProcess) -> None: ...
 
     def process_exited(self, process: ChildProcess, reason: Reason) -> None:
-        self._supervisors.exited_aside(process, reason)
+        self._supervisors.unsupervised_exited(process, reason)
         result: Verdict | str = reason.text or str(reason)
         with suppress(OSError, ValueError):
             result = msgspec.msgpack.decode(self._file.read_bytes(), type=Verdict)
