@@ -192,7 +192,7 @@ def test_a_release_has_its_own_imports_setup_and_variables(project: Project) -> 
         probe("pool", pool={"size": 1}),
         {**program, "env_file": "current/.env"},
         max_restarts=10,
-        node={"preload": ["opens"], "setup": "shop:prepare"},
+        node={"preload": ["shop", "opens"], "setup": "shop:prepare"},
     )
     deploy(project, project.folder / "releases/2")
     seen = project.folder / "seen"
