@@ -186,9 +186,9 @@ class CodeChange:
             env_file = member.process.spec.env_file
             if env_file is None or not is_within(member.address, rollout.scope):
                 continue
-            above = member.supervisor
-            address = above.address if is_dynamic(above.spec) else member.address
-            rollout.remember(address, with_fixed_variables(member.spec, env_file.values))
+            rollout.remember(
+                member.spec_address, with_fixed_variables(member.spec, env_file.values)
+            )
 
     def is_on_trial(self, rollout: Rollout, process: ChildProcess) -> bool:
         """Whether this process got new code or a new spec from the rollout, and may be undone."""

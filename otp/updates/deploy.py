@@ -53,7 +53,7 @@ from otp.updates.deploy_plan import (
     with_fixed_variables,
 )
 from otp.updates.durable import DurableSteps
-from otp.updates.members import Member, members
+from otp.updates.members import Member, members, running_variables
 from otp.updates.reload import Reloader
 from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
 from otp.updates.rollout import Rollout
@@ -99,6 +99,7 @@ class Deployer:
             raise UpdateAborted(f"{NO_LINK}; {UNCHANGED}")
         before = expanded(self._supervisors.tree)
         tree = expanded(request.tree or before)
+        variables = running_variables(self._supervisors.supervisor_at(()))
         changes = self._plan(before, tree)
         new = yield from self._code.save(tree, request.folder, request.preload, request.setup)
         if new is table.current:  # only migrations that have changed still need to run
@@ -111,7 +112,7 @@ class Deployer:
                 table.pins = {}
             else:
                 table.commit(new)
-                history.deployed(before, tree, length=len(table.history))
+                history.deployed(before, tree, length=len(table.history), variables=variables)
 
         yield from self._switch(new, tree, changes, record)
 
@@ -133,27 +134,29 @@ class Deployer:
             history.rolled_back(length=len(table.history))
 
         changes = self._plan(now, tree)
+        variables = history.earlier_variables(is_partial=is_partial)
         specs = {
-            address: self._with_earlier_variables(switch, new)
+            address: self._with_earlier_variables(switch, new, variables.get(address))
             for address, switch in changes.specs.items()
         }
         yield from self._switch(new, tree, replace(changes, migrations={}, specs=specs), record)
 
-    def _with_earlier_variables(self, switch: SpecSwitch, release: Release) -> SpecSwitch:
+    def _with_earlier_variables(
+        self, switch: SpecSwitch, release: Release, earlier: dict[str, str] | None
+    ) -> SpecSwitch:
         """Makes a rollback undo the changes to an env file that came with the deploy.
 
         A file that was edited since then wins, so that a rollback never brings back a key that was
         rotated after the deploy.
         """
         deployed = switch.old.env_file
-        earlier = switch.new.env_file
-        if deployed is None or earlier is None or deployed.values == earlier.values:
+        if deployed is None or earlier is None or deployed.values == earlier:
             return switch
         spec = self._releases.with_env_files(switch.new, release)
         on_disk, _ = environment.complete(spec, self._supervisors.node)
         if on_disk.env_file is None or on_disk.env_file.values != deployed.values:
             return switch
-        fixed = with_fixed_variables(switch.new, earlier.values)
+        fixed = with_fixed_variables(switch.new, earlier)
         if not self._releases.includes(fixed):  # only the file's path ties it to the release
             return switch
         return replace(switch, new=fixed)

@@ -34,6 +34,8 @@ from otp.supervisor.children import check_supervisor
 T = TypeVar("T")
 Includes = Callable[[WireChild], bool]
 """Tells whether a child gets its code from the release."""
+Variables = dict[str, dict[str, str]]
+"""The values that running children have read from their env files, by the address of the spec."""
 
 
 class SpecSwitch(msgspec.Struct, frozen=True):
@@ -147,28 +149,45 @@ def with_fixed_variables(spec: WireChild, values: dict[str, str]) -> WireChild:
 class TreeHistory:
     """The trees that rollbacks restore: one for each release in the history of the release table.
 
-    A release cannot carry its own tree, since the same code may be deployed with several.
+    A release cannot carry its own tree, since the same code may be deployed with several. The
+    variables are kept apart, since a restart reads env files again without changing the tree.
     """
 
     def __init__(self) -> None:
         self._deploys: list[tuple[WireSupervisor, WireSupervisor]] = []  # before and after each
         self._reloads: tuple[WireSupervisor, WireSupervisor] | None = None
+        self._variables: list[Variables] = []  # before each deploy
+        self._variables_before_reloads: Variables = {}
 
-    def reloaded(self, before: WireSupervisor, after: WireSupervisor) -> None:
+    def reloaded(
+        self, before: WireSupervisor, after: WireSupervisor, variables: Variables | None = None
+    ) -> None:
         """Records a reload with new code, whose specs the current release may not accept."""
+        if self._reloads is None:
+            self._variables_before_reloads = variables or {}
         self._reloads = self.of_current(before), after
 
-    def deployed(self, before: WireSupervisor, after: WireSupervisor, length: int) -> None:
+    def deployed(
+        self,
+        before: WireSupervisor,
+        after: WireSupervisor,
+        length: int,
+        variables: Variables | None = None,
+    ) -> None:
         """Records the trees before and after a deploy.
 
         Keeps `length` entries, to match the release history.
         """
         self._deploys = [*self._deploys, (self.of_current(before), after)][-length:]
+        if self._reloads is not None:
+            variables = self._variables_before_reloads
+        self._variables = [*self._variables, variables or {}][-length:]
         self._reloads = None
 
     def rolled_back(self, length: int) -> None:
         """Forgets the deploy that was rolled back, leaving `length` entries."""
         del self._deploys[length:]
+        del self._variables[length:]
         self._reloads = None
 
     def of_current(self, now: WireSupervisor) -> WireSupervisor:
@@ -178,6 +197,12 @@ class TreeHistory:
     def previous(self, now: WireSupervisor) -> WireSupervisor:
         """Returns the tree before the last deploy."""
         return _restored(*self._deploys[-1], now)
+
+    def earlier_variables(self, *, is_partial: bool) -> Variables:
+        """Returns the variables for the tree `of_current` if `is_partial`, else for `previous`."""
+        if is_partial:
+            return self._variables_before_reloads if self._reloads else {}
+        return self._variables[-1]
 
 
 def _restored(

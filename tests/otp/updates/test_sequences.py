@@ -245,6 +245,16 @@ def test_a_rollback_restores_variables_unless_the_file_has_changed_again(
     assert limits(node) == [expected, expected]
 
 
+@pytest.mark.parametrize("deployed", ["rotated", "20"])
+def test_a_rollback_keeps_variables_that_a_restart_loaded_before_the_deploy(with_limit, deployed):
+    node = SimulatedNode(with_limit("revoked"))
+    with_limit("rotated")
+    node.run(requests.Update("restart", restart=(("a",), ("b",))))
+    assert node.run(requests.Deploy("deploy", tree=with_limit(deployed))).state == "done"
+    assert node.run(requests.Rollback("rollback")).state == "done"
+    assert limits(node) == ["rotated", "rotated"]
+
+
 def test_the_result_names_a_child_whose_old_version_does_not_start_either():
     node = SimulatedNode(tree(actor("a")))
     node.spawner.is_broken = lambda process: True
