@@ -54,7 +54,7 @@ def not_repeated(original: Any) -> Any:
         for waiting in self.unsent:
             waiting.call.repeated = False
 
-    return failed_calls
+    return failed
 
 
 @mutant("replies before the commit", ShardCommands, "inputs")

@@ -22,7 +22,6 @@ FAULTS = (
     "call for later raises",
     "failed calls retried",
     "answered forget",
-    "old transfer repeated",
 )
 MOVES = (
     *("follower begins later", "writer begins later", "empty copy begins later"),
@@ -32,6 +31,7 @@ MOVES = (
         "wipe",
         "cut off",
         "relayed",
+        "old transfer repeated",
         "call for later ends on a follower",
     ),
 )
