@@ -13,7 +13,7 @@ from otp.replication.messages import START
 
 CHECK_SECONDS = 5.0
 CHECK_SHARE = 0.0004
-"""Of one core. It is small, since a node may have hundreds of copies."""
+"""The share of one core for checking a log. It is small: a node may have hundreds of copies."""
 
 
 class JournalRepair:
@@ -29,7 +29,7 @@ class JournalRepair:
         self._reported = 0
 
     def follow(self) -> None:
-        """Call it after each step. An idle copy has no timer, and so is not checked."""
+        """Checks more of the log, if due. Call it after each step; an idle copy is not checked."""
         if (now := time.monotonic()) < self._check_at:
             return
         self._check_at = now + CHECK_SECONDS

@@ -1,7 +1,8 @@
 """Puts a finished, idle election to sleep, so that it is dormant and needs no processes.
 
 It asks its manager, then the journals of the members, then the record store. If one of them says
-no or does not reply, it tries again later.
+no or does not reply, it tries again later. Otherwise, `ElectionCopy.fall_asleep` makes the writer a
+follower, and marks the record as asleep.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ class TryToSleep(otp.Message, frozen=True):
 def seconds_left(ledger: Ledger, asked_at: int, now: int, after: float, idle: float) -> float:
     """Returns the time until an election is old and idle enough. Clocks are in ms since 1970.
 
-    A take-over is no use of an election, so one that was woken for a repair has no time left.
+    A take-over does not count as use, so an election woken for a repair can sleep again at once.
     """
     used_at = max(ledger.changed_at, asked_at)
     return max(0.0, (ledger.created_at - now) / 1000 + after, (used_at - now) / 1000 + idle)

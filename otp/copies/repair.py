@@ -1,7 +1,11 @@
 """Finds damaged log entries in the background, and repairs them from other copies.
 
+Every copy has a `LogCheck`, but the user of the log chooses how to repair what it finds. Durable
+shards with several copies use `PeerRepair`. For damaged pages of the file, see `probe`.
+
 A copy that is moved aside loses its vote, and all its intact entries. With a second fault, that
-would stop the shard for good. So this is the last resort, and needs a majority that can refill it.
+would stop the shard for good. So moving it aside is the last resort, and needs a majority that can
+refill it.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ copy that cannot become complete otherwise: it clears the field, and all copies 
 DAMAGE. Each entry has a hash of its events. A copy checks it when it receives or reads an entry: it
 never acknowledges, sends or counts a damaged one. A damaged copy is moved aside and refilled.
 
-RULES. Comments refer to them by number.
+RULES. Comments refer to them by number. There is no R14.
 R1   The writer saves an entry in the step that sends it, and a barrier before it sends it. Then two
      followers must acknowledge it. So a writer that crashed may lack the last entry that it sent.
 R2   A new writer takes a new epoch from the record before it sends anything. The compare-and-swap

@@ -1,6 +1,7 @@
 """Takes pydantic 2 models apart for `encode`, and rebuilds them for `decode`.
 
-Encoding starts in `ValueEncoder._model`. A program that has a model has imported pydantic itself.
+Encoding starts in `ValueEncoder._model`. This module never imports pydantic, since any program that
+has a model has already done so.
 
 A model is a map by field name, like a dataclass, so aliases can change without affecting saved
 data. Each nested model has its own map, which is complete by itself.
