@@ -226,7 +226,8 @@ def module_examples() -> list[ParameterSet]:
 @pytest.mark.parametrize("code", module_examples())
 def test_the_example_of_a_module_runs(code: str, tmp_path: Path, home: Path) -> None:
     done = as_script(tmp_path, code)
-    assert (done.stdout, done.stderr, done.returncode) == ("", "", 0)
+    errors = [line for line in done.stderr.splitlines() if "created the folder" not in line]
+    assert (done.stdout, errors, done.returncode) == ("", [], 0)
 
 
 # ---------------------------------------------------------------- the same tree from YAML

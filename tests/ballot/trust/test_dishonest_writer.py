@@ -28,7 +28,7 @@ def test_many_lies(seed):
 
 @pytest.mark.long
 def test_without_the_audit_lies_have_their_effect(monkeypatch):
-    monkeypatch.setattr(Auditor, "fault", lambda audit, event: "")
+    monkeypatch.setattr(Auditor, "problem", lambda audit, event: "")
     monkeypatch.setattr(dishonest, "LIES", ("change", "insert"))
     found = set()
     for seed in range(100):
