@@ -35,7 +35,7 @@ from ballot.requests import (
     JournalPart,
     reply_to_all,
 )
-from otp.copies.log_copy import CopyHost, CopyStopped, LogCopy
+from otp.copies.log_copy import TICK_SECONDS, CopyHost, CopyStopped, LogCopy
 from otp.copies.log_user import ErrorMessages
 from otp.replication import events as r
 from otp.replication.follower import FollowerMachine
@@ -51,8 +51,6 @@ NEARLY_FOLDED = 20
 """A follower with more unfolded entries lets others take over first."""
 READERS_MAX = 1_000
 """Readers that wait until a follower has folded its log; further ones go to the writer."""
-TICK_SECONDS = 0.02
-"""Interval of the timer while a copy looks for a writer, or takes over."""
 FOLD_BYTES_MIN = 4_096
 """Bytes of events after which the next writers fold their log: less than 1 ms of a take-over. To
 fold each ballot by itself would delay the acknowledgement of the next one."""
@@ -149,15 +147,17 @@ class ElectionCopy(LogCopy):
             return 0.0
         if isinstance(self.machine, WriterMachine):
             if self.machine.phase != "serve":
-                return TICK_SECONDS
+                return self._search_tick_seconds
             if self.commands.waiting:
                 return COMMIT_SECONDS
             if not self.machine.waiting:
                 return self._schedule_seconds or COMMIT_SECONDS
             rest = min(self.machine.rest_seconds, self._schedule_seconds or float("inf"))
             return max(rest, COMMIT_SECONDS)
-        waiting = self.machine.waiting or self.commands.waiting or self._folding
-        return TICK_SECONDS if waiting else self._quiet_seconds
+        if self._folding:
+            return TICK_SECONDS
+        waiting = self.machine.waiting or self.commands.waiting
+        return self._search_tick_seconds if waiting else self._quiet_seconds
 
     @property
     def _schedule_seconds(self) -> float | None:

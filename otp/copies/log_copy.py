@@ -30,6 +30,11 @@ if TYPE_CHECKING:
 WRITER_SECONDS_MAX = 1.5
 """Time without a writer after which callers learn it at once. Less than the timeout of a client's
 attempt, which would only see that there is no reply."""
+TICK_SECONDS = 0.02
+"""Interval of the timer when a copy begins to look for a writer, or to take over."""
+TICK_SHARE = 0.1
+"""Later, the interval is this share of the time so far, up to `RESEND_SECONDS`. Otherwise the
+timers of a hundred waiting copies starve the mailroom whose connections they are waiting for."""
 
 
 _RecordEffect = r.GetRecord | r.RegisterIncarnation | r.SwapRecord
@@ -151,7 +156,9 @@ class LogCopy(ABC):
         self._inputs: list[Any] = [r.Tick()]
         self._hand_over: r.HandOverTo | None = None  # waits until all earlier commands are answered
         self._no_writer_since = float("inf")
+        self._searching_since = float("inf")
         # For the subclass:
+        self._search_tick_seconds = TICK_SECONDS
         self._message_at = 0.0  # the last input that was no `Tick`
         self._saved_bytes = 0  # of all events that this process has saved
         self._latency = CommitLatency()
@@ -230,6 +237,17 @@ class LogCopy(ABC):
             self._add_proposals(now)
         self._serve_callers(now)
         self._fold(now)
+        self._back_off(now)
+
+    def _back_off(self, now: float) -> None:
+        """Slows the timer down while the copy waits for a writer or a quorum."""
+        if self.machine.phase != "serve" and self.machine.waiting:
+            self._searching_since = min(self._searching_since, now)
+            seconds = (now - self._searching_since) * TICK_SHARE
+            self._search_tick_seconds = min(max(seconds, TICK_SECONDS), r.RESEND_SECONDS)
+        else:
+            self._searching_since = float("inf")
+            self._search_tick_seconds = TICK_SECONDS
 
     def _only_late_acks(self) -> bool:
         """Returns whether the inputs are acknowledgements of entries that are committed already.

@@ -21,8 +21,8 @@ from otp.durable.state.table import ENTRY_BYTES, Table
 from otp.replication.follower import FollowerMachine
 from otp.replication.messages import Batch, Record, events_of
 
-TICK_SECONDS, WRITER_TICK_SECONDS = 0.02, 0.2
-"""The time between two ticks, and that for a writer that serves."""
+WRITER_TICK_SECONDS = 0.2
+"""The time between two ticks of a writer that serves."""
 FOLD_BYTES = 256 << 10
 """The maximum number of log bytes that one step applies."""
 STEP_SECONDS_MAX = 0.05
@@ -76,7 +76,7 @@ class ShardCopy(LogCopy):
         if self._has_work:
             return 0.0
         if isinstance(self.machine, FollowerMachine) or self.machine.phase != "serve":
-            return TICK_SECONDS
+            return self._search_tick_seconds
         # The tick of a writer saves its commit position, which costs a sync.
         return max(WRITER_TICK_SECONDS, 0.0 if self.commands.waiting else self.machine.rest_seconds)
 
