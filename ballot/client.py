@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -23,6 +24,7 @@ from ballot.cluster.versions import level_of, node_version, site_version, upgrad
 from ballot.election import messages as m
 from ballot.election.projections import SUMMARY, Figures
 from ballot.installation import CallAddress
+from ballot.outages import Outage
 from ballot.requests import (
     COMMANDS_MAX,
     COORDINATION,
@@ -59,8 +61,9 @@ ATTEMPT_SECONDS = 2.0
 COMMAND_SECONDS_MAX = 60.0
 """Default timeout of a command, with all its retries."""
 PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX = 0.002, 1.0
-"""Pause before a retry. It doubles until it is 0.1 s, or a tenth of the time since the command. So
-thousands of commands that wait for an election do not keep the client and the cluster busy."""
+"""Pause before a retry. It doubles until it is 0.1 s, or a tenth of the time since the command."""
+OUTAGE_SECONDS = 1.0
+"""Of the requests that have failed for this long, only a few go on retrying: see `Outage`."""
 WAKE_SECONDS_MAX = 10.0
 """How long the copy of a sleeping election may take to start and to answer."""
 WAKE_PAUSE_SECONDS = 0.01
@@ -160,6 +163,7 @@ class Elections:
         self._lanes: dict[str, otp.AsyncLane] = {}  # to the writer, by key
         self._requests: dict[str, int] = {}  # since the last error, by key, until there is a lane
         self._calls: set[asyncio.Task[None]] = set()
+        self._outages: WeakValueDictionary[tuple[str, str | None], Outage] = WeakValueDictionary()
         self.retries = 0
 
     async def __aenter__(self) -> Elections:
@@ -296,7 +300,7 @@ class Elections:
                     await self._client(through).cast(f"{MANAGER}@{node}", StartCopy(key))
                 raise
 
-        reply = await self._retry(key, attempt, timeout)
+        reply = await self._retry(key, attempt, timeout, copy_on=node)
         assert isinstance(reply, (kind, m.Refused))
         return reply
 
@@ -357,29 +361,50 @@ class Elections:
         return False
 
     async def _retry(
-        self, key: str, attempt: Callable[[int, float], Awaitable[Any]], timeout: float
+        self,
+        key: str,
+        attempt: Callable[[int, float], Awaitable[Any]],
+        timeout: float,
+        copy_on: str | None = None,
     ) -> Any:
-        """Calls `attempt(node, seconds)` for one node after the other, until there is an answer."""
+        """Calls `attempt(node, seconds)` for one node after the other, until there is an answer.
+
+        `copy_on` is the node whose copy must answer, unless that is the writer.
+        """
         deadline = time.monotonic() + timeout
-        pause, last, reason_known = PAUSE_SECONDS_FIRST, "not sent", False
-        for node in itertools.count(self._node):
-            remaining = deadline - time.monotonic()
-            if remaining <= 0:
-                break
-            try:
-                reply = await attempt(node, min(remaining, ATTEMPT_SECONDS))
-                if not isinstance(reply, m.Retry):
-                    return reply
-                last, reason_known = reply.text, True
-            except RETRYABLE as error:
-                # The reason that an earlier attempt received says more than a timeout.
-                if not reason_known or not isinstance(error, otp.CallTimeout):
-                    last = error.limit if isinstance(error, otp.Overloaded) else str(error)
-            self._disconnect(key)
-            self.retries += 1
-            await asyncio.sleep(pause)
-            waited = timeout - (deadline - time.monotonic())
-            pause = min(pause * 2, max(0.1, waited / 10), PAUSE_SECONDS_MAX)
+        pause = PAUSE_SECONDS_FIRST
+        last = "not sent"
+        reason_known = False
+        probing: Outage | None = None
+        try:
+            for node in itertools.count(self._node):
+                remaining = deadline - time.monotonic()
+                if remaining <= 0:
+                    break
+                try:
+                    reply = await attempt(node, min(remaining, ATTEMPT_SECONDS))
+                    if not isinstance(reply, m.Retry):
+                        if self._outages and (outage := self._outages.pop((key, copy_on), None)):
+                            outage.end()
+                        return reply
+                    last = reply.text
+                    reason_known = True
+                except RETRYABLE as error:
+                    # The reason that an earlier attempt received says more than a timeout.
+                    if not reason_known or not isinstance(error, otp.CallTimeout):
+                        last = error.limit if isinstance(error, otp.Overloaded) else str(error)
+                self._disconnect(key)
+                self.retries += 1
+                await asyncio.sleep(pause)
+                waited = timeout - (deadline - time.monotonic())
+                pause = min(pause * 2, max(0.1, waited / 10), PAUSE_SECONDS_MAX)
+                if waited >= OUTAGE_SECONDS and probing is None:
+                    outage = self._outages.setdefault((key, copy_on), Outage())
+                    if await outage.wait(timeout - waited):
+                        probing = outage
+        finally:
+            if probing is not None:
+                probing.leave()
         raise CommandTimeout(key=key, seconds=timeout, last=last)
 
     # ------------------------------------------------------------ commands that are sent together

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -10,6 +11,7 @@ import otp
 from ballot import client as module
 from ballot.client import REQUESTS_BEFORE_LANE, RETRYABLE, CommandTimeout, Elections, new_id
 from ballot.election.messages import COMMAND_ID_BYTES, Recorded, Refused, Retry
+from ballot.outages import PROBES_MAX
 from ballot.requests import (
     COMMANDS_MAX,
     CommandBatch,
@@ -258,3 +260,36 @@ def test_the_end_of_the_block_closes_all_connections(connect: Connect) -> None:
 
     asyncio.run(block())
     assert mailrooms.closed == [f"/run/{i}/mailroom.sock" for i in range(3)]
+
+
+def test_few_requests_retry_in_an_outage_and_all_follow_the_first_answer(monkeypatch) -> None:
+    monkeypatch.setattr(module, "OUTAGE_SECONDS", 0.0)
+    count = 100
+    mailrooms = Mailrooms()
+    mailrooms.script = itertools.repeat(Retry("no quorum"))
+    monkeypatch.setattr("ballot.client.otp.AsyncClient", mailrooms.client)
+    elections = Elections(["/run/0"])
+
+    async def next_probes() -> set[int]:
+        mailrooms.calls.clear()
+        while len(mailrooms.calls) < 4 * PROBES_MAX:
+            await asyncio.sleep(0.001)
+        return {int(call[2].code) for call in mailrooms.calls}
+
+    async def main() -> None:
+        tasks = [asyncio.create_task(elections.voter(KEY, str(n))) for n in range(count)]
+        await asyncio.sleep(0)
+        assert len(mailrooms.calls) == count
+        first = await next_probes()
+        assert len(first) == PROBES_MAX
+        for number in first:
+            tasks[number].cancel()
+        assert len(await next_probes() - first) == PROBES_MAX
+        with pytest.raises(CommandTimeout, match="no quorum"):
+            await elections.voter(KEY, "impatient", timeout=0.2)
+        answer = Refused("not_authorized", "unknown code")
+        mailrooms.script = itertools.repeat(answer)
+        answers = await asyncio.gather(*tasks, return_exceptions=True)
+        assert answers.count(answer) == count - PROBES_MAX
+
+    asyncio.run(asyncio.wait_for(main(), 30))
