@@ -28,8 +28,8 @@ from tests.chaos.sleepers import EARLY, SLEEPERS, VOTING_SECONDS, Sleeper
 from tests.chaos.testbed import SETTLE_SECONDS_MAX, TOKEN, Testbed, socket_dir
 from tests.chaos.timeline import Seen, examine, explain, measure_pauses, watch
 
-COMMANDS_PER_SECOND_MIN = 200
-"""With less load, the run is void."""
+COMMANDS_PER_SECOND_MIN = 10
+"""For each election. With less load, the run is void."""
 
 
 class Report(msgspec.Struct, frozen=True):
@@ -77,7 +77,7 @@ def _list(counts: dict[str, int]) -> str:
     return ", ".join(f"{count} x {kind}" for kind, count in sorted(counts.items())) or "none"
 
 
-async def run(nodes: int, seconds: float, seed: int) -> Report:
+async def run(nodes: int, elections: int, seconds: float, seed: int) -> Report:
     """Starts a cluster, breaks it for this time, and audits it."""
     testbed, draw = Testbed(nodes), random.Random(seed)
     say(f"starting {nodes} nodes")
@@ -88,17 +88,17 @@ async def run(nodes: int, seconds: float, seed: int) -> Report:
     halves = [Elections([*map(socket_dir, names[i::2])], token=TOKEN) for i in (0, 1)]
     voters = [
         Voters(f"chaos/{n}", halves[n % 2], halves[(n + 1) % 2], random.Random(seed + n))
-        for n in range(ELECTIONS)
+        for n in range(elections)
     ]
     sleepers = [Sleeper(n, halves[n % 2], halves[(n + 1) % 2], seed) for n in range(SLEEPERS)]
     await asyncio.gather(*(each.voters.open() for each in sleepers))
     await asyncio.gather(*(each.finish(min(VOTING_SECONDS)) for each in sleepers[:EARLY]))
     await asyncio.gather(*(each.open() for each in voters))
     await asyncio.gather(*(each.asleep(testbed) for each in sleepers[:EARLY]))
-    say(f"{ELECTIONS} elections are open; breaking the cluster for {seconds:.0f} s")
+    say(f"{elections} elections are open; breaking the cluster for {seconds:.0f} s")
     faults, end = Faults(testbed, seed), asyncio.Event()
     load = asyncio.gather(
-        *(each.run(end, REQUESTS_PER_SECOND / ELECTIONS) for each in voters),
+        *(each.run(end, REQUESTS_PER_SECOND) for each in voters),
         *(each.run(end, seconds) for each in sleepers),
     )
     began, seen = time.monotonic(), list[Seen]()
@@ -142,8 +142,8 @@ def report(
     """Summarises a run."""
     commands = sum(each.commands for each in voters)
     rate = commands / seconds
-    if rate < COMMANDS_PER_SECOND_MIN:
-        problems.append(f"void: only {rate:.0f} commands/s, {COMMANDS_PER_SECOND_MIN} are needed")
+    if rate < (needed := COMMANDS_PER_SECOND_MIN * len(voters)):
+        problems.append(f"void: only {rate:.0f} commands/s, {needed} are needed")
     lost = sum(each.lost for each in findings)
     duplicates = sum(each.duplicated for each in findings)
     if lost or duplicates:
@@ -176,6 +176,7 @@ def say(text: str) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.chaos", description=__doc__)
     parser.add_argument("--nodes", type=int, default=8, help="8 to 32 (default 8)")
+    parser.add_argument("--elections", type=int, default=ELECTIONS, help="under load")
     parser.add_argument("--minutes", type=float, default=1.0, help="how long faults happen")
     parser.add_argument("--seed", type=int, help="of the faults (default: a random one)")
     parser.add_argument("--json", action="store_true", help="print one line of JSON")
@@ -193,7 +194,7 @@ async def run_and_exit(options: argparse.Namespace) -> None:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, os._exit, EXIT_FAILED)
     code = EXIT_FAILED
     try:
-        result = await run(options.nodes, options.minutes * 60, seed)
+        result = await run(options.nodes, options.elections, options.minutes * 60, seed)
         print(msgspec.json.encode(result).decode() if options.json else result, flush=True)
         code = EXIT_FAILED if result.problems else 0
     except Exception:

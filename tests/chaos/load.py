@@ -25,8 +25,8 @@ from tests.ballot.samples import definition, ranked
 from tests.chaos.testbed import pause
 
 ELECTIONS = 20
-REQUESTS_PER_SECOND = 280.0
-"""Sent to all elections together."""
+REQUESTS_PER_SECOND = 14.0
+"""Sent to each election."""
 SHARES = {"vote": 0.91, "vote again": 0.03, "read": 0.03, "project": 0.03}
 """What the requests are. The second vote of a voter is refused."""
 REPEATED = 0.2
