@@ -46,8 +46,11 @@ class DormantCopies:
     ) -> None:
         self.readers: dict[str, None] = {}
         """Dormant elections whose copy runs here, the oldest first."""
-        self._manager, self._node, self._dormant = manager, manager.node, dormant
-        self._folder, self._start = folder, start
+        self._manager = manager
+        self._node = manager.node
+        self._dormant = dormant
+        self._folder = folder
+        self._start = start
         self._files = HeldFiles(allow_open_files())
         self._asked_levels: set[str] = set()
         self._reported_limit = False
@@ -81,7 +84,8 @@ class DormantCopies:
 
     def notify(self, key: str, *, stay: bool) -> None:
         """Tells the running copy that its election sleeps, or that it does not any more."""
-        address, send = copy_address(key, self._node), self._manager.send
+        address = copy_address(key, self._node)
+        send = self._manager.send
         if (record := self._dormant.records.get(key)) is None:
             if key in self.readers:
                 del self.readers[key]

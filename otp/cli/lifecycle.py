@@ -90,7 +90,9 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
     with closing(ControlConnection.of(arguments.run_dir)) as control:
 
         def show(event: ChildNews) -> None:
-            path, state, pid = event.path, event.state, event.pid
+            path = event.path
+            state = event.state
+            pid = event.pid
             if event.why:
                 complain(0, f"otp {arguments.command}: {path}: {event.why}")
             line = f"{path}: {state}{f', pid {pid}' if pid else ''}"
@@ -133,7 +135,8 @@ class _Pause(argparse.Action):
     """Records that --pause was given, since `--pause 0` overrides the tree, too."""
 
     def __call__(self, parser: Any, arguments: Any, value: Any, option: Any = None) -> None:
-        arguments.pause, arguments.has_pause = value, True
+        arguments.pause = value
+        arguments.has_pause = True
 
 
 _JSON = "print one JSON object for each child that was started or stopped: path, state, pid"

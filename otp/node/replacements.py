@@ -32,7 +32,7 @@ from otp.supervisor.spawner import ChildProcess, ProcessState, Spawner
 
 
 class Replacements:
-    """Holds a worker's messages during an update, and hands them over: see `Replacer`.
+    """Holds a worker's messages during an update, and hands them over: see `Switchover`.
 
     `send` reaches the mailroom. `announce` tells it that a worker of a pool or a key takes calls.
     `series_of` returns the path under which the calls to an address are counted.

@@ -100,7 +100,7 @@ class NodeFolder(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, config: NodeConfig) -> NodeFolder:
         """Returns the folder of this process. Children of a script simply share its folder."""
-        is_deployed = os.path.islink(config.release)  # then `Releases` chooses all folders
+        is_deployed = os.path.islink(config.release)  # then `ReleaseManager` chooses the folders
         if (config.folder or config.reload) and not is_deployed:
             with suppress(OSError):  # the folder was deleted
                 real = os.getcwd()

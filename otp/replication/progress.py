@@ -85,12 +85,16 @@ class Followers:
         self.epoch = 0
         self.commit = 0
         """The last position that the writer has committed."""
-        self._key, self._node, self._copy, self._effects = key, node, copy, effects
+        self._key = key
+        self._node = node
+        self._copy = copy
+        self._effects = effects
         self._heartbeat_at = 0.0
 
     def start_epoch(self, epoch: int, members: Collection[str], now: float) -> None:
         """Starts an epoch with these followers. It keeps what is known about them."""
-        self.epoch, self.members = epoch, frozenset(members)
+        self.epoch = epoch
+        self.members = frozenset(members)
         self.progress = {node: self.progress.get(node) or Progress(now) for node in members}
 
     def add(self, nodes: Collection[str], now: float) -> None:
@@ -107,7 +111,9 @@ class Followers:
     def heard(self, node: str) -> None:
         """Handles any sign of life of a follower, or of its node."""
         if (follower := self.progress.get(node)) is not None:
-            follower.unanswered, follower.unreachable, follower.pause = 0, False, RESEND_SECONDS
+            follower.unanswered = 0
+            follower.unreachable = False
+            follower.pause = RESEND_SECONDS
 
     def node_changed(self, node: str, now: float, *, unreachable: bool) -> None:
         """Lets the pause grow while a node is unreachable. One that is back is asked at once."""
@@ -211,7 +217,8 @@ class Followers:
                 f"{message.node} acknowledged {message.upto}, the log ends at "
                 f"{self._copy.last.position}"
             )
-        follower.joining, follower.asked_at = False, now
+        follower.joining = False
+        follower.asked_at = now
         follower.commit = max(follower.commit, message.commit)
         if message.upto > follower.match:
             follower.match = message.upto
@@ -227,7 +234,8 @@ class Followers:
         follower = self.progress.get(message.node)
         if follower is None:
             return
-        follower.joining, follower.asked_at = False, now
+        follower.joining = False
+        follower.asked_at = now
         if message.went_back:  # safe even if it is late: what is committed stays so
             follower.match = follower.commit = 0
             follower.gap = -1
@@ -236,7 +244,9 @@ class Followers:
             return
         if after == follower.gap and now - follower.gap_at < GAP_SECONDS:
             return  # each message after a lost one reports the same gap
-        follower.gap, follower.gap_at, follower.next = after, now, after + 1
+        follower.gap = after
+        follower.gap_at = now
+        follower.next = after + 1
         if message.after < follower.match:
             self.remind([message.node])
         self._send_missing(message.node, follower)
@@ -271,7 +281,8 @@ class Followers:
     def join(self, message: Join, now: float) -> None:
         """R8: sends the log to a copy that has none, one part for each `Join`."""
         follower = self.progress[message.node]
-        follower.joining, follower.asked_at = True, now
+        follower.joining = True
+        follower.asked_at = now
         known = self._copy.entry_id(message.after.position) == message.after
         if not known and self._copy.first != START:
             self._send_trimmed(message.node, follower)

@@ -17,8 +17,7 @@ from otp.core.reactor import Descriptor, Reactor
 from otp.core.release import Code, CodeError, moved
 from otp.core.system import forked_programs
 from otp.core.tree import WireChild, WireSupervisor, walk
-from otp.releases import save as saving
-from otp.releases import store
+from otp.releases import save, store
 from otp.releases.current_link import ReleaseLink
 from otp.releases.folders import NodeFolder
 from otp.releases.moved_links import forget_paths
@@ -37,7 +36,7 @@ def _leaves(tree: WireSupervisor) -> Iterator[WireChild]:
     return (spec for _, spec, _ in walk(tree) if isinstance(spec, WireChild))
 
 
-class Releases:
+class ReleaseManager:
     """Manages the versions of the code that a node runs, and their fork servers.
 
     `is_declared` says whether a child with this address exists.
@@ -71,7 +70,7 @@ class Releases:
         )
         self._in_zygote = None if code.python else self.table.first
         self._servers: dict[Release, ForkServer] = {}
-        self._once: dict[int, Release] = {}  # by the identity of a spec
+        self._overrides: dict[int, Release] = {}  # by the identity of a spec
         self._holds = 0
         self._rereads = code.rereads
         spawner.waits_again = self._start_server_for
@@ -91,11 +90,11 @@ class Releases:
         own = (spec for spec in specs if spec.modules and self.includes(spec))
         return tuple(dict.fromkeys(name for spec in own for name in spec.modules))
 
-    def of(self, spec: WireChild, address: str) -> Release | None:
+    def release_for(self, spec: WireChild, address: str) -> Release | None:
         """Returns the release for the next start of a child."""
         if not self.includes(spec):
             return None
-        return self._once.get(id(spec)) or self.table.at(address)
+        return self._overrides.get(id(spec)) or self.table.at(address)
 
     def is_placed(self, spec: WireChild, address: str) -> bool:
         """Whether a program names the release's real folder, as after a failed restart."""
@@ -105,13 +104,13 @@ class Releases:
         return any(folder in text for text in (spec.cwd, *spec.command, *spec.env.values()))
 
     @contextlib.contextmanager
-    def once(self, spec: WireChild, release: Release) -> Iterator[None]:
+    def override_release(self, spec: WireChild, release: Release) -> Iterator[None]:
         """Starts of this very object get the release, whatever the pins say."""
-        self._once[id(spec)] = release
+        self._overrides[id(spec)] = release
         try:
             yield
         finally:
-            del self._once[id(spec)]
+            del self._overrides[id(spec)]
 
     def zygote_modules(self, tree: WireSupervisor) -> tuple[str, ...]:
         """Returns the app's modules for a new zygote. Those of later releases are left out."""
@@ -120,7 +119,7 @@ class Releases:
         if first is not None:
             names = [*first.preload, first.setup.partition(":")[0]]
         for address, spec, _ in walk(tree):
-            if isinstance(spec, WireChild) and self.of(spec, address) in (None, first):
+            if isinstance(spec, WireChild) and self.release_for(spec, address) in (None, first):
                 names += spec.modules
         return tuple(names)
 
@@ -220,7 +219,7 @@ class Releases:
                 then(self.table.add(code, new.modules, new.preload, new.setup))
 
         forget_paths()
-        self.in_thread(lambda: saving.save(project, self._config.run_dir, folder), saved)
+        self.in_thread(lambda: save.save(project, self._config.run_dir, folder), saved)
 
     def name_on_disk(self, then: Callable[[str], None]) -> None:
         """Finds the name of the release that a reboot would start. It is empty after an error."""
@@ -230,7 +229,7 @@ class Releases:
             name = "" if isinstance(names, str) else names[0]
             then(current.name if name == current.code.name else name)
 
-        self.in_thread(lambda: [saving.name_on_disk(current.code)], found)
+        self.in_thread(lambda: [save.name_on_disk(current.code)], found)
 
     def in_thread(self, work: Callable[[], T], then: Callable[[T | str], None]) -> None:
         """Works on files outside the event loop. Meanwhile, no saved sources are deleted."""

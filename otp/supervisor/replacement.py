@@ -35,7 +35,7 @@ class Replacement(msgspec.Struct, eq=False):
     taken_by: ChildProcess | None = None
 
 
-class Replacer(Protocol):
+class Switchover(Protocol):
     """Moves messages, names and state to a successor: see `otp.node.replacements`."""
 
     def begin(self, replacement: Replacement) -> None:

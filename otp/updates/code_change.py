@@ -14,7 +14,7 @@ from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.releases.table import Release
 from otp.spec.diff import AnyChange, Replace
 from otp.supervisor import events as e
-from otp.supervisor.release_manager import Releases
+from otp.supervisor.release_manager import ReleaseManager
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.supervisor import Respond, RunningSupervisor
 from otp.updates.deploy_plan import (
@@ -56,7 +56,7 @@ class CodeChange:
     Only one runs at a time, since each may restore all pins of the release table.
     """
 
-    def __init__(self, update: Update, releases: Releases, info: DeployInfo) -> None:
+    def __init__(self, update: Update, releases: ReleaseManager, info: DeployInfo) -> None:
         self._update = update
         self._progress = update.progress
         self._supervisors = update.supervisors

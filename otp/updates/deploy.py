@@ -274,9 +274,9 @@ class Deployer:
         if supervisor.machine.entry(id) is None:  # it is temporary, and so was forgotten
             yield from self._update.ask(path, e.Amend(supervisor.spec, (id,)))
         had_finished = supervisor.has_finished(id)
-        run = replace(spec)  # a copy, since `once` recognizes the spec by its identity
+        run = replace(spec)  # a copy, since the override recognizes the spec by its identity
         self._progress.enter(path, "starting")
-        with self._releases.once(run, new):
+        with self._releases.override_release(run, new):
             request = e.ReplaceChild(id, run=run, if_failed="stay", may_finish=True)
             answer = yield from self._update.ask(path, request)
         if not isinstance(answer, Failure):

@@ -52,11 +52,11 @@ class Drainer:
         replacement = Replacement(
             old, is_successor, changed=self._update.wake_soon, is_seamless=inherits
         )
-        self._supervisors.replacer.begin(replacement)
+        self._supervisors.switchover.begin(replacement)
         try:
             yield replacement
         finally:
-            self._supervisors.replacer.end(replacement)
+            self._supervisors.switchover.end(replacement)
 
     def await_start(self, replacement: Replacement, *, can_cancel: bool) -> Steps[None]:
         """Waits until the old process serves or has exited, since only then can it drain."""
@@ -91,7 +91,7 @@ class Drainer:
                 is_done() or is_cancelled or self._update.is_stopped(process_path(replacement.old))
             )
 
-        self._supervisors.replacer.drain(replacement, goal)
+        self._supervisors.switchover.drain(replacement, goal)
         yield from self._update.until(is_over, seconds)
         return is_done()
 
@@ -100,7 +100,7 @@ class Drainer:
     ) -> Steps[bool]:
         """Drains the lanes, which stay open until now for callbacks. Then nothing gets through."""
         if replacement.old.has_lanes:
-            self._supervisors.replacer.take_lanes(replacement)
+            self._supervisors.switchover.take_lanes(replacement)
             rest = max(deadline - self._update.reactor.now(), BRIEF_SECONDS)
             in_time = yield from self.drain(replacement, goal, rest)
         if not in_time:
@@ -115,7 +115,7 @@ class Drainer:
         supervisor = self._supervisors.supervisor_at(path[:-1])
         if not (old and supervisor and serves(old) and has_messages(old, supervisor)):
             return (yield from steps)
-        replacer = self._supervisors.replacer
+        switchover = self._supervisors.switchover
 
         def release_early() -> None:  # a worker may need messages to pass its `ready` probe
             if (
@@ -123,21 +123,21 @@ class Drainer:
                 and replacement.new.starts_in_background
                 and not supervisor.spec.pool
             ):
-                replacer.release(replacement)
+                switchover.release(replacement)
 
         with self.tracking(old, inherits=False) as replacement:
-            replacer.hold(replacement)
+            switchover.hold(replacement)
             goal = STREAMS_DONE if is_seamless(mode) else CALLS_DONE
             seconds = drain_seconds(mode, old.spec)
             if not (yield from self.drain(replacement, goal, seconds)):
-                replacer.drain(replacement, MAILBOX_READ)  # which lets no more messages through
+                switchover.drain(replacement, MAILBOX_READ)  # which lets no more messages through
             with self._update.on_wake(release_early):
                 yield from steps
 
     def holding_group(self, group: RunningSupervisor, steps: Steps[None]) -> Steps[None]:
         """Drains a pool or a child with keys, and holds its messages while the steps rebuild it."""
-        replacer = self._supervisors.replacer
-        with replacer.holding_group(group.pid, group.address, group.spec.name or "", group.path):
+        switchover = self._supervisors.switchover
+        with switchover.holding_group(group.pid, group.address, group.spec.name or "", group.path):
             begun = self._update.reactor.now()
             for old in reversed(list(group.processes.values())):  # a front before its shards
                 if old.spec.kind != "server" or self._supervisors.place_of(old) is None:

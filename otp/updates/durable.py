@@ -85,7 +85,7 @@ class DurableSteps:
             if address not in after:
                 changed[address] = None
             elif spec is not None:
-                has_new_code = self._releases.of(spec, at) not in (None, new)
+                has_new_code = self._releases.release_for(spec, at) not in (None, new)
                 if has_new_code or before.get(address) != after[address]:
                     changed[address] = spec
         return changed
@@ -102,7 +102,7 @@ class DurableSteps:
             if not (isinstance(child, WireSupervisor) and child.durable and address in before):
                 continue
             shards = shards_of(child)
-            releases = {self._releases.of(spec, f"{address}/{spec.id}") for spec in shards}
+            releases = {self._releases.release_for(spec, f"{address}/{spec.id}") for spec in shards}
             changes = None not in releases and (releases != {new} or child != before[address])
             if changes and any(overlap(path_of(address), path) for path in self._update.paths):
                 yield address, child

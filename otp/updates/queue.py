@@ -26,7 +26,7 @@ from otp.updates.restart import Restarter
 from otp.updates.update import Kind, Update
 
 if TYPE_CHECKING:  # only a node with releases has these modules, so `_releases` precedes imports
-    from otp.supervisor.release_manager import Releases
+    from otp.supervisor.release_manager import ReleaseManager
     from otp.updates.code_change import CodeChange
     from otp.updates.deploy_plan import TreeHistory
     from otp.updates.durable import DurableSteps
@@ -288,7 +288,7 @@ class UpdateQueue:
                     f"a {update.kind} is already running; use `otp wait` or `otp cancel`"
                 )
 
-    def _releases(self) -> Releases:
+    def _releases(self) -> ReleaseManager:
         """Raises ValueError if the node cannot load new code."""
         releases = self._supervisors.releases
         if releases is None or self._no_sources:
@@ -375,7 +375,7 @@ class UpdateQueue:
 
 def _code_parts(
     update: Update,
-    releases: Releases,
+    releases: ReleaseManager,
     info: DeployInfo,
     request: requests.UpdateCode | requests.Deploy | requests.Rollback,
 ) -> tuple[CodeChange, DurableSteps]:

@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from otp.core.requests import ReleaseInfo
 from otp.releases.table import Release
-from otp.supervisor.release_manager import Releases
+from otp.supervisor.release_manager import ReleaseManager
 from otp.supervisor.supervisor import Respond, RunningSupervisor
 from otp.updates.deploy_plan import is_dynamic, leaves, runs_once
 from otp.updates.members import members
 
 
 def describe_releases(
-    releases: Releases,
+    releases: ReleaseManager,
     root: RunningSupervisor | None,
     respond: Respond,
     *,
@@ -51,7 +51,7 @@ def describe_releases(
         respond(info)
 
 
-def _used(releases: Releases, root: RunningSupervisor) -> Iterator[tuple[str, Release]]:
+def _used(releases: ReleaseManager, root: RunningSupervisor) -> Iterator[tuple[str, Release]]:
     """The path and release of each child, also if it has no process now. Jobs end anyway."""
     table = releases.table
     for member in members(root):

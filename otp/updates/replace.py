@@ -293,7 +293,7 @@ class ProcessReplacer:
                     in_time = yield from self._stop_first(swap)
             finally:
                 # In this order, so that no message goes to a process that is stopping.
-                self._supervisors.replacer.release(replacement)
+                self._supervisors.switchover.release(replacement)
                 self._update.spawner.stop_deferred(old)
             if request.start_first:
                 yield from self._update.ask(process_path(old), e.AwaitStop(request.id))
@@ -314,7 +314,7 @@ class ProcessReplacer:
         seconds = drain_seconds(swap.options.mode, old.spec)
         deadline = self._update.reactor.now() + seconds
         self._progress.enter(path, "stopping", seconds)
-        self._supervisors.replacer.hold(replacement)
+        self._supervisors.switchover.hold(replacement)
         in_time = yield from self.drainer.drain(
             replacement, STREAMS_DONE, seconds, can_cancel=options.can_cancel
         )
@@ -342,10 +342,10 @@ class ProcessReplacer:
         seconds = drain_seconds(swap.options.mode, old.spec)
         deadline = self._update.reactor.now() + seconds
         self._progress.enter(process_path(old), "stopping the old one", seconds)
-        self._supervisors.replacer.hold(replacement)
+        self._supervisors.switchover.hold(replacement)
         in_time = yield from self.drainer.drain(replacement, CALLS_DONE, seconds)
         yield from self.drainer.finish(replacement, CALLS_DONE, deadline, in_time=in_time)
-        self._supervisors.replacer.release(replacement)
+        self._supervisors.switchover.release(replacement)
         rest = max(deadline - self._update.reactor.now(), BRIEF_SECONDS)
         return (yield from self.drainer.drain(replacement, STREAMS_DONE, rest))
 

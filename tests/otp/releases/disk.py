@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from otp.core.release import Code
-from otp.releases import save as saving
 from otp.releases import store
+from otp.releases.save import Project, project_of, save
 
 
 class Disk:
@@ -30,12 +30,12 @@ class Disk:
         (self / name).unlink(missing_ok=True)
         (self / name).symlink_to(self / target)
 
-    def project(self, *path: str, **options: str) -> saving.Project:
+    def project(self, *path: str, **options: str) -> Project:
         paths = {name: str(self / value) for name, value in options.items()}
-        return saving.project_of([str(self / one) for one in path or ["app"]], ["kiosk"], **paths)
+        return project_of([str(self / one) for one in path or ["app"]], ["kiosk"], **paths)
 
     def save(self, *path: str, **options: str) -> Code:
-        return saving.save(self.project(*path, **options), str(self.run_dir))
+        return save(self.project(*path, **options), str(self.run_dir))
 
     def saved(self, code: Code) -> set[str]:
         files = store.Archive(code.file).index.files

@@ -15,7 +15,7 @@ from otp.core.messages import NORMAL, SHUTDOWN, Reason
 from otp.core.reactor import Timer
 from otp.core.release import Code, Project
 from otp.spec.diff import is_awaited
-from otp.supervisor.release_manager import Releases
+from otp.supervisor.release_manager import ReleaseManager
 from otp.supervisor.spawner import ChildProcess, ProcessState
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.updates.queue import UpdateQueue
@@ -125,7 +125,7 @@ class FakeSpawner:
 
 
 class FakeMailroom:
-    """Is both the `Replacer` and the `TreeObserver`. Workers drain after a moment."""
+    """Is both the `Switchover` and the `TreeObserver`. Workers drain after a moment."""
 
     report = root_started = root_exited = supervisor_started = supervisor_exited = ignore
 
@@ -187,7 +187,7 @@ def code(name):
     return Code(name, hash=name, project=Project(()))
 
 
-class FakeReleases(Releases):
+class FakeReleaseManager(ReleaseManager):
     """Saves and imports nothing. Both fail while `problem` is set."""
 
     on_disk = "v2"
@@ -216,9 +216,9 @@ class SimulatedNode:
             self.reactor, self.spawner, self.mailroom, node="node", creation="c", tree=tree
         )
         config = NodeConfig("node", run_dir="", root=tree, authkey=b"")
-        self.releases = FakeReleases(config, code("v1"), self.reactor, self.spawner, ignore)
+        self.releases = FakeReleaseManager(config, code("v1"), self.reactor, self.spawner, ignore)
         self.supervisors.releases = self.releases
-        self.supervisors.replacer = self.mailroom
+        self.supervisors.switchover = self.mailroom
         self.updates = UpdateQueue(self.spawner, self.supervisors, reloaded=ignore)
         self.supervisors.start(tree)
         self.settle()
