@@ -3,7 +3,7 @@
 Copies are in RAM. Once a second, the journal reads what is new in them, and adds it to one file.
 The copies do not notice it, so a slow or full disk delays no ballot: then the journal is late, and
 reports it. Its file is for `ballot recover`, after the loss of three copies of an election. It
-also refills the empty copy of an election that sleeps.
+also refills the empty copy of a dormant election.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decides which elections may sleep, and which dormant ones need maintenance.
 
-A check starts the own copy. That reads its whole log, compares it with the record, and repairs
+A check starts the local copy, which reads its whole log, compares it with the record, and repairs
 itself if necessary. A dormant election is woken if it belongs on other nodes. A copy that was left
 behind by a move is started, and deletes itself. All this needs processes, and a node that returns
 may have hundreds of dormant elections, so only a few of these tasks run at the same time.

@@ -1,14 +1,14 @@
 """Starts the copies of a node, routes messages to elections, and asks writers to move.
 
 The mailroom gives messages for an election to the manager of its own node. The manager knows all
-records, and forwards a message to the writer. The mailroom remembers this way. A copy that is not
+records, and forwards a message to the writer. The mailroom caches this route. A copy that is not
 the writer forwards messages again, and keeps them for a while if there is no writer.
 
 Only `create_election` creates a record: the manager refuses other messages for an unknown key. It
 first asks all nodes for a log of this election: an election whose record was lost is not created
 again.
 
-An election that sleeps has no processes, so the manager starts its copy for each message.
+A dormant election has no processes, so the manager starts its copy for each message.
 `dormant_copies` does all else for dormant elections.
 """
 

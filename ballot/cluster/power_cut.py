@@ -2,7 +2,7 @@
 
 All copies were in the same RAM, and all journals are in one folder. A person would know no more, so
 the cluster does what `ballot recover --all --yes` does. It does so before any node starts: then no
-log changes meanwhile, and no node has moved a damaged journal aside.
+log changes meanwhile, and no node has quarantined a damaged journal.
 
 If a journal cannot be read, it may have had the best log. Then all elections wait for a person.
 Dormant elections need nothing: their nodes refill them.

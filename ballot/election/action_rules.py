@@ -1,6 +1,6 @@
 """The rules for actions that one officer requests and another confirms.
 
-Waiting requests, the audit, the history, the check of versions and the officers' pages read it.
+Waiting requests, the audit, the history, the check of versions and the officers' pages use them.
 `rules` carries an action out, and `ballot.report.action_words` has its sentences.
 
 Sites apply these rules to the logs of earlier versions, too. So a released row never changes.

@@ -49,12 +49,12 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     - community: the one that has opened envelopes, or without which they are opened
     - step: which envelopes, `outer` or `inner`
     - refused: why it opened none: `few` or `others`, see `ballot.election.messages.Report`
-    - candidate: the name of who withdraws, or the wrong name
+    - candidate: the name of the candidate who withdraws, or the wrong name
     - new_name: the right name
-    - slips, slips_given: how many ballots on paper were in the box, and how many members had one
+    - slips, slips_given: how many paper ballots were in the box, and how many members had one
     - box: the `paper_ballots.box_number` of these ballots
     - marked: each officer who has marked members as voting on paper, and how many
-    - after_box: voting has closed because the ballots on paper were counted
+    - after_box: voting has closed because the paper ballots were counted
     - backup_at: the time of the backup that was restored, in milliseconds since 1970
     - tied, winners, how: the candidates with equal votes, who of them has won, and how officers
       have decided that

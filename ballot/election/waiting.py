@@ -3,8 +3,9 @@
 The state and the public history both use `waiting_after`, so they always agree.
 
 A request waits until somebody carries out something that changes the same thing: see
-`action_rules`. It also ends if it is not possible any more, or if who asked is no officer now.
-Requests of older versions, `ActionRequested`, end as soon as anything but a mail is carried out.
+`action_rules`. It also ends if it is not possible any more, or if its author is no longer an
+officer. Requests of older versions, `ActionRequested`, end as soon as anything but a mail is
+carried out.
 """
 
 from __future__ import annotations

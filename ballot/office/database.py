@@ -1,10 +1,10 @@
 """Officers and members of a community: one SQLite file, with all names and codes.
 
 The log of an election has none of this. The file is `office-CA.sqlite` in the `disk_dir` of the
-nodes; sites of several communities can share this folder. Who reads it can vote for everybody, so
-only its owner may.
+nodes; sites of several communities can share this folder. Anyone who reads it can vote for
+everybody, so only its owner may.
 
-A row that cannot be read is set aside: `problems` names it, and everything else goes on.
+A row that cannot be read is skipped: `problems` names it, and everything else goes on.
 
 The site deletes names and codes when they are not needed any more: see `forget`.
 """
@@ -114,7 +114,7 @@ class StoredVote(msgspec.Struct, frozen=True, kw_only=True):
     - closed_at, ended_at: when the site first saw it closed, and final or void
     - is_void: whether it ended because officers have declared it void
     - candidates: what has changed about them in each question, as members know it
-    - counts_slips: whether voting is over, but ballots on paper are missing
+    - counts_slips: whether voting is over, but paper ballots are missing
     - reminded_until: until when reminders are done: see `ballot.office.draft.reminders`
     - mailings: those that the cluster has not recorded yet, as far as the site knows
     - ended_proxies: in a list from an earlier vote, the members whose proxy is no member any more

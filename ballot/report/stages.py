@@ -41,8 +41,8 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
       close, or if nobody knows it
     - present, missing: to members who ask for their ballot, if it is there or not
     - link: from the ballot page to that of the election, if that has more than the ballot page
-    - mails: those that are of use now. All others that wait do not leave
-    - passes: whether the next stage comes soon, so that pages look for it
+    - mails: those that are of use now. All others in the queue are not sent
+    - passes: whether the next stage comes soon, so that pages poll for it
     """
 
     status: str

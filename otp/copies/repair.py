@@ -3,8 +3,8 @@
 Every copy has a `LogCheck`, but the user of the log chooses how to repair what it finds. Durable
 shards with several copies use `PeerRepair`. For damaged pages of the file, see `probe`.
 
-A copy that is moved aside loses its vote, and all its intact entries. With a second fault, that
-would stop the shard for good. So moving it aside is the last resort, and needs a majority that can
+A quarantined copy loses its vote, and all its intact entries. With a second failure, that
+would stop the shard for good. So quarantine is the last resort, and needs a majority that can
 refill it.
 """
 

@@ -89,9 +89,9 @@ class Layout(_Format, frozen=True, omit_defaults=True):
     remember: float | None = None
     """Lets an export leave out expired request ids."""
     is_held: bool = False
-    """It was created under `protect`, and nobody has accepted its data yet."""
+    """Whether the folder was created under `protect`, and nobody has accepted its data yet."""
     accepted: int | None = None
-    """Somebody has accepted its data, in place of this: see `SeeData.replaces`."""
+    """Once the data is accepted, identifies the data that it replaces: see `SeeData.replaces`."""
 
 
 def log_key(number: int, shards: int) -> str:

@@ -28,7 +28,7 @@ OTHER FOLLOWERS. The writer sends its log to any number of new copies while it s
 an epoch with the new members. It has the whole log already, so steps 2 and 3 are not necessary.
 The number of members can change in the same way. A single copy grows to three before it gets five.
 
-HAND-OVER. The writer stops to accept batches. When all are committed, it gives the next epoch to a
+HAND-OVER. The writer stops accepting batches. When all are committed, it gives the next epoch to a
 follower that has the whole log. So this follower begins with step 4. The former writer follows it.
 
 WHY THIS IS SAFE. Three copies hold a committed entry, and three copies promise. Two sets of three
@@ -49,10 +49,10 @@ This is for logs that are never trimmed. A lost single copy continues with its j
 single.
 
 TRIMMING. Each copy can drop the committed start of its log, when its user says that later committed
-entries have all that is needed (`Trim`). Who asks for dropped entries gets `Trimmed` with the id of
-the last one: a follower, an empty copy, or a new writer that fetches. If its log lacks this entry,
-it drops the whole log, and continues from there. It then lacks the later entries, too. But these
-are committed, so each majority has a better log, and no writer serves without them.
+entries have all that is needed (`Trim`). A copy that asks for dropped entries gets `Trimmed` with
+the id of the last one: a follower, an empty copy, or a new writer that fetches. If its log lacks
+this entry, it drops the whole log, and continues from there. It then lacks the later entries, too.
+But these are committed, so each majority has a better log, and no writer serves without them.
 
 SLEEP. An idle writer can become a follower, and then put the id of its last entry into the record.
 To the protocol this is a crash without loss. But while the record says so, nobody takes over, and
@@ -61,7 +61,7 @@ alone. An empty copy gets the log from the journal of its node. A take-over wake
 copy that cannot become complete otherwise: it clears the field, and all copies miss the writer.
 
 DAMAGE. Each entry has a hash of its events. A copy checks it when it receives or reads an entry: it
-never acknowledges, sends or counts a damaged one. A damaged copy is moved aside and refilled.
+never acknowledges, sends or counts a damaged one. A damaged copy is quarantined and refilled.
 
 RULES. Comments refer to them by number. There is no R14.
 R1   The writer saves an entry in the step that sends it, and a barrier before it sends it. Then two

@@ -2,8 +2,8 @@
 
 A follower monitors the writer's process. When that process exits or cannot be reached, the follower
 reads the record, and asks the other copies whether they lost the writer, too (`PreVote`). If most
-of the copies did, it takes over. So a node that is cut off from the others leaves a writer in
-peace that the others can reach. It asks again until it takes over, or a writer replies.
+of the copies did, it takes over. So a node that is cut off from the others does not disrupt a
+writer that the others can reach. It asks again until it takes over, or a writer replies.
 
 The followers take turns, so that they do not compete. The last one is the writer's own node, whose
 process has restarted as a follower.

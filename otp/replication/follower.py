@@ -353,12 +353,12 @@ class FollowerMachine:
             self.candidate.record_read(record, now)
             has_source = record.writer != self.node or record.recovered
             if record.asleep is not None:
-                self._fill_sleeper(record, now)
+                self._fill_dormant(record, now)
             elif has_source and now - self._joined_at >= r.RESEND_SECONDS:
                 self._writer = record.writer
                 self._join(now, self.copy.last)
 
-    def _fill_sleeper(self, record: Record, now: float) -> None:
+    def _fill_dormant(self, record: Record, now: float) -> None:
         """Asks the journal for a log that sleeps. If it is not there, a writer must send it.
 
         The record has the incarnation of this copy. So the lost one can have acknowledged nothing

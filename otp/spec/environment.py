@@ -1,8 +1,8 @@
-"""The environment of a child: env files, and users by name.
+r"""The environment of a child: env files, and users by name.
 
     # a comment; `export` before a name is allowed
     PORT=8080
-    GREETING="two words\n"      # double quotes: \n \t \" \\ \\$ are escapes
+    GREETING="two words\n"      # double quotes: \n \t \" \\ \$ are escapes
     PATTERN='as $it $is'
     KEY="-----BEGIN KEY-----
     MC4CAQAwBQYDK2VwBCIEIJ"     # a value in quotes can have several lines

@@ -105,7 +105,7 @@ class ReleaseManager:
 
     @contextlib.contextmanager
     def override_release(self, spec: WireChild, release: Release) -> Iterator[None]:
-        """Starts of this very object get the release, whatever the pins say."""
+        """Within the block, starts of this spec object get `release`, regardless of the pins."""
         self._overrides[id(spec)] = release
         try:
             yield

@@ -1,6 +1,6 @@
 """`otp.Executor`: a `concurrent.futures.Executor` that runs its calls in a worker pool.
 
-The way of a call. Each file has one part of it:
+The path of a call. Each file has one part of it:
 
     program                                                    a process of the pool
     submit, map, generate    executor.py                       runner.py: runs the function

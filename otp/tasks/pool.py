@@ -1,8 +1,8 @@
 """Sends calls straight to the workers, for an executor that has started its own node.
 
-A call over them takes half the time of one over the mailroom, which only a pool with several
-programs needs. Each process has one call that runs, and one that waits. A free process takes over
-those that wait elsewhere. The node reports the exits.
+A call over a direct connection takes half the time of one over the mailroom, which only a pool with
+several programs needs. Each process has one call that runs, and one that waits. A free process
+takes over those that wait elsewhere. The node reports the exits.
 
 A process that exits before it reads its connection has no call that could fail. If the one that
 replaces it does the same, the calls that wait fail. One such exit may be a kill from outside.

@@ -6,4 +6,7 @@ an `Update`, which holds its progress and cancellation, and builds the parts tha
 release, watches it and undoes it, and `DurableSteps` protects stored data meanwhile. They all
 replace processes through `ProcessReplacer`, by the rules in `policy.py`. The parts are written as
 coroutines, which `steps.py` explains.
+
+`Deployer._undo` undoes a deploy that fails before its commit. In both directions, `rollout.py`
+decides which release and spec each child gets at its next start.
 """

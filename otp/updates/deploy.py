@@ -1,13 +1,20 @@
 """`otp deploy` and `otp rollback`: all children of a release get its code and specs, or none does.
 
-1. Save and import the code, check it against durable data, and check that shards can fail over.
-2. Run the release's migrations (`ready: exit`).
-3. Start added children.
-4. Replace the release's processes.
-5. Watch them all for the longest `stable_for`.
-6. Move the link. This is the commit: an earlier failure undoes steps 4 and 3.
-7. Replace the durable children whose version rises.
-8. Apply the rest of the tree, as an ordinary reload.
+The steps have the same numbers in docs/otp/how-it-works.md. `Deployer` takes over at step 3.
+
+1. The command sends the new tree to the node (`otp.client.control.deploy`).
+2. The deploy waits for earlier updates (`queue.py`).
+3. Sort the changes to the tree into those before and after the commit.
+4. Save the code as a release, and import it.
+5. Check the code against durable data, and check that shards can fail over.
+6. Run the release's migrations (`ready: exit`), then start added children.
+7. Replace the release's processes.
+8. Watch them all for the longest `stable_for`.
+9. Move the link, and make the release the current one. This is the commit.
+10. Replace the durable children with a higher `version`, then reload the rest of the tree.
+
+After a failure or cancellation before the commit, `Deployer._undo` returns the replaced children to
+their old code and specs, and removes the added ones. Migrations are not undone.
 """
 
 from __future__ import annotations
@@ -233,7 +240,7 @@ class Deployer:
         return self._replacer.guard.check({**paths, **rebuilt}, self._update.check_interrupted)
 
     def _try_out(self, rollout: Rollout, changes: DeployPlan, tree: WireSupervisor) -> Steps[None]:
-        """Takes steps 2 to 5, which run the new code before the commit."""
+        """Takes steps 6 to 8, which run the new code before the commit."""
         for address, spec in changes.migrations.items():
             self._code.check_trial()
             if self._may_start(address):

@@ -41,12 +41,12 @@ class ChildState(msgspec.Struct, frozen=True, kw_only=True):
     spec: e.ChildTree
     parent: WireSupervisor
     is_active: bool = True
-    """It is running, or is waiting for a restart."""
+    """Whether the child is running, or is waiting for a restart."""
     is_serving: bool = True
     is_recurring: bool = False
-    """It is known to exit when its work is done, and to be started again."""
+    """Whether the child is known to exit when its work is done, and to be started again."""
     has_hooks: bool = False
-    """Its class can hand over its state."""
+    """Whether the child's class can hand over its state."""
 
 
 class ReplacePolicy(msgspec.Struct, frozen=True, kw_only=True):

@@ -130,7 +130,10 @@ class Rollout:
             self._use_old_specs()
 
     def revert(self) -> None:
-        """From now on, each start has the old code and the old spec."""
+        """Gives later starts the old code and specs, without touching running processes.
+
+        Children passed to `introduce` keep the new release until `withdraw`.
+        """
         self.is_reverted = True
         self._table.pins = dict(self._pins_before)
         self._use_old_specs()

@@ -1,6 +1,6 @@
 """Requests that any server answers: GetState, Suspend, Statistics, Trace.
 
-OTP's `sys` module: look into a running server, suspend it, and trace its messages:
+OTP's `sys` module: inspect a running server, suspend it, and trace its messages:
 
     node.get_state("counter")                      # {"count": 15}
     node.call("counter", otp.sys.Suspend())        # messages wait until Resume

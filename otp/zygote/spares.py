@@ -1,9 +1,8 @@
 """Forks idle processes (spares) in advance, so that a start need not wait for a fork.
 
-A spare is a process that is forked in advance, so that a restart need not wait for a fork. It waits
-for its job, a `Spawn` with file descriptors, on its own socket. The zygote forks a new process
-instead if there is no spare, if the job is too long, or if the spare lacks a payload that was
-preloaded after its fork.
+A spare waits for its job, a `Spawn` with file descriptors, on its own socket. The zygote forks a
+new process instead if there is no spare, if the job is too long, or if the spare lacks a payload
+that was preloaded after its fork.
 
 If a spare exits before it has read its job, the zygote gives the job to another process. The kernel
 reports unread data as ECONNRESET.

@@ -4,7 +4,7 @@ A text has placeholders such as `{name}`. A line whose placeholder has no conten
 as the one with `{second link}` for a single community.
 
 The store keeps the text with its placeholders. Only `filled` puts names and codes in, when a mail
-leaves or somebody looks at it.
+is sent or displayed.
 """
 
 from __future__ import annotations

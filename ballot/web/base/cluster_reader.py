@@ -3,7 +3,7 @@
 The reader asks for changes at intervals, the longest unread election first. So many elections cause
 no more requests than a few. Before a route runs, `fresh` reads what its request must see.
 
-The record of a sleeping election names the end of its log. Once the reader has read that far, it
+The record of a dormant election names the end of its log. Once the reader has read that far, it
 asks no copy until the record changes, and keeps what it knows on the disk.
 """
 
@@ -82,7 +82,7 @@ KEYS_SHOWN_MAX = 60
 """More than the questions of one vote, so that one of another vote is among them."""
 
 UNANSWERED = (*RETRYABLE, CoordinationError, otp.Undecodable)
-"""What a request raises without an answer, or with one that only a newer version can read."""
+"""The errors of a request that gets no answer, or one that only a newer version can read."""
 LONG_AGO = float("-inf")
 
 T = TypeVar("T")
@@ -108,9 +108,9 @@ class KnownElection(msgspec.Struct):
     changes: list[Change] = []
     """The history of a finished election up to `position`, once somebody has asked for it."""
     winners: bytes = b""
-    """What lists show of the final result, encoded by `Counts`. `DormantCache` saves it."""
+    """The summary of the final result for lists, encoded by `Counts`. `DormantCache` saves it."""
     noted_at: float = LONG_AGO
-    """When it can last have changed through this site."""
+    """The last time that this site may have changed the election."""
     silent_at: float = LONG_AGO
     """When its writer has not answered in time, unless it has answered since."""
     copy: CopyInfo | None = None
@@ -126,7 +126,7 @@ class KnownElection(msgspec.Struct):
     version_at: float = LONG_AGO
     """When the site has read that the log has grown."""
     broken: Broken | None = None
-    """What the last audit of the own copy has found."""
+    """The problem that the last audit found in the local copy, if any."""
     audited_version: int = 0
     audited_at: float = LONG_AGO
     """The version of the election before that audit, and its time."""

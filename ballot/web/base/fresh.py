@@ -1,12 +1,12 @@
 """Read-your-writes consistency: a response shows all that the site confirmed before the request.
 
-`FreshReads` stands before all routes. It brings the `ClusterReader` up to date, so routes only read
+`FreshReads` runs before all routes. It brings the `ClusterReader` up to date, so routes only read
 what the reader knows:
 
 - A path that names a vote waits for the questions of this vote.
-- All other paths, and all officers' pages, wait for the elections that officers have looked at or
+- All other paths, and all officers' pages, wait for the elections that officers have viewed or
   changed since the last time. So a list of many elections usually asks nobody.
-- For an election that sleeps, only the record is read: it changes before the log does.
+- For a dormant election, only the record is read: it changes before the log does.
 
 The writer only says how long its log is. All that a page shows comes from the nearest copy.
 """

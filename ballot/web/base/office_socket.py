@@ -60,7 +60,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     - sockets: the folder with the sockets of the nodes on this machine
     - disk_dir: the folder with the officers' file
     - token_file: the token of the cluster
-    - sites: the addresses of the sites of all communities, with the own one
+    - sites: the addresses of the sites of all communities, including this one
     - language: of the site
     """
 

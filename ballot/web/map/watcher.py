@@ -65,8 +65,8 @@ class MapWatcher:
 
     `folders` have the sockets of the nodes on this machine. With `exact`, the numbers of ballots
     are there while voting is open; `counts` returns how many ballots are acknowledged, and how many
-    wait, if the caller knows it better than the copies. `known` has the stats of an election that
-    sleeps, so that the map starts no copy.
+    wait, if the caller knows it better than the copies. `known` has the stats of a dormant
+    election, so that the map starts no copy.
     """
 
     def __init__(

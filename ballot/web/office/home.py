@@ -1,7 +1,7 @@
 """The officers' home page: signing in, and the list of votes.
 
 An officer has a personal link, `/office#TOKEN`. Browsers never send the part after `#`, so it does
-not stand in the logs of servers. The script of the page takes it out of the address line and sends
+not appear in server logs. The script of the page removes it from the address bar and sends
 it once. The answer has a cookie for this session, which only these pages get: see `sessions`.
 
 Each request asks who the sender is, and what this officer may see now: nobody keeps a right that

@@ -55,7 +55,7 @@ class Waiting(Details, kw_only=True):
 
     - shown: the hash of the request, and of the words that describe it
     - text, ends: what is asked for, and the other requests that end if this one is agreed. Both
-      stand behind a colon
+      follow a colon
     - problem: why nobody can agree any more
     """
 

@@ -1,10 +1,10 @@
 """Stores a community's keys for envelopes, and what it has reported about them.
 
-It is in `envelopes-CA.sqlite`, beside the file of the officers. Who has this file before the result
-is final, and also that of a community of the other pair, can connect voters with choices. So only
-its owner may read it, the site deletes keys as soon as possible, and backups should leave it out:
-the other community of the pair has the keys, too. A single server has the only key. Its backups
-leave it out all the same, since they would open ballots for ever.
+The keys are in `envelopes-CA.sqlite`, beside the file of the officers. Anyone who has this file
+before the result is final, and also that of a community of the other pair, can connect voters with
+choices. So only its owner may read it, the site deletes keys as soon as possible, and backups
+should leave it out: the other community of the pair has the keys, too. A single server has the only
+key. Its backups leave it out all the same, since they would open ballots for ever.
 """
 
 from __future__ import annotations

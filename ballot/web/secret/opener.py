@@ -1,6 +1,6 @@
 """Generates a site's keys for secret votes, and opens the envelopes after the close.
 
-It looks at what the log says, and does what comes next. So a site that is killed goes on where it
+The log alone determines the next step. So a site that is killed goes on where it
 was, and nothing depends on a message that can be lost. See `ballot.election.opening` for the rules.
 
 Projections only say when there is something to do. What the site sends follows from the audit of

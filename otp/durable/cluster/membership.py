@@ -1,7 +1,7 @@
 """Decides whether a node may join a group of several nodes, and where its shards belong. Pure.
 
 The first node gives the group a random id. Each folder saves it, so that an empty record store, or
-that of another group, is never taken for the own one.
+that of another group, is never mistaken for this group's.
 
 Each name belongs to one folder. A new folder first claims the name, and gets it only if no running
 node objects. The list of nodes has "OWNER" or "OWNER CLAIMANT" in place of an address, which the
