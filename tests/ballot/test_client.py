@@ -34,6 +34,7 @@ class Mailrooms:
     def __init__(self, *script: Any) -> None:
         self.script: Iterator[Any] = iter(script)
         self.calls: list[tuple[str, Any, Any, float]] = []
+        self.called = asyncio.Event()
         self.closed: list[str] = []
 
     def client(self, path: str) -> Mailroom:
@@ -48,6 +49,7 @@ class Mailroom:
 
     async def call(self, to: Any, request: Any, *, timeout: float) -> Any:
         self.all.calls.append((self.path, to, request, timeout))
+        self.all.called.set()
         answer = next(self.all.script, DONE)
         if isinstance(answer, Exception):
             raise answer
@@ -270,21 +272,21 @@ def test_few_requests_retry_in_an_outage_and_all_follow_the_first_answer(monkeyp
     monkeypatch.setattr("ballot.client.otp.AsyncClient", mailrooms.client)
     elections = Elections(["/run/0"])
 
-    async def next_probes() -> set[int]:
+    async def next_callers(calls: int) -> set[int]:
         mailrooms.calls.clear()
-        while len(mailrooms.calls) < 4 * PROBES_MAX:
-            await asyncio.sleep(0.001)
+        while len(mailrooms.calls) < calls:
+            mailrooms.called.clear()
+            await mailrooms.called.wait()
         return {int(call[2].code) for call in mailrooms.calls}
 
     async def main() -> None:
         tasks = [asyncio.create_task(elections.voter(KEY, str(n))) for n in range(count)]
-        await asyncio.sleep(0)
-        assert len(mailrooms.calls) == count
-        first = await next_probes()
+        assert len(await next_callers(count)) == count
+        first = await next_callers(4 * PROBES_MAX)
         assert len(first) == PROBES_MAX
         for number in first:
             tasks[number].cancel()
-        assert len(await next_probes() - first) == PROBES_MAX
+        assert len(await next_callers(4 * PROBES_MAX) - first) == PROBES_MAX
         with pytest.raises(CommandTimeout, match="no quorum"):
             await elections.voter(KEY, "impatient", timeout=0.2)
         answer = Refused("not_authorized", "unknown code")
