@@ -203,14 +203,20 @@ class _TableFile:
         A few faulty lines must not hide the right answer, so it names them and leaves them out.
         """
         errors: list[FileError] = []
-        for one in doubt.answers:
+        for answer in doubt.answers:
             try:
-                lines = self._with(one.method)._faulty_lines(with_answer(one.read, told), depth)
+                lines = self._with(answer.method)._faulty_lines(
+                    with_answer(answer.read, told), depth
+                )
             except FileError as error:
                 errors.append(error)
                 continue
-            text = f"{one.text} (this leaves out line {lines} unless you correct the mistake there)"
-            yield Answer(text, (*one.read, f"no-ballots={lines}"), one.method) if lines else one
+            if not lines:
+                yield answer
+                continue
+            note = f"this leaves out line {lines} unless you correct the mistake there"
+            read = (*answer.read, f"no-ballots={lines}")
+            yield Answer(f"{answer.text} ({note})", read, answer.method)
         if len(errors) == len(doubt.answers):
             raise errors[0] from None
 

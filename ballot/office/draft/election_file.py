@@ -285,9 +285,9 @@ def _converted(content: Any) -> ElectionFile | PaperFile:
             raise BadFile(f"`{given[0]}` needs a list of members: add `people: members.csv`")
         return msgspec.convert(_with_rules(content), ElectionFile, strict=False)
     if "questions" not in content:
-        one = PaperQuestion.__struct_fields__
-        question = {name: value for name, value in content.items() if name in one}
-        content = {name: value for name, value in content.items() if name not in one}
+        fields = PaperQuestion.__struct_fields__
+        question = {name: value for name, value in content.items() if name in fields}
+        content = {name: value for name, value in content.items() if name not in fields}
         content |= {"title": question.get("title", ""), "questions": [question]}
     if isinstance(content["questions"], list):
         content["questions"] = [_with_rules(question) for question in content["questions"]]
