@@ -203,20 +203,20 @@ class _TableFile:
         A few faulty lines must not hide the right answer, so it names them and leaves them out.
         """
         errors: list[FileError] = []
-        for answer in doubt.answers:
+        for option in doubt.answers:
             try:
-                lines = self._with(answer.method)._faulty_lines(
-                    with_answer(answer.read, told), depth
+                lines = self._with(option.method)._faulty_lines(
+                    with_answer(option.read, told), depth
                 )
             except FileError as error:
                 errors.append(error)
                 continue
             if not lines:
-                yield answer
+                yield option
                 continue
             note = f"this leaves out line {lines} unless you correct the mistake there"
-            read = (*answer.read, f"no-ballots={lines}")
-            yield Answer(f"{answer.text} ({note})", read, answer.method)
+            read = (*option.read, f"no-ballots={lines}")
+            yield Answer(f"{option.text} ({note})", read, option.method)
         if len(errors) == len(doubt.answers):
             raise errors[0] from None
 
