@@ -22,6 +22,7 @@ durable          the base class, and its `self.otp`
 front            the process that routes calls to shards
 call_queue       the calls of a front for one shard: batches, retries, crashes (pure)
 shard            the process of a shard
+local_copy       the replies of that process, with a copy and without one
 shard_copy       keeps the table equal to the log, as a follower or as the writer
 state/           the table of a shard, and the commands that change it (pure)
 runner           runs one method on an object that it decodes for this call

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import math
 import sys
 import time
 from collections.abc import Callable
@@ -10,11 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 
-import msgspec
-
 from otp.copies.copy_requests import (
     COPY_FILE,
-    CopyStatus,
     GetCopy,
     MoveWriter,
     ReadRecord,
@@ -32,7 +29,7 @@ from otp.copies.log_copy import (
 from otp.copies.log_user import Addresses, ErrorMessages
 from otp.copies.probe import refuse_if_fatal
 from otp.copies.records import CoordinationError
-from otp.copies.repair import FoundEntry, GetEntry, PeerRepair, find_entry
+from otp.copies.repair import GetEntry, PeerRepair
 from otp.copies.scrubber import Scrubber
 from otp.copies.store import Store, StoreBusy, StoreCorrupt, StoreError
 from otp.core import codec
@@ -42,7 +39,7 @@ from otp.core.requests import Whereis
 from otp.core.tree import FRONT, RECORDS, DurableConfig
 from otp.durable.checks.watch import FitWatch
 from otp.durable.classes.fields import fields_of
-from otp.durable.cluster.health import CopyProblem, CopyStats, GetStats
+from otp.durable.cluster.health import CopyProblem, GetStats
 from otp.durable.cluster.receipt_support import ReceiptSupport
 from otp.durable.cluster.version_monitor import ASK_SECONDS, VersionWatch
 from otp.durable.cluster.writer_monitor import WriterWatch, writer_timeout
@@ -64,15 +61,15 @@ from otp.durable.folder import (
     refuse,
     shard_folder,
 )
+from otp.durable.local_copy import OLDER_RECORDS, NoCopy, RunningCopy
 from otp.durable.missing.messages import no_data
 from otp.durable.requests import GetVersion, ReadsReceipts, ResumeShard
 from otp.durable.rows import Calls, Retry
 from otp.durable.runner import Runner
 from otp.durable.shard_copy import ShardCopy
-from otp.durable.state.failed_calls import count_discarded
 from otp.replication import events as r
 from otp.replication.messages import AnyCopyMessage, Record
-from otp.worker.gen_server import From, NoReply
+from otp.worker.gen_server import From
 from otp.worker.methods import Hints, methods_of
 from otp.worker.rights import Rights, Senders, grant
 
@@ -80,32 +77,14 @@ T = TypeVar("T")
 
 SLEEP_SECONDS_MAX = 10.0
 """A shard with timers reads the clock so often, since the clock may be set."""
-OLDER_RECORDS = msgspec.structs.replace(
-    GROUP_MESSAGES,
-    no_quorum="the record store is older than the logs, so no copy may take over; export the "
-    "folders of all nodes with `otp durable --export`, and import them with a new record store",
-)
 FORKED = (
     "an old folder was probably restored. Keep this one, which may have changes that the others "
     "lack: stop all nodes, and compare what `otp durable --export` finds in each folder"
 )
 CHECK_SHARE = 0.004
 """The share of one core that all shards of a child together spend on checking their logs."""
-_IDLE = ("idle", 0, 0, 0, "")
-"""The end of the `CopyStatus` of a process without a copy."""
 SINGLE_POLL_SECONDS = 10.0
 """The time between two checks of an intact single copy, which has no other writer to monitor."""
-
-
-class _RunningCopy(msgspec.Struct, frozen=True, kw_only=True):
-    """A shard's copy, and the parts that exist only with it. A single copy lacks the last two."""
-
-    copy: ShardCopy
-    fit: FitWatch
-    sender: DeferredSender
-    scrubber: Scrubber
-    versions: VersionWatch | None
-    writer_watch: WriterWatch | None
 
 
 class Shard(CopyServer):
@@ -117,7 +96,7 @@ class Shard(CopyServer):
 
     copy: ShardCopy
     _problem = ""
-    """Why the copy cannot start, or which damage it has yet to repair."""
+    """Why the copy cannot start."""
     _otp_class: ClassVar[type[Durable]]
     _otp_rights: ClassVar[Rights] = {
         **grant(Senders.ANYONE, GetCopy | GetStats | GetVersion),
@@ -141,7 +120,7 @@ class Shard(CopyServer):
         self._group = self.path.rpartition("/")[0]
         self._records = f"{self._group}/{RECORDS}"
         self._is_single = config.copies == 1
-        self._running: _RunningCopy | None = None
+        self._local: NoCopy | RunningCopy = NoCopy(self.node)
         addresses = Addresses(
             copy=lambda key, node: self.path if self._is_single else f"{self.path}@{node}",
             manager=f"{self._group}/{FRONT}" if self._is_single else self._records,
@@ -183,15 +162,19 @@ class Shard(CopyServer):
             raise Stop(str(error)) from None
         copy.commands.no_data = no_data(self._group) if awaits_data(config) else ""
         cls = self._otp_class
-        self._running = _RunningCopy(
+        self._local = RunningCopy(
             copy=copy,
+            take=copy.take,
+            config=config,
+            version=cls._otp_version,
+            status=self._status,
             versions=None if is_single else VersionWatch(self, copy, cls._otp_version),
             writer_watch=None if is_single else WriterWatch(self, copy, cls),
             fit=FitWatch(self, copy, cls, config),
             sender=DeferredSender(self, copy, runner.numbers, self._group, config.shards),
             scrubber=Scrubber(copy.store, self.log),
         )
-        copy.commands.guard = self._running.fit
+        copy.commands.guard = self._local.fit
         if not is_single:
             copy.commands.may_merge_early = ReceiptSupport(self, copy).is_everywhere
         self.attach(copy, check_share=CHECK_SHARE / config.shards)
@@ -286,82 +269,38 @@ class Shard(CopyServer):
             return self._otp_class._otp_version
         if isinstance(request, ReadsReceipts):
             return True
-        if self._running is None:
-            return self._reply_without_copy(request)
-        if isinstance(request, ResumeShard):
-            return self.copy.commands.snapshots.resume(request.id)
-        if isinstance(request, GetEntry):
-            return find_entry(self.store, request.position)
-        if isinstance(request, GetStats):
-            return self._stats(self._running)
-        if isinstance(request, GetCopy):
-            return self._status()
-        if self.copy.commands.no_data and not awaits_data(self._config):
-            self.copy.commands.no_data = ""
-        self.copy.commands.handle(request, sender)
-        return NoReply
-
-    def _reply_without_copy(
-        self, request: Calls | GetCopy | GetStats | GetEntry | ResumeShard
-    ) -> Retry | CopyStatus | FoundEntry | None:
-        match request:
-            case Calls():
-                return Retry("")
-            case GetCopy():
-                return CopyStatus("follower", self.node, *_IDLE)
-            case GetEntry():
-                return FoundEntry()
-            case GetStats() | ResumeShard():
-                return None
+        return self._local.handle_call(request, sender)
 
     def handle_cast(self, message: AnyCopyMessage) -> None:
-        if self._running is not None:
-            self._running.copy.take(message)
+        self._local.take(message)
 
     def handle_info(self, message: CopyNotice | StartCopy) -> None:
-        running = self._running
-        if running is None:
+        local = self._local
+        if not isinstance(local, RunningCopy):
             if isinstance(message, StartCopy) and self._is_single:
                 self._start_copy()
             elif isinstance(message, StartCopy):
                 self._try_to_start_copy()
-        elif isinstance(message, MoveWriter) and running.writer_watch is not None:
-            running.writer_watch.move_writer(message.node)
+        elif isinstance(message, MoveWriter) and local.writer_watch is not None:
+            local.writer_watch.move_writer(message.node)
         elif not isinstance(message, StartCopy):
             super().handle_info(message)
 
     def _poll(self) -> float:
-        assert self._running is not None  # the timer starts with the copy
+        local = self._local
+        assert isinstance(local, RunningCopy)  # the timer starts with the copy
         seconds = super()._poll()
-        if self._running.writer_watch is not None:
-            self._running.writer_watch.poll()
-        self._check_log()
-        if self._is_single and not self._problem:
+        if local.writer_watch is not None:
+            local.writer_watch.poll()
+        local.check_log(self.log_check, self.log)
+        if self._is_single and not local.damage:
             return SINGLE_POLL_SECONDS
         return seconds
 
-    def _check_log(self) -> None:
-        """Continues the background check. Damage is repaired from memory, or from another copy."""
-        self._problem = ""
-        if (position := self.log_check.find_damage()) is None:
-            return
-        if self._is_single:
-            self._problem = f"entry {position} of its log is damaged; check the disk"
-        else:
-            try:
-                self.store.read(position)
-            except StoreError as error:
-                if isinstance(error, StoreCorrupt) and not self.copy.commands.writes:
-                    raise
-                self._problem = str(error)
-        if self._problem and self.copy.commands.writes:
-            self.log(f"entry {position} is damaged, so the log is rewritten; check the disk")
-            self.copy.table.replace_entry(position)
-
     def handle_drained(self) -> None:
         """Runs a step of the copy, then makes the deferred calls that are due."""
-        running = self._running
-        if running is None:
+        running = self._local
+        if not isinstance(running, RunningCopy):
             return
         self._guard(self._check_file)
         super().handle_drained()
@@ -379,7 +318,7 @@ class Shard(CopyServer):
             return  # timers and calls to others wait for the end of the import
         running.sender.send_due()
         seconds = self.copy.outbox.seconds_to_wait(time.time())
-        if self.copy.commands.writes and seconds < float("inf"):
+        if self.copy.commands.writes and seconds < math.inf:
             self._tick_after(min(seconds, SLEEP_SECONDS_MAX))
 
     def _check_file(self) -> None:
@@ -388,8 +327,7 @@ class Shard(CopyServer):
             raise StoreError(self.store.path, "it was deleted while it was in use", remedy)
 
     def terminate(self, reason: Reason) -> None:
-        if self._running is not None:
-            super().terminate(reason)
+        self._local.close()
 
     def perform(self, effect: HostEffect) -> None:
         if isinstance(effect, r.GetRecord) and not self._is_single:
@@ -412,48 +350,9 @@ class Shard(CopyServer):
     def log(self, text: str) -> None:
         print(f"{self.path}: {text}", file=sys.stderr)
 
-    def _stats(self, running: _RunningCopy) -> CopyStats:
-        table, state, writes = self.copy.table, self.store.state(), self.copy.commands.writes
-        return CopyStats(
-            writes=writes,
-            epoch=state.promised,
-            has_log=state.voter and table.is_complete_after(state.first.position),
-            position=state.last.position,
-            keys=table.keys,
-            bytes=table.row_bytes,
-            overdue=table.due_calls.count_overdue(time.time()) if writes else 0,
-            is_importing=table.notes.is_restoring or not table.notes.is_finished,
-            failed=len(table.calls.failed),
-            discarded=count_discarded(table),
-            unreadable=len(self.copy.commands.unreadable),
-            version=self._otp_class._otp_version,
-            agreed=table.notes.version,
-            fit=running.fit.stats(),
-            problem=self._problem,
-            save_seconds=self.store.save_seconds,
-            follows=self.copy.followed_writer,
-            stalled=self.copy.stalled_followers,
-            records_problem=OLDER_RECORDS.no_quorum
-            if self.copy.error_messages is OLDER_RECORDS
-            else "",
-            erased=table.notes.erased,
-            scrubbed=running.scrubber.position,
-            scrub_problem=running.scrubber.problem,
-            scrubs_fully=True,
-            set_aside=self._damaged if os.path.exists(self._damaged) else "",
-        )
-
     def inspect_state(self) -> dict[str, int]:
         """Returns the sizes of the shard. Its table could be too large for a reply."""
-        if self._running is None:
-            return {}
-        table, state = self.copy.table, self.store.state()
-        return {
-            "keys": table.keys,
-            "later": table.laters - len(table.calls.failed),
-            "bytes": table.row_bytes,
-            "entries": state.last.position - state.first.position,
-        }
+        return self._local.sizes()
 
     def _guard(self, action: Callable[[], T]) -> T:
         """Exits if the copy cannot go on. A single copy never moves or deletes its files.
