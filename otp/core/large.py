@@ -319,7 +319,7 @@ class QueueLoad:
     """Counts the bytes in a queue of whole frames. Its owner compares them with its own limits.
 
     `weight` is the sum of the frames' weights. A socket shares only `LargeLoad`, since its first
-    frame may be partly written.
+    frame may be partly written. A mailbox has no frames, and counts the full size of each body.
     """
 
     __slots__ = ("large", "weight")
