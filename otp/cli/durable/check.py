@@ -5,14 +5,13 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import closing
 from functools import partial
 from typing import Any
 
 from otp.cli.command import UsageError, print_answer
-from otp.cli.durable.child import SHARD_SECONDS, chosen_child, client_of, warn
+from otp.cli.durable.child import SHARD_SECONDS, Child, chosen_child, client_of, warn
 from otp.client.control import durable
 from otp.client.control.node_code import searching, usable_origin
 from otp.client.control.older_nodes import declared_by
@@ -20,7 +19,6 @@ from otp.client.control_connection import ControlConnection
 from otp.core import importer
 from otp.core.errors import OtpError
 from otp.core.text import one_line
-from otp.core.tree import FRONT
 from otp.durable.checks.running import check_running, local_stats
 from otp.durable.requests import OLDER_NODE, AcceptClass
 from otp.telemetry.durable_health import MISMATCH_ADVICE, GetHealth, Health
@@ -38,7 +36,7 @@ def check(arguments: argparse.Namespace) -> None:
     with chosen_child(arguments) as child, searching(origin.path if origin else ()):
         cls = _imported(arguments.check)
         call = partial(child.client.call, timeout=child.seconds)
-        report = check_running(cls, child.target.address, children, call).report
+        report = check_running(cls, child.address, children, call).report
         mismatch = "" if report.errors else child.ask(GetHealth()).misfit
     if mismatch:  # calls that have saved the defaults hide a rename from this check
         warn(one_line(f"the warning about the running class still stands: {mismatch}", None))
@@ -58,7 +56,7 @@ def accept(arguments: argparse.Namespace) -> None:
     with chosen_child(arguments) as child:
         call = partial(child.client.call, timeout=child.seconds)
         shards = child.shards()
-        stats = local_stats(call, [f"{child.target.address}/{number}" for number in shards])
+        stats = local_stats(call, [f"{child.address}/{number}" for number in shards])
         classes = {one.cls for one in stats}
         if classes == {""}:
             raise OtpError(OLDER_NODE)
@@ -73,7 +71,11 @@ def accept(arguments: argparse.Namespace) -> None:
                 failures.append(f"shard {number} has not accepted the class: {error}")
         if failures:
             raise OtpError(f"{failures[0]}; repeat this command")
-        health = _await_health(child.ask, lambda health: not _complaint(health))
+        health = child.await_health(
+            lambda health: not _complaint(health),
+            timeout=VERDICT_SECONDS_MAX,
+            poll_seconds=POLL_SECONDS,
+        )
     if problem := _complaint(health):
         raise OtpError(f"another node runs a different class, so continue there: {problem}")
     print_answer(arguments, {"accepted": True}, f"{arguments.path} has accepted its class")
@@ -83,9 +85,10 @@ def warn_of_mismatches(arguments: argparse.Namespace, children: Iterable[str]) -
     """Reports the check that shards begin after an import. The data stays, whatever it finds."""
     with closing(client_of(arguments)) as client:
         for child in children:
-            ask = partial(client.call, f"{child}/{FRONT}", timeout=SHARD_SECONDS)
             try:
-                health = _await_health(ask, _is_checked)
+                health = Child(client, child, SHARD_SECONDS).await_health(
+                    _is_checked, timeout=VERDICT_SECONDS_MAX, poll_seconds=POLL_SECONDS
+                )
             except OtpError as error:
                 warn(f"{child}: the check of its class has no result ({error}); see `otp status`")
                 continue
@@ -102,13 +105,6 @@ def _is_checked(health: Health) -> bool:
 
 def _complaint(health: Health) -> str:
     return next((shard.refusal for shard in health.shards if shard.refusal), health.misfit)
-
-
-def _await_health(ask: Callable[[GetHealth], Health], is_final: Callable[[Health], bool]) -> Health:
-    deadline = time.monotonic() + VERDICT_SECONDS_MAX
-    while not is_final(health := ask(GetHealth())) and time.monotonic() < deadline:
-        time.sleep(POLL_SECONDS)
-    return health
 
 
 def _imported(name: str) -> Any:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Any
 
@@ -23,10 +24,11 @@ from otp.core.requests import NodeInfo, ProcessInfo
 from otp.core.tree import FRONT
 from otp.durable.missing.messages import no_data
 from otp.durable.requests import OLDER_NODE, why_refused
-from otp.telemetry.durable_health import OTHER_DATA, GetHealth
+from otp.telemetry.durable_health import OTHER_DATA, GetHealth, Health
 
 SHARD_SECONDS = 30.0
 """Default of --timeout: the time for one reply of a shard."""
+POLL_SECONDS = 0.1
 
 
 def is_durable(arguments: argparse.Namespace, target: Selection) -> bool:
@@ -48,15 +50,18 @@ class OlderNode(OtpError):
 
 
 class Child:
-    """The durable child that PATH names."""
+    """A running durable child. `path` names it in messages, and defaults to its address."""
 
-    def __init__(self, client: Client, target: Selection, seconds: float) -> None:
-        self.client, self.target, self.seconds = client, target, seconds
+    def __init__(self, client: Client, address: str, seconds: float, *, path: str = "") -> None:
+        self.client = client
+        self.address = address
+        self.seconds = seconds
+        self.path = path or address
 
     def ask(self, request: Any) -> Any:
         """Returns the reply of the front. Raises OtpError."""
         try:
-            return self.client.call(f"{self.target.address}/{FRONT}", request, timeout=self.seconds)
+            return self.client.call(f"{self.address}/{FRONT}", request, timeout=self.seconds)
         except Undecodable as error:
             if why_refused(error) == OLDER_NODE:
                 raise OlderNode(OLDER_NODE) from None
@@ -65,13 +70,33 @@ class Child:
     def shards(self) -> range:
         return range(self.ask(CountShards()))
 
+    def await_health(
+        self,
+        is_final: Callable[[Health], bool],
+        *,
+        timeout: float | Callable[[Health], float],
+        poll_seconds: float = POLL_SECONDS,
+    ) -> Health:
+        """Polls the health until it is final or the time is up, and returns the last reply.
+
+        The timeout counts from the first request, and may depend on the latest reply.
+        """
+        began = time.monotonic()
+        while True:
+            health: Health = self.ask(GetHealth())
+            seconds = timeout(health) if callable(timeout) else timeout
+            if is_final(health) or time.monotonic() - began >= seconds:
+                return health
+            time.sleep(poll_seconds)
+
 
 @contextmanager
 def chosen_child(arguments: argparse.Namespace, *, needs_data: bool = True) -> Iterator[Child]:
     """Yields the child. No action may pass off an empty folder as the data that is missing."""
     target = target_of(arguments, ask(arguments, NodeInfo()))
     with closing(client_of(arguments)) as client:
-        child = Child(client, target, arguments.timeout or SHARD_SECONDS)
+        seconds = arguments.timeout or SHARD_SECONDS
+        child = Child(client, target.address, seconds, path=target.row.path)
         if needs_data:
             _check_data(child)
         yield child
@@ -82,7 +107,7 @@ def _check_data(child: Child) -> None:
         state = child.ask(GetHealth()).data
     except OtpError:  # the action itself will report this
         return
-    address = child.target.address
+    address = child.address
     if state == "other":
         warn(f"{address}: {OTHER_DATA}. This command covers only the present folder")
     elif state != "present":

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import time
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
@@ -17,13 +16,11 @@ from otp.core.tree import FRONT
 from otp.durable.cluster.health import GetNodeStats
 from otp.durable.requests import EraseKeys
 from otp.durable.rows import shard_of
-from otp.telemetry.durable_health import CANNOT_SCRUB, GetHealth
+from otp.telemetry.durable_health import CANNOT_SCRUB
 from otp.worker.handles import key_problem
 
 if TYPE_CHECKING:
     from otp.telemetry.durable_health import Health
-
-POLL_SECONDS = 0.1
 
 
 def erase(arguments: argparse.Namespace) -> None:
@@ -58,7 +55,7 @@ def erase(arguments: argparse.Namespace) -> None:
 
 def _warn_of_older_nodes(child: Child, health: Health, shards: Iterable[int]) -> None:
     for node in sorted({node for shard in shards for node in health.shards[shard].complete}):
-        front = f"{child.target.address}/{FRONT}@{node}"
+        front = f"{child.address}/{FRONT}@{node}"
         try:
             copies = child.client.call(front, GetNodeStats(), timeout=child.seconds)
         except OtpError as error:
@@ -72,19 +69,21 @@ def _warn_of_older_nodes(child: Child, health: Health, shards: Iterable[int]) ->
 
 
 def _await_files(child: Child, positions: dict[int, int]) -> Health:
-    deadline = time.monotonic() + child.seconds
-    while True:
-        health: Health = child.ask(GetHealth())
-        waits = [why for shard, at in positions.items() for why in _waits(health, shard, at)]
-        if not waits:
-            return health
-        lasting = [why for why in waits if CANNOT_SCRUB in why]
-        if lasting or time.monotonic() > deadline:
-            raise OtpError(
-                f"the keys are deleted, but still on a disk: {(lasting or waits)[0]}. "
-                "The erasure continues by itself; repeat this command to confirm it"
-            )
-        time.sleep(POLL_SECONDS)
+    def waits(health: Health) -> list[str]:
+        return [why for shard, at in positions.items() for why in _waits(health, shard, at)]
+
+    def lasting(health: Health) -> list[str]:
+        return [why for why in waits(health) if CANNOT_SCRUB in why]
+
+    health = child.await_health(
+        lambda health: not waits(health) or bool(lasting(health)), timeout=child.seconds
+    )
+    if reasons := lasting(health) or waits(health):
+        raise OtpError(
+            f"the keys are deleted, but still on a disk: {reasons[0]}. "
+            "The erasure continues by itself; repeat this command to confirm it"
+        )
+    return health
 
 
 def _waits(health: Health, number: int, position: int) -> Iterator[str]:

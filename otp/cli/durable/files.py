@@ -43,12 +43,12 @@ def export(arguments: argparse.Namespace) -> None:
 
 def load(arguments: argparse.Namespace) -> None:
     with chosen_child(arguments, needs_data=False) as child, open(arguments.source, "rb") as file:
-        counts = import_file(file, child.target.address, child.ask, hold=arguments.hold)
+        counts = import_file(file, child.address, child.ask, hold=arguments.hold)
     held = f"loaded {counts}; to finish the import, repeat this command without --hold"
     line = held if arguments.hold else f"imported {counts}"
     print_answer(arguments, msgspec.structs.asdict(counts), line)
     if not arguments.hold:
-        warn_of_mismatches(arguments, [child.target.address])
+        warn_of_mismatches(arguments, [child.address])
 
 
 def back_up(arguments: argparse.Namespace) -> None:

@@ -4,28 +4,28 @@ from __future__ import annotations
 
 import argparse
 import time
+from functools import partial
 
 from otp.cli.command import print_answer
-from otp.cli.durable.child import Child, chosen_child, warn
+from otp.cli.durable.child import POLL_SECONDS, Child, chosen_child, warn
 from otp.core.errors import OtpError
 from otp.durable.missing.messages import AcceptData, CreateData, GetDataStatus
-from otp.telemetry.durable_health import GetHealth, Health
+from otp.telemetry.durable_health import Health
 
-POLL_SECONDS = 0.1
 GROUP_SECONDS = 10.0
 """How long the command waits for other nodes, which may not have been started yet."""
 
 
 def init(arguments: argparse.Namespace) -> None:
     with chosen_child(arguments, needs_data=False) as child:
-        path = child.target.row.path
+        path = child.path
         before = child.ask(GetDataStatus()).state
         deadline = time.monotonic() + child.seconds
         while problem := _create_and_accept(child):
             if time.monotonic() >= deadline:
                 raise OtpError(f"{path} was not initialised: {problem}")
             time.sleep(POLL_SECONDS)
-        health = _settled_health(child)
+        health = child.await_health(_is_settled, timeout=partial(_seconds_to_settle, child))
         if health.copies > 1:
             child.ask(AcceptData())  # for the nodes that have joined meanwhile
     problem = health.note or "; ".join(health.problems())
@@ -50,15 +50,11 @@ def _has_writers(health: Health) -> bool:
     return all(shard.writer for shard in health.shards)
 
 
-def _settled_health(child: Child) -> Health:
-    """Waits for a limited time until the child has no problems."""
-    began = time.monotonic()
-    while True:
-        health: Health = child.ask(GetHealth())
-        lacks_others = health.copies > 1 and (health.note or _has_writers(health))
-        seconds = min(child.seconds, GROUP_SECONDS) if lacks_others else child.seconds
-        is_starting = any(len(shard.complete) < health.copies for shard in health.shards)
-        is_settled = health.data == "present" and _has_writers(health) and not is_starting
-        if is_settled or time.monotonic() - began >= seconds:
-            return health
-        time.sleep(POLL_SECONDS)
+def _is_settled(health: Health) -> bool:
+    is_starting = any(len(shard.complete) < health.copies for shard in health.shards)
+    return health.data == "present" and _has_writers(health) and not is_starting
+
+
+def _seconds_to_settle(child: Child, health: Health) -> float:
+    lacks_others = health.copies > 1 and (health.note or _has_writers(health))
+    return min(child.seconds, GROUP_SECONDS) if lacks_others else child.seconds

@@ -79,6 +79,6 @@ def keys(arguments: argparse.Namespace) -> None:
         return key if is_plain else json.dumps(key, ensure_ascii=not key.isprintable())
 
     with chosen_child(arguments) as child:
-        keys = child.client.keys(child.target.address, timeout=child.seconds)
+        keys = child.client.keys(child.address, timeout=child.seconds)
         while lines := [line(key) for key in islice(keys, LINES_AT_ONCE)]:
             print_lines(*lines)
