@@ -194,8 +194,12 @@ OTP: Final[Mapping[str, str]] = {
         paths of one program that are checked for moved links
             | {otp.releases.moved_links:PATHS_MAX}
         how long `otp status` looks for undeployed changes
-            | {otp.client.control.running_code:COMPARE_SECONDS_MAX seconds}; after that, it skips
-            this check
+            | {otp.client.control.running_code:COMPARE_SECONDS_MAX seconds}; with `--strict`,
+            {otp.client.control.running_code:STRICT_SECONDS_MAX seconds}; after that, it warns
+        how long git may take to list a project's files | {otp.releases.git:GIT_SECONDS_MAX seconds}
+        the part of a `.env` that a deploy compares | {otp.releases.inputs:READ_BYTES_MAX bytes}
+        entries in `not_restored` | {otp.updates.input_checks:NOT_RESTORED_MAX}; the note names
+            {otp.updates.input_checks:NAMES_SHOWN_MAX}
     """,
     "otp trees": """
         a YAML file | {otp.spec.yaml_nodes:FILE_BYTES_MAX bytes}

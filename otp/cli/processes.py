@@ -55,7 +55,7 @@ def _status(arguments: argparse.Namespace) -> int:
 
     arguments.run_dir = run_dir(arguments)
     with closing(ControlConnection.of(arguments.run_dir)) as control:
-        found = status(control, arguments.paths, jobs=arguments.jobs)
+        found = status(control, arguments.paths, jobs=arguments.jobs, strict=arguments.strict)
     lines = [f"{row.path}: {view.state_text(row, found.at)}{_why(row)}" for row in found.down]
     if not found.down and found.has_all_shards:
         lines = [f"{row.path}: {view.state_text(row, found.at)}" for row in found.named]
@@ -65,6 +65,7 @@ def _status(arguments: argparse.Namespace) -> int:
     lines += [text for text in problems if not any(one.startswith(text) for one in warnings)]
     lines += _without_repeats(found.warnings)
     lines += [describe(info, found.at) for info in found.updates if not info.has_ended]
+    lines += [view.one_line(note, None) for note in found.notes]
     answer = {
         "ok": found.ok,
         "down": found.down,
@@ -73,6 +74,8 @@ def _status(arguments: argparse.Namespace) -> int:
         "durable": found.durable,
         "warnings": found.warnings,
     }
+    if found.notes:
+        answer["notes"] = found.notes
     print_answer(arguments, answer, *(lines or ["all is well"]))
     return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
 

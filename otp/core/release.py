@@ -11,6 +11,7 @@ NO_LINK = (
     "to deploy a folder, start the node with a symbolic link as its `release`, such as "
     "`node: {release: current}`"
 )
+NOT_COMPARED = "the files on disk were not compared with the running code"
 
 
 class CodeError(Exception):

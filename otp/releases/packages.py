@@ -11,12 +11,16 @@ from collections.abc import Iterable
 
 import msgspec
 
-from otp.core.release import is_within
+from otp.core.release import Code, is_within
+from otp.releases.store import digest
 
 _VERSION = f"python{sys.version_info.major}.{sys.version_info.minor}"
 _STANDARD = os.path.dirname(os.__file__)
 _SETUPTOOLS_MAPPING = re.compile(r"^MAPPING\b[^=\n]*= *(\{.*\})$", re.MULTILINE)
 _EDITABLES_MAPPING = re.compile(r"\.map_module(\(.*\))$", re.MULTILINE)
+_INSTALLER_FILE = re.compile(r"\.dist-info/(?!METADATA,|entry_points\.txt,)|\.pyc,")
+_IS_EDITABLE = re.compile(r'"editable"\s*:\s*true')
+_VENV_VERSION = re.compile(r"^version(?:_info)? *= *([\d.]*\d)", re.MULTILINE)
 
 
 class Installed(msgspec.Struct):
@@ -27,6 +31,8 @@ class Installed(msgspec.Struct):
     """
 
     versions: list[str] = []
+    by_name: dict[str, str] = {}
+    """The version of each package, except for editable installs, whose sources are saved."""
     folders: list[str] = []
     mapped: dict[str, str] = {}
 
@@ -45,6 +51,21 @@ def site_of(python: str) -> str:
     return os.path.join(os.path.dirname(os.path.dirname(python)), "lib", _VERSION, "site-packages")
 
 
+def interpreter_version(python: str) -> str:
+    """Returns a text that changes if the interpreter is replaced, even by a patch version."""
+    parts = [os.path.realpath(python)]
+    with contextlib.suppress(OSError, ValueError):
+        parts.append(str(os.path.getsize(python)))
+        environment = os.path.dirname(os.path.dirname(python))
+        parts += _VENV_VERSION.findall(_text(f"{environment}/pyvenv.cfg"))
+    return repr(parts)
+
+
+def installed_for(code: Code) -> Installed:
+    """Reads the packages that a process of this release would find now."""
+    return read_installed([site_of(code.python)] if code.python else filter(is_library, code.path))
+
+
 def read_installed(sites: Iterable[str]) -> Installed:
     """Reads folders of packages. Whatever is missing or unreadable counts as not installed."""
     found = Installed()
@@ -59,10 +80,17 @@ def read_installed(sites: Iterable[str]) -> Installed:
 def _add(found: Installed, site: str, name: str) -> None:
     path = os.path.join(site, name)
     if name.endswith((".dist-info", ".egg-info")):
+        package = os.path.splitext(name)[0].partition("-")[0].lower()
+        is_first = package not in found.by_name  # it hides those later in the path
+        found.by_name.setdefault(package, name)
         found.versions.append(name)
         if os.path.exists(f"{path}/direct_url.json"):
             # A package from a folder or a repository often changes without a new version.
-            found.versions.append(_text(f"{path}/RECORD"))
+            found.versions.append(_hash_of_files(path))
+            if is_first and _IS_EDITABLE.search(_text(f"{path}/direct_url.json")):
+                del found.by_name[package]
+            elif is_first:
+                found.by_name[package] += found.versions[-1]
     elif name.endswith(".pth"):
         for line in _text(path).splitlines():
             if line.strip() and not line.startswith(("#", "import ", "import\t")):
@@ -73,6 +101,12 @@ def _add(found: Installed, site: str, name: str) -> None:
             found.mapped.update(ast.literal_eval(mapping))
         for module, file in map(ast.literal_eval, _EDITABLES_MAPPING.findall(text)):
             found.mapped[module] = file.removesuffix(".py").removesuffix("/__init__")
+
+
+def _hash_of_files(dist_info: str) -> str:
+    """Leaves out the installer's own files: uv writes a timestamp into one of them."""
+    lines = _text(f"{dist_info}/RECORD").splitlines()
+    return digest(repr(sorted(line for line in lines if not _INSTALLER_FILE.search(line))).encode())
 
 
 def _text(path: str) -> str:

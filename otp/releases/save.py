@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from otp.core.release import Code, CodeError, Project, is_within, moved
-from otp.releases import packages, store
+from otp.releases import inputs, packages, store
 from otp.releases.permissions import Barrier, barriers
 from otp.releases.scan import Scan
 
@@ -86,12 +86,14 @@ def save(project: Project, run_dir: str, folder: str = "") -> Code:
     try:
         store.write_release(file, _index(scan, installed), list(scan.sources.values()))
     except OSError as error:
-        is_full = error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
-        advice = "free some space there" if is_full else f"check {error.filename or run_dir}"
-        raise CodeError(
-            f"cannot save the sources in {run_dir}: {error.strerror}; {advice}"
-        ) from None
+        raise _cannot_save(error, run_dir) from None
     return replace(code, file=file)
+
+
+def _cannot_save(error: OSError, run_dir: str) -> CodeError:
+    is_full = error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+    advice = "free some space there" if is_full else f"check {error.filename or run_dir}"
+    return CodeError(f"cannot save the sources in {run_dir}: {error.strerror}; {advice}")
 
 
 def save_first(project: Project, run_dir: str) -> Code:
@@ -100,7 +102,13 @@ def save_first(project: Project, run_dir: str) -> Code:
     Raises CodeError only if the release folder or the interpreter is missing.
     """
     try:
-        return replace(save(project, run_dir), rereads=not project.link)
+        code = save(project, run_dir)
+        try:
+            inputs.write_first(code)
+        except OSError as error:
+            store.discard(code)
+            raise _cannot_save(error, run_dir) from None
+        return replace(code, rereads=not project.link)
     except CodeError as error:
         # Removing the cause is not enough: a deploy would have no sources to go back to.
         code = replace(locate(project), problem=f"{error}, then restart the node")
@@ -108,17 +116,14 @@ def save_first(project: Project, run_dir: str) -> Code:
 
 
 def name_on_disk(code: Code) -> str:
-    """Returns the name that the project would get now, or "" if it cannot be read.
+    """Returns the name that the project would get now. Raises CodeError and OSError.
 
     Unless something has changed since `code` was saved, this reads no source.
     """
-    try:
-        now = locate(code.project)
-        if code.stamp and code.stamp == _stamp(now, Scan(code.roots), _installed(now)):
-            return code.name
-        return _read(now)[0].name
-    except (CodeError, OSError):
-        return ""
+    now = locate(code.project)
+    if code.stamp and code.stamp == _stamp(now, Scan(code.roots), _installed(now)):
+        return code.name
+    return _read(now)[0].name
 
 
 def differs(code: Code) -> bool:
@@ -164,8 +169,7 @@ def _has_module(folder: str, code: Code) -> bool:
 
 
 def _installed(code: Code) -> packages.Installed:
-    own = filter(packages.is_library, code.path)
-    found = packages.read_installed([packages.site_of(code.python)] if code.python else own)
+    found = packages.installed_for(code)
     # Without `python`, the path already has these folders.
     folders = found.folders if code.python else []
     found.folders = [os.path.realpath(code.placed(folder)) for folder in folders]

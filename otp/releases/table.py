@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import Literal
 
 import msgspec
 
 from otp.core.release import Code
 from otp.core.tree import WireChild
+from otp.releases.inputs import Difference, Inputs
 
 HISTORY_MAX = 5
 """How many deploys a node can roll back."""
+
+Reuse = Literal["none", "newest", "any"]
+"""Which of the releases in use may stand for unchanged code, instead of a fresh import."""
 
 
 def is_task(spec: WireChild) -> bool:
@@ -34,15 +39,27 @@ class ReleaseTable:
     def add(
         self, code: Code, modules: tuple[str, ...], preload: tuple[str, ...], setup: str
     ) -> Release:
-        """Returns the release with this code and these options, which may be a known one."""
-        for release in self.known.values():
-            if (release.code.hash, release.preload, release.setup) == (code.hash, preload, setup):
-                release.modules = modules
-                return release
+        """Adds a release. If the same code is already known, its name gets a suffix."""
         names = (code.name, *(f"{code.name}.{n + 2}" for n in range(len(self.known))))
         name = next(name for name in names if name not in self.known)
         self.known[name] = Release(name, code, modules, preload, setup)
         return self.known[name]
+
+    @property
+    def active(self) -> list[Release]:
+        """The current and the pinned releases, newest first.
+
+        No other release is ever reused: its imports may have read a key that is revoked by now.
+        """
+        used = self.in_use(running=())
+        return [release for release in reversed(self.known.values()) if release in used]
+
+    def supersede(self, old: Release, new: Release) -> None:
+        """Puts a fresh import of the same code in the place of `old`, without a step in history."""
+        if self.current is old:
+            self.current = new
+        self.history = [new if release is old else release for release in self.history]
+        self.pins = {address: new if to is old else to for address, to in self.pins.items()}
 
     def at(self, address: str) -> Release:
         """Returns the release for the next start of the child at this address."""
@@ -106,6 +123,16 @@ class Release(msgspec.Struct, eq=False):
     specs: dict[str, WireChild] = {}
     """Specs that a deploy has not declared yet, by address. Each start with this release uses them,
     so that new arguments only meet the new class. A template has the address of its supervisor."""
+    inputs: Inputs | None = None
+    """The inputs at the time of the save. None if no sources were saved."""
+    exempt: frozenset[bytes] = frozenset()
+    """Tree files and env files. They replace only the children that they change."""
+    is_stale: bool = False
+    """Its processes may have read other inputs than the recorded ones, so nothing may reuse it."""
+    comparison: Difference = Difference()
+    """What the last save has compared before it returned this release."""
+    repeats: str = ""
+    """The name of the release that had the same code and inputs when this one was added."""
 
     @property
     def links(self) -> dict[str, str]:

@@ -4,24 +4,25 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import json
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
 from otp.core import importer, pickling
 from otp.core.frames import ImportFailed, NodeConfig
 from otp.core.reactor import Descriptor, Reactor
-from otp.core.release import Code, CodeError, moved
+from otp.core.release import NOT_COMPARED, Code, CodeError, moved
 from otp.core.system import forked_programs
 from otp.core.tree import WireChild, WireSupervisor, walk
-from otp.releases import save, store
+from otp.releases import inputs, save, store
 from otp.releases.current_link import ReleaseLink
 from otp.releases.folders import NodeFolder
 from otp.releases.moved_links import forget_paths
-from otp.releases.table import Release, ReleaseTable, is_task
+from otp.releases.table import Release, ReleaseTable, Reuse, is_task
 from otp.spec.replicas import COUNT, INDEX
 from otp.supervisor.fork_servers import ForkServer
 from otp.supervisor.spawner import ChildProcess, Spawner
@@ -34,6 +35,23 @@ _NOT_IN_RELEASES = (pickling.CLOUD, "otp.tasks.", "otp.durable.")
 
 def _leaves(tree: WireSupervisor) -> Iterator[WireChild]:
     return (spec for _, spec, _ in walk(tree) if isinstance(spec, WireChild))
+
+
+class OnDisk(NamedTuple):
+    """How the files compare with the releases in use. See `ReleaseInfo` for the fields."""
+
+    name: str = ""
+    not_compared: str = ""
+    note: str = ""
+
+
+class _Saved(NamedTuple):
+    """New code. `twin` is the release in use that has the same code, options and inputs."""
+
+    code: Code
+    inputs: inputs.Inputs
+    exempt: frozenset[bytes]
+    twin: Release | None
 
 
 class ReleaseManager:
@@ -68,6 +86,8 @@ class ReleaseManager:
         self.table = ReleaseTable(
             Release(code.name, code, modules=modules, preload=config.preload, setup=config.setup)
         )
+        self.table.first.inputs = inputs.read_first(code)
+        self.table.first.exempt = self._exempt(code, config.root)
         self._in_zygote = None if code.python else self.table.first
         self._servers: dict[Release, ForkServer] = {}
         self._overrides: dict[int, Release] = {}  # by the identity of a spec
@@ -198,6 +218,8 @@ class ReleaseManager:
         *,
         preload: tuple[str, ...] | None = None,
         setup: str | None = None,
+        tree: WireSupervisor | None = None,
+        reuse: Reuse = "any",
     ) -> None:
         """Saves the code in a release folder, or without one the files that a reboot would start.
 
@@ -212,24 +234,95 @@ class ReleaseManager:
         )
         project = replace(current.code.project, modules=new.imports)
 
-        def saved(code: Code | str) -> None:
-            if isinstance(code, str):
-                then(code)
+        active = self.table.active
+        reusable = {"none": [], "newest": active[:1], "any": active}[reuse]
+
+        def work() -> _Saved:
+            code = save.save(project, self._config.run_dir, folder)
+            now = inputs.record(code)
+            exempt = self._exempt(code, tree or self._config.root)
+            for old in active:
+                if (old.code.hash, old.preload, old.setup) != (code.hash, new.preload, new.setup):
+                    continue
+                if old.inputs is None or _difference(old, now, exempt).names:
+                    continue
+                if inputs.may_have_differed(old.inputs, now, old.exempt | exempt):
+                    old.is_stale = True
+                return _Saved(code, now, exempt, twin=old)
+            return _Saved(code, now, exempt, twin=None)
+
+        def saved(result: _Saved | str) -> None:
+            if isinstance(result, str):
+                then(result)
+                return
+            twin = result.twin
+            if twin is not None and twin in reusable and not twin.is_stale:
+                release = twin
+                release.modules = new.modules
             else:
-                then(self.table.add(code, new.modules, new.preload, new.setup))
+                release = self.table.add(result.code, new.modules, new.preload, new.setup)
+                release.inputs = result.inputs
+                release.repeats = twin.name if twin else ""
+            release.exempt |= result.exempt
+            release.comparison = _difference(release, result.inputs, result.exempt)
+            then(release)
 
         forget_paths()
-        self.in_thread(lambda: save.save(project, self._config.run_dir, folder), saved)
+        self.in_thread(work, saved)
 
-    def name_on_disk(self, then: Callable[[str], None]) -> None:
-        """Finds the name of the release that a reboot would start. It is empty after an error."""
+    def compare(
+        self, release: Release, tree: WireSupervisor, then: Callable[[inputs.Difference], None]
+    ) -> None:
+        """Compares the inputs of a release with those that its processes would find now."""
+
+        def compared(result: inputs.Difference | str) -> None:
+            if isinstance(result, str):
+                result = inputs.Difference(skipped=f"files were not compared: {result}")
+            then(result)
+
+        self.in_thread(lambda: self._compare(release, tree), compared)
+
+    def find_on_disk(self, tree: WireSupervisor, then: Callable[[OnDisk], None]) -> None:
+        """Finds the release that a reboot would start."""
         current = self.table.current
+        active = self.table.active
 
-        def found(names: list[str] | str) -> None:
-            name = "" if isinstance(names, str) else names[0]
-            then(current.name if name == current.code.name else name)
+        def work() -> OnDisk:
+            name = save.name_on_disk(current.code)
+            same = [release for release in active if release.code.name == name]
+            for release in same:
+                if not release.modules:  # a plain restart gives programs their new files
+                    return OnDisk(release.name)
+                difference = self._compare(release, tree)
+                if difference.names:
+                    continue
+                if release.inputs is not None and release.inputs.git_problem:
+                    # Some machines never have a usable git, which is no reason for an alert.
+                    return OnDisk(release.name, note=difference.skipped)
+                return OnDisk(release.name, not_compared=difference.skipped)
+            return OnDisk(f"{name}+" if same else name)
 
-        self.in_thread(lambda: [save.name_on_disk(current.code)], found)
+        def found(result: OnDisk | str) -> None:
+            if isinstance(result, str):
+                result = OnDisk(not_compared=f"{NOT_COMPARED}: {result}")
+            then(result)
+
+        self.in_thread(work, found)
+
+    def _compare(self, release: Release, tree: WireSupervisor) -> inputs.Difference:
+        return _difference(release, inputs.read(release.code), self._exempt(release.code, tree))
+
+    def _exempt(self, code: Code, tree: WireSupervisor) -> frozenset[bytes]:
+        """Returns the real paths that the tree's files and env files have in this release."""
+        paths: set[str] = set()
+        for spec in _leaves(tree):
+            if spec.env_file is not None:
+                paths.update(code.placed(file.path) for file in spec.env_file.files)
+        origin = json.loads(self._config.fixed.get("origin", "{}"))  # see `otp.client.origin`
+        if origin.get("source") and not origin["is_python"]:
+            file = os.path.normpath(os.path.join(origin["cwd"], origin["source"]))
+            paths |= inputs.tree_files(code.placed(moved(file, origin["first"], code.folder)))
+        return frozenset(os.fsencode(os.path.realpath(path)) for path in paths)
 
     def in_thread(self, work: Callable[[], T], then: Callable[[T | str], None]) -> None:
         """Works on files outside the event loop. Meanwhile, no saved sources are deleted."""
@@ -241,6 +334,8 @@ class ReleaseManager:
                 result = work()
             except CodeError as error:
                 result = str(error)
+            except OSError as error:
+                result = f"cannot read {error.filename or 'the sources'}: {error.strerror}"
             finally:
                 os.write(signal_fd, b".")
 
@@ -321,6 +416,18 @@ class ReleaseManager:
             # Replaced processes are old objects in reference cycles. A node allocates so little
             # that Python would leave them for a hundred deploys or more.
             gc.collect()
+
+
+def _difference(
+    release: Release, now: inputs.Inputs, exempt: frozenset[bytes]
+) -> inputs.Difference:
+    """Compares, and marks a changed release as stale, since the input may be restored later."""
+    if release.inputs is None:
+        return inputs.Difference(skipped=f"{NOT_COMPARED}: their record is lost; use `otp deploy`")
+    difference = inputs.compare(release.inputs, now, release.exempt | exempt)
+    if difference.names:
+        release.is_stale = True  # nothing ever resets it, so any thread may set it
+    return difference
 
 
 def _is_fatal(failed: ImportFailed, release: Release, specs: Iterable[WireChild]) -> bool:

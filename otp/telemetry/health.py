@@ -81,9 +81,10 @@ class LastComparison:
 
     def completed(self, releases: ReleaseInfo) -> ReleaseInfo:
         """Takes any answer of the node, and adds the last comparison unless that is outdated."""
-        if releases.on_disk:
+        last = self._compared
+        if releases.on_disk or releases.not_compared:
             self._compared = releases
-        elif msgspec.structs.replace(releases, on_disk=self._compared.on_disk) != self._compared:
+        elif releases != msgspec.structs.replace(last, on_disk="", not_compared="", note=""):
             self._compared = releases
             self._next_at = 0.0
         return self._compared
@@ -206,6 +207,18 @@ def _undeployed_code(facts: Facts) -> Findings:
         return
     text = f"a reboot would {effect}: {cause}"
     yield _root(facts), 0.0, f"{text}; {remedy}, or use `otp deploy`"
+
+
+def _not_compared(facts: Facts) -> Findings:
+    if facts.releases.not_compared and not any(_undeployed_code(facts)):
+        yield _root(facts), 0.0, facts.releases.not_compared
+
+
+def _lost_sources(facts: Facts) -> Findings:
+    if names := ", ".join(facts.releases.lost):
+        text = f"the saved sources of {names} were deleted, so a restart or a rollback may fail"
+        remedy = "keep cleanup jobs out of the run directory, and use `otp deploy --force`"
+        yield _root(facts), 0.0, f"{text}; {remedy}"
 
 
 def _root(facts: Facts) -> str:
@@ -344,6 +357,8 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "failed_update": _failed_updates,
     "mixed_releases": _mixed_releases,
     "undeployed_code": _undeployed_code,
+    "not_compared": _not_compared,
+    "lost_sources": _lost_sources,
     "moved_link": _moved_links,
     "certificate": _certificates,
 }

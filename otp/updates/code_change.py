@@ -11,7 +11,7 @@ from otp.core.frames import Failure
 from otp.core.messages import Reason
 from otp.core.requests import DeployInfo
 from otp.core.tree import WireChild, WireSupervisor, walk
-from otp.releases.table import Release
+from otp.releases.table import Release, Reuse
 from otp.spec.diff import AnyChange, Replace
 from otp.supervisor import events as e
 from otp.supervisor.release_manager import ReleaseManager
@@ -28,6 +28,7 @@ from otp.updates.deploy_plan import (
     with_fixed_variables,
 )
 from otp.updates.drain import serves
+from otp.updates.input_checks import InputChecks
 from otp.updates.members import Member, members
 from otp.updates.policy import STABLE_SECONDS, Mode, options_of
 from otp.updates.progress import DeploySummary
@@ -63,6 +64,7 @@ class CodeChange:
         self.replacer = ProcessReplacer(update)
         self.releases = releases
         self.summary = DeploySummary(update.progress, info)
+        self.inputs = InputChecks(update, releases, self.summary)
         self._mode: Mode = "deploy" if update.kind in ("deploy", "rollback") else "swap"
         self._crash = ""  # the first failure of the new code
         self._crashed_path = ""
@@ -74,7 +76,14 @@ class CodeChange:
         """Takes the steps of the update. No release is deleted meanwhile: an undo may need it."""
         with self.releases.holding():
             self.summary.report(previous=self.releases.table.current.name)
-            yield from steps
+            try:
+                yield from steps
+            except UpdateAborted:
+                if self.summary.info.step == "undoing":
+                    yield from self.inputs.after_undo()
+                self.inputs.report()
+                raise
+            self.inputs.report()
             self.summary.report(step="")
 
     # ------------------------------------------------------------ loading
@@ -85,6 +94,8 @@ class CodeChange:
         folder: str = "",
         preload: tuple[str, ...] | None = None,
         setup: str | None = None,
+        *,
+        reuse: Reuse = "any",
     ) -> Steps[Release]:
         """Saves the code on disk, for this tree and for the children that requests have added."""
         self.summary.report(step="saving")
@@ -98,10 +109,13 @@ class CodeChange:
                 specs += [spec for spec in lasting if spec.modules not in declared]
         modules = self.releases.modules_of(specs)
         saved: Release | str = yield from self.await_result(
-            lambda then: self.releases.save(folder, modules, then, preload=preload, setup=setup)
+            lambda then: self.releases.save(
+                folder, modules, then, preload=preload, setup=setup, tree=tree, reuse=reuse
+            )
         )
         if isinstance(saved, str):
             raise UpdateAborted(f"{saved}; {UNCHANGED}")
+        self.inputs.after_save(saved)
         return saved
 
     def import_release(self, release: Release, tree: WireSupervisor) -> Steps[None]:

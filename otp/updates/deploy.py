@@ -108,7 +108,14 @@ class Deployer:
         tree = expanded(request.tree or before)
         variables = running_variables(self._supervisors.supervisor_at(()))
         changes = self._plan(before, tree)
-        new = yield from self._code.save(tree, request.folder, request.preload, request.setup)
+        force = request.force or self._code.inputs.has_outdated_variables()
+        new = yield from self._code.save(
+            tree,
+            request.folder,
+            request.preload,
+            request.setup,
+            reuse="none" if force else "newest",
+        )
         if new is table.current:  # only migrations that have changed still need to run
             changed = {address for address, switch in changes.specs.items() if switch.needs_restart}
             migrations = {at: spec for at, spec in changes.migrations.items() if at in changed}
@@ -132,6 +139,7 @@ class Deployer:
             raise UpdateAborted(NO_HISTORY)
         new = table.current if is_partial else table.history[-1]
         tree = history.of_current(now) if is_partial else history.previous(now)
+        yield from self._code.inputs.before_rollback(new, tree)
 
         def record() -> None:
             if is_partial:

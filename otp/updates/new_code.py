@@ -41,7 +41,16 @@ class CodeRestarter:
     def restart(self, groups: Sequence[Sequence[Path]], *, rolling: bool) -> Steps[None]:
         """Saves the code on disk, and gives it to all of these children or to none."""
         tree = expanded(self._supervisors.tree)
-        new = yield from self._code.save(tree)
+        table = self._releases.table
+        scope = ["/".join(path) for path in self._update.paths]
+        # A second import of the same code for only some processes would count as mixed releases.
+        covers_all = self._covers_all(scope)
+        new = yield from self._code.save(tree, reuse="none" if covers_all else "any")
+        if new.modules and all(table.at(address) is new for address in scope):
+            self._summary.warn(
+                f"the code is still {new.name}, so it was not imported again; to load other files "
+                "that your modules read, use `otp deploy --force`"
+            )
         yield from self._code.import_release(new, tree)
         upgrading = yield from self._durable.check(new, tree)
         self._durable.announce_upgrades(upgrading)
@@ -49,8 +58,7 @@ class CodeRestarter:
         yield from self._replacer.guard.check(
             dict.fromkeys(self._update.paths), self._update.check_interrupted
         )
-        scope = ["/".join(path) for path in self._update.paths]
-        rollout = Rollout(self._releases.table, new, scope=scope, specs={}, leaving=upgrading)
+        rollout = Rollout(table, new, scope=scope, specs={}, leaving=upgrading)
         with self._code.watching(rollout):
             try:
                 yield from self._code.replace_all(rollout)
@@ -66,10 +74,20 @@ class CodeRestarter:
             rollout.advance_all()
         self._durable.commit_upgrades(upgrading, new)
         self._pin_whole_groups(new)
+        if covers_all and new.repeats:
+            table.supersede(table.known[new.repeats], new)
         self._summary.report(committed=True)
         yield from self._durable.upgrade(upgrading)
         self._progress.set(changes=self._progress.info.done + sum(map(len, rest)))
         yield from self._restarter.restart(rest, rolling=rolling)
+
+    def _covers_all(self, scope: Sequence[str]) -> bool:
+        """Whether no process keeps its release after this restart. Jobs end anyway."""
+        return all(
+            is_within(member.address, scope)
+            for member in members(self._supervisors.supervisor_at(()))
+            if member.process and member.process.release and not member.runs_once
+        )
 
     def _is_replaced(self, rollout: Rollout, group: Sequence[Path], upgrading: list[str]) -> bool:
         """Whether these children have only new processes, so that they need no further restart."""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from otp.core import requests
 from otp.core.frames import Failure
+from otp.core.release import NOT_COMPARED
 from otp.core.requests import DeployInfo, ReleaseInfo, Reloaded, UpdateInfo, WatchUpdate
 from otp.core.tree import WireChild, WireSupervisor
 from otp.spec.diff import AnyChange, Path, changed_children, digest, overlap, parse_count, plan
@@ -133,7 +134,11 @@ class UpdateQueue:
         try:
             releases = self._releases()
         except ValueError as error:
-            respond(ReleaseInfo(problem=str(error)))
+            not_compared = ""
+            manager = self._supervisors.releases
+            if manager is not None and manager.table.current.modules:
+                not_compared = f"{NOT_COMPARED}: {error}"
+            respond(ReleaseInfo(problem=str(error), not_compared=not_compared))
             return
         from otp.updates.release_info import describe_releases
 
@@ -142,7 +147,12 @@ class UpdateQueue:
         )
         root = self._supervisors.at("")
         describe_releases(
-            releases, root, respond, compare=request.compare, is_deploying=is_deploying
+            releases,
+            root,
+            respond,
+            tree=self._supervisors.tree,
+            compare=request.compare,
+            is_deploying=is_deploying,
         )
 
     def as_started(self) -> WireSupervisor:

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from otp.core.requests import ReleaseInfo
+from otp.core.tree import WireSupervisor
 from otp.releases.table import Release
-from otp.supervisor.release_manager import ReleaseManager
+from otp.supervisor.release_manager import OnDisk, ReleaseManager
 from otp.supervisor.supervisor import Respond, RunningSupervisor
 from otp.updates.deploy_plan import is_dynamic, leaves, runs_once
 from otp.updates.members import members
@@ -20,6 +21,7 @@ def describe_releases(
     root: RunningSupervisor | None,
     respond: Respond,
     *,
+    tree: WireSupervisor,
     compare: bool,
     is_deploying: bool,
 ) -> None:
@@ -38,15 +40,27 @@ def describe_releases(
         folder=folder,
         link_target=folder,
         is_deploying=is_deploying,
+        knows_inputs=True,
     )
     if is_deploying:  # differences are expected until it ends
         respond(info)
         return
     target = os.path.realpath(releases.link) if os.path.isdir(releases.link) else ""
     others = {path: release.name for path, release in used if release.name != info.running}
-    info = replace(info, mixed=others, link_target=target)
+    lost = {
+        release.name
+        for release in (*table.active, *table.history[-1:])
+        if release.modules and release.code.file and not os.path.exists(release.code.file)
+    }
+    info = replace(info, mixed=others, link_target=target, lost=tuple(sorted(lost)))
+    has_workers = any(release.modules for release in table.active)
+
+    def compared(found: OnDisk) -> None:
+        not_compared = found.not_compared if has_workers else ""
+        respond(replace(info, on_disk=found.name, not_compared=not_compared, note=found.note))
+
     if compare and has_code:
-        releases.name_on_disk(lambda name: respond(replace(info, on_disk=name)))
+        releases.find_on_disk(tree, compared)
     else:
         respond(info)
 

@@ -31,7 +31,8 @@ class Deployed(msgspec.Struct, frozen=True):
 
     The node has changed from the `previous` release to `release`, unless it `is_unchanged`.
     `children` lists what happened to each child. `notes` are the warnings that the command prints,
-    such as the programs that still need a restart.
+    such as the programs that still need a restart. After a rollback, `not_restored` has the files
+    and packages that differ from those of the old release.
     """
 
     release: str
@@ -39,6 +40,7 @@ class Deployed(msgspec.Struct, frozen=True):
     children: list[DeployedChild]
     notes: list[str]
     is_unchanged: bool
+    not_restored: list[str] = []
 
 
 class Deployment:
@@ -51,6 +53,7 @@ class Deployment:
         *,
         tree: Supervisor | None = None,
         is_rollback: bool = False,
+        force: bool = False,
         dry_run: bool = False,
         skip_data_check: bool = False,
         pause: float | None = None,
@@ -61,9 +64,11 @@ class Deployment:
         if folder == "":  # probably an unset variable in a script
             raise OtpError("the folder is empty text; leave it out to deploy the current files")
         try:
-            control.ask(GetReleases(), timeout=ANSWER_SECONDS_MAX)
+            releases = control.ask(GetReleases(), timeout=ANSWER_SECONDS_MAX)
         except Undecodable:
             raise OtpError(f"deploys are not possible: {OLDER_NODE}") from None
+        if force and releases.current and not releases.knows_inputs:
+            raise OtpError(f"--force is not possible: {OLDER_NODE}")
         self._control = control
         self._seconds = seconds
         self._notes: list[str] = []
@@ -78,7 +83,15 @@ class Deployment:
         found = read_release_tree(control, path, tree=tree, seconds=seconds or math.inf)
         self._notes = found.notes
         self.request = Deploy(
-            new_id(), path, found.tree, dry_run, pause, found.preload, found.setup, skip_data_check
+            new_id(),
+            path,
+            found.tree,
+            dry_run,
+            pause,
+            found.preload,
+            found.setup,
+            skip_data_check,
+            force=force,
         )
 
     def run(
@@ -102,7 +115,14 @@ class Deployment:
         """Sums up the update. `node_options` select the node in a suggested command."""
         info = end.deploy or DeployInfo("deploy")
         notes = [*self._notes, *notes_of(end, node_options)]
-        return Deployed(info.release, info.previous, [*info.children], notes, info.is_unchanged)
+        return Deployed(
+            info.release,
+            info.previous,
+            [*info.children],
+            notes,
+            info.is_unchanged,
+            not_restored=[*info.not_restored],
+        )
 
     def complete(self) -> Deployed:
         """Runs the update and returns its result. Raises OtpError unless it succeeds."""

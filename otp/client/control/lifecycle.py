@@ -73,6 +73,7 @@ class Lifecycle:
         skip_data_check: bool = False,
     ) -> None:
         self._new_code = new_code
+        self._warnings: list[str] = []  # of the last update
         self._skip_data_check = skip_data_check
         self._control, self._on_change = control, on_change
         self._on_cancel = on_cancel
@@ -194,7 +195,7 @@ class Lifecycle:
             if notes and "did not start" in str(error):  # the fix may already be on disk
                 raise OtpError("; ".join((str(error), *notes))) from error
             raise
-        for note in notes:
+        for note in (*notes, *self._warnings):
             on_note(note)
         return targets
 
@@ -277,9 +278,11 @@ class Lifecycle:
         begun = time.time()
         try:
             end = carry_out(self._control, request, self._seconds, on_event, self._on_cancel)
+            self._warnings = [*end.deploy.warnings] if end.deploy else []
             if end.problem:
+                problem = "; ".join((end.problem, *self._warnings))
                 failed = end.child if end.state == "failed" else ""
-                raise OtpError(with_last_output(end.problem, self._control.run_dir, failed, begun))
+                raise OtpError(with_last_output(problem, self._control.run_dir, failed, begun))
         except Undecodable:
             stop_and_start(
                 self._control,

@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.core.errors import Undecodable
-from otp.core.requests import GetReleases, ProcessInfo, ReleaseInfo
+from otp.core.release import NOT_COMPARED
+from otp.core.requests import GetDeclared, GetReleases, ProcessInfo, ReleaseInfo
 from otp.core.tree import WireChild, WireSupervisor, walk
 
 if TYPE_CHECKING:
@@ -15,13 +18,16 @@ if TYPE_CHECKING:
 
 COMPARE_SECONDS_MAX = 3.0
 """How long to wait while the node reads the project's files. A slow disk must not fail a check."""
+STRICT_SECONDS_MAX = 30.0
+"""The same for `otp status --strict`, which fails without the comparison."""
 
 
-def releases_of(control: ControlConnection, *, compare: bool) -> ReleaseInfo:
+def releases_of(control: ControlConnection, *, compare: bool, seconds: float = 0.0) -> ReleaseInfo:
     """Returns the releases of a node; none if it is too old to have any. Raises OtpError."""
     from otp.client.control_connection import NoReplyInTime  # late: `--help` needs no client
 
-    seconds = COMPARE_SECONDS_MAX if compare else ANSWER_SECONDS_MAX
+    if not seconds:
+        seconds = COMPARE_SECONDS_MAX if compare else ANSWER_SECONDS_MAX
     try:
         info: ReleaseInfo = control.ask(GetReleases(compare), timeout=seconds)
     except Undecodable:
@@ -29,8 +35,22 @@ def releases_of(control: ControlConnection, *, compare: bool) -> ReleaseInfo:
     except NoReplyInTime:
         if not compare:
             raise
-        return releases_of(control, compare=False)
+        info = releases_of(control, compare=False)
+        advice = "check the machine's load, its disk and git"
+        return _skipped(control, info, f"that took more than {seconds:g} s; {advice}")
+    if compare and not (info.on_disk or info.knows_inputs):  # an older node gives no reason
+        return _skipped(control, info, "the node cannot read them; see `otp deploy --dry-run`")
     return info
+
+
+def _skipped(control: ControlConnection, info: ReleaseInfo, reason: str) -> ReleaseInfo:
+    """Adds the warning that the comparison is missing, unless the tree has only programs."""
+    if info.is_deploying or not info.running:
+        return info
+    tree = control.ask(GetDeclared(), timeout=ANSWER_SECONDS_MAX).tree
+    if not has_workers(tree, [tree.id]):
+        return info
+    return replace(info, not_compared=f"{NOT_COMPARED}: {reason}")
 
 
 def notes_for_start(

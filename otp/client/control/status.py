@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control.running_code import releases_of
+from otp.client.control.running_code import COMPARE_SECONDS_MAX, STRICT_SECONDS_MAX, releases_of
 from otp.client.control.selection import Selection, find_all
 from otp.client.control.updates import including, list_updates
 from otp.core.errors import OtpError, Undecodable
@@ -42,7 +42,7 @@ class Status(msgspec.Struct, frozen=True):
 
     `named` has the children that were asked for, and `failed_jobs` the jobs whose last run failed.
     `updates` are running, waiting or failed. `durable` lists the problems of durable children,
-    each with the keys "path" and "problem".
+    each with the keys "path" and "problem". `notes` name the checks that this node cannot make.
     """
 
     ok: bool
@@ -54,13 +54,24 @@ class Status(msgspec.Struct, frozen=True):
     durable: list[dict[str, str]]
     has_all_shards: bool
     warnings: list[NodeWarning]
+    notes: list[str] = []
 
 
-def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool = False) -> Status:
-    """Judges these children, or all. With `jobs`, a failed job is not ok. Raises OtpError."""
+def status(
+    control: ControlConnection,
+    paths: Sequence[str] = (),
+    *,
+    jobs: bool = False,
+    strict: bool = False,
+) -> Status:
+    """Judges these children, or all. With `jobs`, a failed job is not ok. Raises OtpError.
+
+    With `strict`, it waits longer for the node to compare its code with the disk.
+    """
     everything = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     rows, named = selected_rows(paths, everything)
-    releases = releases_of(control, compare=True)
+    seconds = STRICT_SECONDS_MAX if strict else COMPARE_SECONDS_MAX
+    releases = releases_of(control, compare=True, seconds=seconds)
     calls = call_stats(control)
     tls = certificates_of(control)
     now = time.time()
@@ -89,7 +100,10 @@ def status(control: ControlConnection, paths: Sequence[str] = (), *, jobs: bool 
     warnings = judge(facts)
     warnings = concerning(warnings, [row.path for row in named])
     is_ok = has_all_shards and not (down or (jobs and failed_jobs))
-    return Status(is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards, warnings)
+    notes = [releases.note] if releases.note else []
+    return Status(
+        is_ok, now, named, down, failed_jobs, updates, durable, has_all_shards, warnings, notes
+    )
 
 
 def call_stats(control: ControlConnection) -> list[CallStats]:

@@ -168,6 +168,10 @@ def outcome(info: UpdateInfo) -> str:
     if deploy is None or noun_for(info) == "update":
         return f"{title(info)}: updated"
     root = title(info).partition("/")[0]
+    if deploy.is_unchanged and deploy.compared:
+        compared = ", ".join(deploy.compared)
+        advice = "for other changes, use `otp deploy --force`"
+        return f"{root} already runs {deploy.release} (compared: {compared}); {advice}"
     if deploy.is_unchanged:
         return f"{root} already runs {deploy.release}"
     if deploy.dry_run:

@@ -51,7 +51,6 @@ def test_only_the_first_release_the_history_and_running_code_stay(table: Release
 
 
 def test_another_setup_is_another_release_of_the_same_file(table: ReleaseTable) -> None:
-    assert add(table, "first") is table.first
     assert add(table, "first", "app:prepare").name == "first.2"
     assert table.forget_others(table.in_use([])) == []
     assert [*table.known] == ["first"]

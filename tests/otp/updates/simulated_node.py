@@ -195,7 +195,9 @@ class FakeReleaseManager(ReleaseManager):
     collect_soon = ignore
 
     def save(self, folder, modules, then, **options):
-        release = self.table.add(code(self.on_disk), modules, preload=(), setup="")
+        release = self.table.known.get(self.on_disk)
+        if release is None:
+            release = self.table.add(code(self.on_disk), modules, preload=(), setup="")
         self._reactor.after(LATENCY, lambda: then(self.problem or release))
 
     def prepare(self, release, then, tree):

@@ -1,0 +1,206 @@
+"""Records and compares what a release depends on, but does not save.
+
+These inputs are the files that git tracks, `.env`, installed packages and the interpreter. Deploys,
+undos, rollbacks and the status all use `compare`. The functions that read the disk block.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import sys
+import time
+from collections.abc import Collection, Iterable
+
+import msgspec
+
+from otp.core.release import Code, is_within
+from otp.core.system import safe_paths
+from otp.releases import git, packages, store
+
+READ_BYTES_MAX = 4 * 1024 * 1024
+"""How much of a `.env` or a tree file is read."""
+
+_SUFFIX = ".inputs"
+_DOCUMENTS = re.compile(rb"(README|CHANGELOG|LICENSE)[^/]*$|docs/|\.[^/]*/")
+_INCLUDE = re.compile(
+    rb"""^[^#\n]*?\binclude["']?\s*:\s*["']?([^"'\n,]+?\.ya?ml)\b""", re.MULTILINE
+)
+
+
+class Inputs(msgspec.Struct):
+    """The inputs of a release at one moment. Tracked paths are bytes: they may not be UTF-8."""
+
+    tracked: dict[bytes, bytes] = {}
+    """The entries of git's index. The files themselves may be databases that change all day."""
+    git_problem: str = ""
+    """Why `tracked` is unknown."""
+    times: dict[bytes, int] = {}
+    """When each tracked file was last written. Only `record` fills this and `sources`."""
+    sources: set[bytes] = set()
+    dotenv: dict[bytes, str] = {}
+    packages: dict[str, str] = {}
+    python: str = ""
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """The inputs that have changed. `skipped` is a note if some could not be compared."""
+
+    files: list[str] = []
+    packages: list[str] = []
+    has_other_python: bool = False
+    compared: tuple[str, ...] = ()
+    skipped: str = ""
+
+    @property
+    def names(self) -> list[str]:
+        """All changed inputs, as they are shown to the user."""
+        names = [*self.files, *(f"package {name}" for name in self.packages)]
+        if self.has_other_python:
+            names.append("the Python interpreter")
+        return names
+
+
+def read(code: Code) -> Inputs:
+    """Returns the inputs that a process of this release would find now."""
+    found = Inputs(
+        packages=packages.installed_for(code).by_name,
+        python=packages.interpreter_version(code.python or sys.executable),
+    )
+    tops = _top_folders(code)
+    for top in tops:
+        file = os.path.join(top, ".env")
+        if (content := _content(file)) is not None:
+            found.dotenv[os.fsencode(file)] = store.digest(content)
+    try:
+        found.tracked = _tracked(code, tops)
+    except git.GitError as error:
+        found.git_problem = str(error)
+    return found
+
+
+def record(code: Code) -> Inputs:
+    """Returns the inputs of a release that was just saved. Raises OSError."""
+    found = read(code)
+    with contextlib.closing(store.Archive(code.file)) as archive:
+        found.sources = {os.fsencode(path) for path in archive.index.files}
+    for path in found.tracked.keys() - found.sources - found.dotenv.keys():
+        with contextlib.suppress(OSError):
+            found.times[path] = os.lstat(path).st_mtime_ns
+    return found
+
+
+def write_first(code: Code) -> None:
+    """Records the inputs for a node that has not started yet. Raises OSError."""
+    store.write(code.file + _SUFFIX, [msgspec.msgpack.encode(record(code))])
+
+
+def read_first(code: Code) -> Inputs | None:
+    """Returns what `write_first` has recorded, if anything."""
+    if code.file:
+        with contextlib.suppress(OSError), store.open_stored(code.file + _SUFFIX) as file:
+            return msgspec.msgpack.decode(file.read(), type=Inputs)
+    return None
+
+
+def compare(old: Inputs, new: Inputs, exempt: Collection[bytes]) -> Difference:
+    """Compares recorded inputs with later ones, except for the tracked files in `exempt`."""
+    compared = ["Python sources", "installed packages"]
+    files = {path for path, _ in old.dotenv.items() ^ new.dotenv.items()}
+    if new.dotenv:
+        compared.append(".env")
+    problem = new.git_problem
+    if old.git_problem and not problem:
+        problem = f"when the release was saved, {old.git_problem}"
+    if not problem:
+        changed = {path for path, _ in old.tracked.items() ^ new.tracked.items()}
+        files |= changed.difference(exempt, old.sources, new.dotenv)
+        if new.tracked:
+            compared.append("files that git tracks")
+    return Difference(
+        files=sorted(path.decode(errors="backslashreplace") for path in files),
+        packages=sorted({name for name, _ in old.packages.items() ^ new.packages.items()}),
+        has_other_python=old.python != new.python,
+        compared=tuple(compared),
+        skipped=problem and f"the files that git tracks were not compared: {problem}",
+    )
+
+
+def may_have_differed(old: Inputs, new: Inputs, exempt: Collection[bytes]) -> bool:
+    """Whether a tracked file may have had other content between two equal records.
+
+    A worker could have cached that content. A file that still has local changes does not count.
+    """
+    if old.git_problem:
+        return not new.git_problem
+    written = {path for path, _ in new.times.items() - old.times.items()}.difference(exempt)
+    folders = {os.fsdecode(os.path.dirname(path)) for path in written}
+    deadline = time.monotonic() + git.GIT_SECONDS_MAX
+    with contextlib.suppress(git.GitError):  # in doubt, import afresh
+        for checkout in {git.checkout_of(folder) for folder in folders}:
+            written -= git.modified(checkout, deadline)
+    return bool(written)
+
+
+def tree_files(file: str) -> set[str]:
+    """Returns the real paths of a tree file and of the files that it includes.
+
+    A node has no YAML parser, so this searches the text. It misses a name with a variable, and that
+    file then counts as an input.
+    """
+    found: set[str] = set()
+    waiting = [file]
+    while waiting:
+        file = waiting.pop()
+        content = _content(file)
+        if content is None or os.path.realpath(file) in found:
+            continue
+        found.add(os.path.realpath(file))
+        for name in _INCLUDE.findall(content.replace(b",", b"\n")):
+            waiting.append(os.path.join(os.path.dirname(file), os.fsdecode(name)))
+    return found
+
+
+def is_saved(module: str, inputs: Inputs) -> bool:
+    """Whether the release has its own copy of a module, as opposed to an installed one."""
+    path = os.fsencode("/" + module.replace(".", "/"))
+    endings = (path + b".py", path + b"/__init__.py")
+    return any(source.endswith(endings) for source in inputs.sources)
+
+
+def _top_folders(code: Code) -> list[str]:
+    """Returns the release folder and the folders with saved sources, the outer ones first."""
+    above = (entry for entry in code.path if any(is_within(root, entry) for root in code.roots))
+    folders = filter(os.path.isdir, {code.folder, *above, *code.roots})
+    return sorted({os.path.realpath(folder) for folder in folders})
+
+
+def _tracked(code: Code, tops: Iterable[str]) -> dict[bytes, bytes]:
+    deadline = time.monotonic() + git.GIT_SECONDS_MAX
+    files = {}
+    listed: list[tuple[str, str]] = []
+    for top in tops:
+        if top != code.folder and is_within(code.folder, top):
+            continue  # a checkout around the release folders moves on without them
+        checkout = git.checkout_of(top)
+        if not checkout or any(is_within(top, outer) and checkout == own for outer, own in listed):
+            continue
+        listed.append((top, checkout))
+        is_package = top not in code.path and os.path.exists(f"{top}/__init__.py")
+        prefix = os.fsencode(os.path.join(top, ""))
+        for name, entry in git.tracked(top, deadline).items():
+            if is_package or not _DOCUMENTS.match(name):
+                files[prefix + name] = entry
+    return files
+
+
+def _content(file: str) -> bytes | None:
+    if not os.path.isfile(file):  # `.env` may be a virtual environment, or a pipe with secrets
+        return None
+    try:
+        fd = safe_paths.regular(os.open(file, os.O_RDONLY | os.O_NONBLOCK), file)
+        with open(fd, "rb") as stream:
+            return stream.read(READ_BYTES_MAX)
+    except OSError:
+        return None

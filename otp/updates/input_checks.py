@@ -1,0 +1,135 @@
+"""Finds the inputs that an undo or a rollback cannot restore. See `otp.releases.inputs`."""
+
+from __future__ import annotations
+
+from otp.core.tree import WireChild, WireSupervisor
+from otp.releases.git import GIT_SECONDS_MAX
+from otp.releases.inputs import Difference, is_saved
+from otp.releases.table import Release
+from otp.spec import environment
+from otp.supervisor.release_manager import ReleaseManager
+from otp.updates.deploy_plan import leaves
+from otp.updates.members import members
+from otp.updates.progress import DeploySummary
+from otp.updates.steps import Steps, UpdateAborted
+from otp.updates.update import Update
+
+NOT_RESTORED_MAX = 10_000
+"""How many inputs the result of an undo or a rollback lists."""
+NAMES_SHOWN_MAX = 20
+"""How many of them its note names."""
+_COMPARE_SECONDS = 3 * GIT_SECONDS_MAX
+
+
+class InputChecks:
+    """Compares the releases of one update with the disk, and reports the result at its end."""
+
+    def __init__(self, update: Update, releases: ReleaseManager, summary: DeploySummary) -> None:
+        self._update = update
+        self._supervisors = update.supervisors
+        self._releases = releases
+        self._summary = summary
+        self._not_restored: list[str] = []
+        self._notes: list[str] = []
+
+    def has_outdated_variables(self) -> bool:
+        """Whether a process has read an env file that has since returned to its declared values.
+
+        Comparing the trees cannot reveal that.
+        """
+        for member in members(self._supervisors.supervisor_at(())):
+            process = member.process
+            if process is None or process.release is None or member.runs_once:
+                continue
+            declared = _variables(member.spec)
+            is_other = _variables(process.spec) != declared
+            if is_other and self._variables_on_disk(member.spec, process.release) == declared:
+                return True
+        return False
+
+    def after_save(self, release: Release) -> None:
+        """Reports what was compared to choose this release."""
+        self._summary.report(compared=release.comparison.compared)
+        if release.comparison.skipped:
+            advice = "if only they change, use `otp deploy --force`"
+            self._notes.append(f"{release.comparison.skipped}; {advice}")
+
+    def before_rollback(self, release: Release, tree: WireSupervisor) -> Steps[None]:
+        """Finds what has changed since this release. Aborts if that includes its own code."""
+        difference = yield from self._compare(release, tree)
+        specs = [spec for spec in leaves(tree) if self._releases.includes(spec)]
+        for spec in specs:
+            placed = self._releases.with_env_files(spec, release).env_file
+            if placed is not None and self._variables_on_disk(spec, release) != placed.values:
+                self._not_restored += [file.path for file in placed.files]
+        if release.inputs is None or not difference.packages:
+            return
+        modules = {spec.modules[0] for spec in specs if spec.modules}
+        modules = {module for module in modules if not module.startswith("otp.")}
+        installed = {module for module in modules if not is_saved(module, release.inputs)}
+        for module in sorted(installed):
+            if installed == modules or module.partition(".")[0].lower() in difference.packages:
+                raise UpdateAborted(
+                    f"cannot go back to {release.name}: {module} is part of an installed package, "
+                    f"and packages have changed ({_listed(difference.packages)}); install the old "
+                    "versions, and use `otp deploy`; nothing was changed"
+                )
+
+    def after_undo(self) -> Steps[None]:
+        """Finds what has changed since the releases that the children have returned to."""
+        table = self._releases.table
+        used = {
+            table.at(member.address): None
+            for member in members(self._supervisors.supervisor_at(()))
+            if self._releases.includes(member.spec)
+        }
+        for release in used or [table.current]:
+            yield from self._compare(release, self._supervisors.tree)
+
+    def report(self) -> None:
+        """Publishes the findings. The limit of warnings must not drop these notes."""
+        names = list(dict.fromkeys(self._not_restored))
+        notes = list(dict.fromkeys(self._notes))
+        if names:
+            advice = "put the earlier versions back, then use `otp deploy`"
+            notes.append(f"not restored: {_listed(names)}; if the old code needs them, {advice}")
+        if notes:
+            self._summary.report(
+                not_restored=tuple(names[:NOT_RESTORED_MAX]),
+                warnings=(*self._summary.info.warnings, *notes),
+            )
+
+    def _compare(self, release: Release, tree: WireSupervisor) -> Steps[Difference]:
+        if release.inputs is None:
+            return Difference()
+        results: list[Difference] = []
+
+        def done(difference: Difference) -> None:
+            results.append(difference)
+            self._update.wake_soon()
+
+        self._releases.compare(release, tree, done)
+        yield from self._update.until(lambda: bool(results), _COMPARE_SECONDS)
+        difference = Difference(skipped=f"files were not compared within {_COMPARE_SECONDS:g} s")
+        if results:
+            difference = results[0]
+        self._not_restored += difference.names
+        if difference.skipped:
+            self._notes.append(f"{difference.skipped}; check that they suit {release.name}")
+        return difference
+
+    def _variables_on_disk(self, spec: WireChild, release: Release) -> dict[str, str]:
+        placed = self._releases.with_env_files(spec, release)
+        completed, _ = environment.complete(placed, self._supervisors.node)
+        return _variables(completed)
+
+
+def _variables(spec: WireChild) -> dict[str, str]:
+    return spec.env_file.values if spec.env_file else {}
+
+
+def _listed(names: list[str]) -> str:
+    text = ", ".join(names[:NAMES_SHOWN_MAX])
+    if rest := names[NAMES_SHOWN_MAX:]:
+        text += f" and {len(rest)} more"
+    return text
