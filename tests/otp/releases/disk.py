@@ -2,11 +2,23 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 
 from otp.core.release import Code
 from otp.releases import store
 from otp.releases.save import Project, project_of, save
+
+
+def run_git(folder: Path, *words: str) -> None:
+    user = ("-c", "user.name=a", "-c", "user.email=a@example.org")
+    subprocess.run(["git", *user, *words], cwd=folder, check=True, capture_output=True)
+
+
+def commit(folder: Path) -> None:
+    run_git(folder, "init")
+    run_git(folder, "add", "--", ".", ":!*.pyc")
+    run_git(folder, "commit", "-m", "a change")
 
 
 class Disk:
