@@ -6,5 +6,5 @@ as `permissions` allows. `table` records which release each child runs. `folders
 and `moved_links` handle deploys that switch a symbolic link between folders. A node uses these
 parts through `otp.supervisor.release_manager`. The deploy itself is in `otp.updates`.
 
-`inputs` compares what a release does not save, such as the files that `git` lists.
+`inputs` reads what a release does not save, such as the files that `git` lists, for `comparison`.
 """

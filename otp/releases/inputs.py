@@ -1,7 +1,6 @@
-"""Records and compares what a release depends on, but does not save.
+"""Reads what a release depends on, but does not save. These functions block.
 
-These inputs are the files that git tracks, `.env`, installed packages and the interpreter. Deploys,
-undos, rollbacks and the status all use `compare`. The functions that read the disk block.
+These inputs are the files that git tracks, `.env`, installed packages and the interpreter.
 """
 
 from __future__ import annotations
@@ -18,6 +17,7 @@ import msgspec
 from otp.core.release import Code, is_within
 from otp.core.system import safe_paths
 from otp.releases import git, packages, store
+from otp.releases.comparison import Inputs
 
 READ_BYTES_MAX = 4 * 1024 * 1024
 """How much of a `.env` or a tree file is read."""
@@ -27,39 +27,6 @@ _DOCUMENTS = re.compile(rb"(README|CHANGELOG|LICENSE)[^/]*$|docs/|\.[^/]*/")
 _INCLUDE = re.compile(
     rb"""^[^#\n]*?\binclude["']?\s*:\s*["']?([^"'\n,]+?\.ya?ml)\b""", re.MULTILINE
 )
-
-
-class Inputs(msgspec.Struct):
-    """The inputs of a release at one moment. Tracked paths are bytes: they may not be UTF-8."""
-
-    tracked: dict[bytes, bytes] = {}
-    """The entries of git's index. The files themselves may be databases that change all day."""
-    git_problem: str = ""
-    """Why `tracked` is unknown."""
-    times: dict[bytes, int] = {}
-    """When each tracked file was last written. Only `record` fills this and `sources`."""
-    sources: set[bytes] = set()
-    dotenv: dict[bytes, str] = {}
-    packages: dict[str, str] = {}
-    python: str = ""
-
-
-class Difference(msgspec.Struct, frozen=True):
-    """The inputs that have changed. `skipped` is a note if some could not be compared."""
-
-    files: list[str] = []
-    packages: list[str] = []
-    has_other_python: bool = False
-    compared: tuple[str, ...] = ()
-    skipped: str = ""
-
-    @property
-    def names(self) -> list[str]:
-        """All changed inputs, as they are shown to the user."""
-        names = [*self.files, *(f"package {name}" for name in self.packages)]
-        if self.has_other_python:
-            names.append("the Python interpreter")
-        return names
 
 
 def read(code: Code) -> Inputs:
@@ -104,29 +71,6 @@ def read_first(code: Code) -> Inputs | None:
     return None
 
 
-def compare(old: Inputs, new: Inputs, exempt: Collection[bytes]) -> Difference:
-    """Compares recorded inputs with later ones, except for the tracked files in `exempt`."""
-    compared = ["Python sources", "installed packages"]
-    files = {path for path, _ in old.dotenv.items() ^ new.dotenv.items()}
-    if new.dotenv:
-        compared.append(".env")
-    problem = new.git_problem
-    if old.git_problem and not problem:
-        problem = f"when the release was saved, {old.git_problem}"
-    if not problem:
-        changed = {path for path, _ in old.tracked.items() ^ new.tracked.items()}
-        files |= changed.difference(exempt, old.sources, new.dotenv)
-        if new.tracked:
-            compared.append("files that git tracks")
-    return Difference(
-        files=sorted(path.decode(errors="backslashreplace") for path in files),
-        packages=sorted({name for name, _ in old.packages.items() ^ new.packages.items()}),
-        has_other_python=old.python != new.python,
-        compared=tuple(compared),
-        skipped=problem and f"the files that git tracks were not compared: {problem}",
-    )
-
-
 def may_have_differed(old: Inputs, new: Inputs, exempt: Collection[bytes]) -> bool:
     """Whether a tracked file may have had other content between two equal records.
 
@@ -160,13 +104,6 @@ def tree_files(file: str) -> set[str]:
         for name in _INCLUDE.findall(content.replace(b",", b"\n")):
             waiting.append(os.path.join(os.path.dirname(file), os.fsdecode(name)))
     return found
-
-
-def is_saved(module: str, inputs: Inputs) -> bool:
-    """Whether the release has its own copy of a module, as opposed to an installed one."""
-    path = os.fsencode("/" + module.replace(".", "/"))
-    endings = (path + b".py", path + b"/__init__.py")
-    return any(source.endswith(endings) for source in inputs.sources)
 
 
 def _top_folders(code: Code) -> list[str]:

@@ -9,7 +9,7 @@ import msgspec
 
 from otp.core.release import Code
 from otp.core.tree import WireChild
-from otp.releases.inputs import Difference, Inputs
+from otp.releases.comparison import Difference, Inputs
 
 HISTORY_MAX = 5
 """How many deploys a node can roll back."""

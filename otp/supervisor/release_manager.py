@@ -19,6 +19,7 @@ from otp.core.release import NOT_COMPARED, Code, CodeError, moved
 from otp.core.system import forked_programs
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.releases import inputs, save, store
+from otp.releases.comparison import Difference, Inputs, compare
 from otp.releases.current_link import ReleaseLink
 from otp.releases.folders import NodeFolder
 from otp.releases.moved_links import forget_paths
@@ -49,7 +50,7 @@ class _Saved(NamedTuple):
     """New code. `twin` is the release in use that has the same code, options and inputs."""
 
     code: Code
-    inputs: inputs.Inputs
+    inputs: Inputs
     exempt: frozenset[bytes]
     twin: Release | None
 
@@ -271,13 +272,13 @@ class ReleaseManager:
         self.in_thread(work, saved)
 
     def compare(
-        self, release: Release, tree: WireSupervisor, then: Callable[[inputs.Difference], None]
+        self, release: Release, tree: WireSupervisor, then: Callable[[Difference], None]
     ) -> None:
         """Compares the inputs of a release with those that its processes would find now."""
 
-        def compared(result: inputs.Difference | str) -> None:
+        def compared(result: Difference | str) -> None:
             if isinstance(result, str):
-                result = inputs.Difference(skipped=f"files were not compared: {result}")
+                result = Difference(skipped=f"files were not compared: {result}")
             then(result)
 
         self.in_thread(lambda: self._compare(release, tree), compared)
@@ -309,7 +310,7 @@ class ReleaseManager:
 
         self.in_thread(work, found)
 
-    def _compare(self, release: Release, tree: WireSupervisor) -> inputs.Difference:
+    def _compare(self, release: Release, tree: WireSupervisor) -> Difference:
         return _difference(release, inputs.read(release.code), self._exempt(release.code, tree))
 
     def _exempt(self, code: Code, tree: WireSupervisor) -> frozenset[bytes]:
@@ -418,13 +419,11 @@ class ReleaseManager:
             gc.collect()
 
 
-def _difference(
-    release: Release, now: inputs.Inputs, exempt: frozenset[bytes]
-) -> inputs.Difference:
+def _difference(release: Release, now: Inputs, exempt: frozenset[bytes]) -> Difference:
     """Compares, and marks a changed release as stale, since the input may be restored later."""
     if release.inputs is None:
-        return inputs.Difference(skipped=f"{NOT_COMPARED}: their record is lost; use `otp deploy`")
-    difference = inputs.compare(release.inputs, now, release.exempt | exempt)
+        return Difference(skipped=f"{NOT_COMPARED}: their record is lost; use `otp deploy`")
+    difference = compare(release.inputs, now, release.exempt | exempt)
     if difference.names:
         release.is_stale = True  # nothing ever resets it, so any thread may set it
     return difference

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from otp.core.tree import WireChild, WireSupervisor
+from otp.releases.comparison import Difference, is_saved
 from otp.releases.git import GIT_SECONDS_MAX
-from otp.releases.inputs import Difference, is_saved
 from otp.releases.table import Release
 from otp.spec import environment
 from otp.supervisor.release_manager import ReleaseManager

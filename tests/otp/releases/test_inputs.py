@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 
 from otp.releases import git, inputs, packages, save
+from otp.releases.comparison import compare
 from tests.otp.releases.disk import commit, run_git
 
 
 def changed(disk, code, old):
-    names = inputs.compare(old, inputs.read(code), exempt=()).names
+    names = compare(old, inputs.read(code), exempt=()).names
     return [name.removeprefix(f"{disk.folder}/") for name in names]
 
 
@@ -84,7 +85,7 @@ def test_a_git_that_does_not_answer_is_not_an_empty_list(disk, monkeypatch, scri
         new = inputs.record(code)
     finally:
         signal.signal(signal.SIGCHLD, handler)
-    difference = inputs.compare(old, new, exempt=())
+    difference = compare(old, new, exempt=())
     assert cause in difference.skipped
     assert (difference.names, difference.compared) == ([], ("Python sources", "installed packages"))
     assert inputs.may_have_differed(new, old, exempt=())
