@@ -18,6 +18,7 @@ GIT_SECONDS_MAX = 10.0
 """How long git may take to list the files of a project, including its submodules."""
 
 _NO_GROUP = 65534
+_POINTER_BYTES = 8192  # more than any path
 _NOT_FOUND = "git is not installed, or not in the node's PATH"
 # A node reaps all its children, and `subprocess` then reports the exit code 0. So the shell
 # appends the real one to the output.
@@ -129,5 +130,5 @@ def _target_of(file: str) -> str:
     if not os.path.isfile(file):
         return ""
     with open(file, "rb") as stream:
-        target = stream.readline(os.pathconf(file, "PC_PATH_MAX")).strip()
+        target = stream.readline(_POINTER_BYTES).strip()
     return os.path.join(os.path.dirname(file), os.fsdecode(target.removeprefix(b"gitdir: ")))
