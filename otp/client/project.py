@@ -14,7 +14,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from otp.client.run_dir import FoundNode, choose, exited, running
+from otp.client.lost_nodes import require_none_lost
+from otp.client.run_dir import FoundNode, choose, exited, running, runs_homes
 from otp.core import marker
 from otp.core.errors import OtpError
 from otp.core.marker import Marker
@@ -130,6 +131,7 @@ def choose_unnamed(file: str = "") -> FoundNode:
     node = choose(None)
     for _, mark in _marked([node]):
         if mark.is_project and (project := _project(file, [])):
+            require_none_lost(runs_homes(), name=None)
             here, there = os.path.dirname(project), os.path.dirname(mark.file)
             raise OtpError(
                 f"no node is running for {here}; start it with `otp run`, or add --name "

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from otp.client.lost_nodes import require_none_lost
 from otp.core import marker
 from otp.core.errors import OtpError, StartError
 from otp.core.marker import Marker
@@ -286,6 +287,8 @@ def choose(name: str | None) -> FoundNode:
         raise OtpError(problem)
     runs = running()
     named = [run for run in runs if name in (None, run.name)]
+    if not named:
+        require_none_lost(runs_homes(), name)
     last = next((n for n in exited() if name in (None, n.name) and not _is_replaced(n)), None)
     if not named and last is not None:
         return last

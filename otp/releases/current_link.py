@@ -5,6 +5,7 @@ A process gets its release's folder in place of the link, so it never follows a 
 
 from __future__ import annotations
 
+import ctypes
 import os
 import re
 from collections.abc import Callable, Mapping
@@ -13,6 +14,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from otp.core.release import is_within
+from otp.core.system.linux import libc
 from otp.core.tree import EnvFile, WireChild, WireProbe
 
 _BEFORE = r"""(?:^|(?<=[\s=:,;'"(<>|&])|(?<=^-\w)|(?<=://)|(?<=:///))"""
@@ -103,6 +105,20 @@ def _placed_probe(probe: WireProbe | None, place: Callable[[str], str]) -> WireP
 
 # ---------------------------------------------------------------- switching the link
 # The switch is atomic, so a node that starts at any moment finds a complete release.
+
+
+def sync_folder(folder: str) -> None:
+    """Writes the file system of a folder to disk. Blocks, and raises OSError.
+
+    An fsync of each file would take much longer, since a virtual environment has thousands.
+    """
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if libc.syncfs(descriptor):
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))
+    finally:
+        os.close(descriptor)
 
 
 def move_link(link: str, folder: str) -> str:

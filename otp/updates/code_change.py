@@ -28,10 +28,12 @@ from otp.updates.deploy_plan import (
     with_fixed_variables,
 )
 from otp.updates.drain import serves
+from otp.updates.folder_checks import FolderChecks
 from otp.updates.input_checks import InputChecks
 from otp.updates.members import Member, members
 from otp.updates.policy import STABLE_SECONDS, Mode, options_of
 from otp.updates.progress import DeploySummary
+from otp.updates.recovery import Recovery
 from otp.updates.replace import (
     TURN_SECONDS_MAX,
     ProcessReplacer,
@@ -65,6 +67,8 @@ class CodeChange:
         self.releases = releases
         self.summary = DeploySummary(update.progress, info)
         self.inputs = InputChecks(update, releases, self.summary)
+        self.folders = FolderChecks(update, releases, self.summary)
+        self.recovery = Recovery(update)
         self._mode: Mode = "deploy" if update.kind in ("deploy", "rollback") else "swap"
         self._crash = ""  # the first failure of the new code
         self._crashed_path = ""
@@ -121,6 +125,8 @@ class CodeChange:
     def import_release(self, release: Release, tree: WireSupervisor) -> Steps[None]:
         """Imports a release in its fork server, to find errors before any process stops."""
         self.summary.report(step="importing", release=release.name)
+        if problem := (yield from self.folders.check_imports(release)):
+            raise UpdateAborted(f"{problem}; {UNCHANGED}")
         problem = yield from self.await_result(
             lambda then: self.releases.prepare(release, then, tree)
         )
@@ -156,9 +162,15 @@ class CodeChange:
 
         def exited(above: RunningSupervisor, _: int, process: ChildProcess, reason: Reason) -> None:
             self._update.wake_soon()
-            if process.stopping or process.ignored or not self.is_on_trial(rollout, process):
+            if process.stopping or process.ignored:
                 return
             has_failed = reason.kind not in ("normal", "shutdown")
+            if not self.is_on_trial(rollout, process):
+                if has_failed:
+                    self.recovery.crashed(process)
+                else:
+                    self.recovery.finished(process)
+                return
             is_job = runs_once(process.declared, above.spec)
             may_finish = is_job or process.spec.id in above.recurring
             if self._rebuilding and is_within(process.address, [self._rebuilding]):
@@ -179,6 +191,7 @@ class CodeChange:
             rollout.revert()
 
         self._older = {*self._update.spawner.processes}
+        self.recovery.begin()
         self._remember_variables(rollout)
         rollout.begin()
         self._supervisors.exit_listeners.append(exited)
@@ -225,7 +238,10 @@ class CodeChange:
             raise UpdateAborted(self._crash)
 
     def shared_trial(self, rollout: Rollout, tree: WireSupervisor) -> Steps[None]:
-        """Watches all new processes for the longest `stable_for` among them."""
+        """Watches all new processes for the longest `stable_for` among them.
+
+        Then checks that they run from the new release's folder.
+        """
         yield from self._await_starts(rollout)
         seconds = max(
             (
@@ -243,6 +259,16 @@ class CodeChange:
             lambda: bool(self._crash or self._update.cancelled_by), seconds
         )
         self.check_trial()
+        on_trial = [
+            member
+            for member in members(self._supervisors.supervisor_at(()))
+            if member.process and member.process.release is rollout.new
+            if self.is_on_trial(rollout, member.process)
+        ]
+        problem = yield from self.folders.check_processes(rollout.new, on_trial)
+        self.check_trial()
+        if problem:
+            raise UpdateAborted(problem)
 
     def _await_starts(self, rollout: Rollout) -> Steps[None]:
         """Waits for new processes that supervisors have started by themselves."""
@@ -404,18 +430,22 @@ class CodeChange:
         table = self.releases.table
         if root is None or root.machine.stopping:
             return f"the release is still {table.current.name}"
-        problems = [*problems, *self._still_down()]
+        problems = [*problems[:1]]
+        if down := list(dict.fromkeys(self._still_down())):
+            problems.append(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running")
         if problems:
-            return f"going back failed too: {problems[0]}; see `otp status`"
+            return f"going back failed too: {'; '.join(problems)}; see `otp status`"
         if table.is_mixed:
             return "everything runs its previous code again"
         return f"everything runs {table.current.name} again"
 
     def _still_down(self) -> Iterator[str]:
-        for path in self.replacer.not_restored:
+        for address in self.recovery.down():
+            yield self._supervisors.display_path(path_of(address))
+        for path in self.replacer.not_restored:  # these include keys and dynamic children
             process = self._supervisors.process_at(path)
             if process is None or not serves(process):
-                yield f"{self._supervisors.display_path(path)} is not running"
+                yield self._supervisors.display_path(path)
 
 
 def _is_stale(rollout: Rollout, member: Member) -> bool:

@@ -9,8 +9,8 @@ The steps have the same numbers in docs/otp/how-it-works.md. `Deployer` takes ov
 5. Check the code against durable data, and check that shards can fail over.
 6. Run the release's migrations (`ready: exit`), then start added children.
 7. Replace the release's processes.
-8. Watch them all for the longest `stable_for`.
-9. Move the link, and make the release the current one. This is the commit.
+8. Watch them all for the longest `stable_for`, and check that none runs from another release.
+9. Sync the folder, move the link, and make the release the current one. This is the commit.
 10. Replace the durable children with a higher `version`, then reload the rest of the tree.
 
 After a failure or cancellation before the commit, `Deployer._undo` returns the replaced children to
@@ -31,7 +31,6 @@ from otp.core.requests import Deploy, DeployAction, RestartChild, WhyLeft
 from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor
 from otp.releases.current_link import link_problem, move_link
 from otp.releases.table import Release, is_task
-from otp.spec import environment
 from otp.spec.diff import (
     Add,
     AnyChange,
@@ -49,7 +48,6 @@ from otp.supervisor import events as e
 from otp.updates.code_change import UNCHANGED, CodeChange
 from otp.updates.deploy_plan import (
     DeployPlan,
-    SpecSwitch,
     TreeHistory,
     address_of,
     is_migration,
@@ -57,10 +55,9 @@ from otp.updates.deploy_plan import (
     is_within,
     path_of,
     plan_deploy,
-    with_fixed_variables,
 )
 from otp.updates.durable import DurableSteps
-from otp.updates.members import Member, members, running_variables
+from otp.updates.members import Member, members
 from otp.updates.reload import Reloader
 from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
 from otp.updates.rollout import Rollout
@@ -106,8 +103,7 @@ class Deployer:
             raise UpdateAborted(f"{NO_LINK}; {UNCHANGED}")
         before = expanded(self._supervisors.tree)
         tree = expanded(request.tree or before)
-        variables = running_variables(self._supervisors.supervisor_at(()))
-        changes = self._plan(before, tree)
+        changes = self._plan(before, tree, migrate=request.migrate)
         force = request.force or self._code.inputs.has_outdated_variables()
         new = yield from self._code.save(
             tree,
@@ -116,7 +112,7 @@ class Deployer:
             request.setup,
             reuse="none" if force else "newest",
         )
-        if new is table.current:  # only migrations that have changed still need to run
+        if new is table.current and not request.migrate:  # only changed migrations need to run
             changed = {address for address, switch in changes.specs.items() if switch.needs_restart}
             migrations = {at: spec for at, spec in changes.migrations.items() if at in changed}
             changes = replace(changes, migrations=migrations)
@@ -126,7 +122,7 @@ class Deployer:
                 table.pins = {}
             else:
                 table.commit(new)
-                history.deployed(before, tree, length=len(table.history), variables=variables)
+                history.deployed(before, tree, length=len(table.history))
 
         yield from self._switch(new, tree, changes, record)
 
@@ -148,33 +144,9 @@ class Deployer:
                 table.commit(new, back=True)
             history.rolled_back(length=len(table.history))
 
+        # Unlike an undo, this reads the env files: it must not bring back a revoked password.
         changes = self._plan(now, tree)
-        variables = history.earlier_variables(is_partial=is_partial)
-        specs = {
-            address: self._with_earlier_variables(switch, new, variables.get(address))
-            for address, switch in changes.specs.items()
-        }
-        yield from self._switch(new, tree, replace(changes, migrations={}, specs=specs), record)
-
-    def _with_earlier_variables(
-        self, switch: SpecSwitch, release: Release, earlier: dict[str, str] | None
-    ) -> SpecSwitch:
-        """Makes a rollback undo the changes to an env file that came with the deploy.
-
-        A file that was edited since then wins, so that a rollback never brings back a key that was
-        rotated after the deploy.
-        """
-        deployed = switch.old.env_file
-        if deployed is None or earlier is None or deployed.values == earlier:
-            return switch
-        spec = self._releases.with_env_files(switch.new, release)
-        on_disk, _ = environment.complete(spec, self._supervisors.node)
-        if on_disk.env_file is None or on_disk.env_file.values != deployed.values:
-            return switch
-        fixed = with_fixed_variables(switch.new, earlier)
-        if not self._releases.includes(fixed):  # only the file's path ties it to the release
-            return switch
-        return replace(switch, new=fixed)
+        yield from self._switch(new, tree, replace(changes, migrations={}), record)
 
     def _switch(
         self, new: Release, tree: WireSupervisor, changes: DeployPlan, record: Callable[[], None]
@@ -223,9 +195,11 @@ class Deployer:
             rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
             raise UpdateAborted(f"{error}; {rest}", state=error.state) from None
 
-    def _plan(self, before: WireSupervisor, tree: WireSupervisor) -> DeployPlan:
+    def _plan(
+        self, before: WireSupervisor, tree: WireSupervisor, *, migrate: bool = False
+    ) -> DeployPlan:
         try:
-            changes = plan_deploy(before, tree, self._releases.includes)
+            changes = plan_deploy(before, tree, self._releases.includes, migrate=migrate)
         except ValueError as error:
             raise UpdateAborted(f"{error}; {UNCHANGED}") from None
         for change in changes.later:
@@ -338,6 +312,10 @@ class Deployer:
 
     def _move_link(self, new: Release) -> Steps[None]:
         """Commits the deploy: from here on, a new node would start the new release."""
+        problem = yield from self._code.folders.sync(new)
+        self._code.check_trial()
+        if problem:
+            raise UpdateAborted(problem)
         link = self._releases.link
         warnings: list[str] = []
 
@@ -371,6 +349,7 @@ class Deployer:
         problems += yield from self._take_back(rollout, plan(self._supervisors.tree, before))
         rollout.withdraw_all()
         yield from self._adopt(before, changes)
+        yield from self._code.recovery.wait()
         for row in self._summary.info.children:
             if row.action == "migrate" and row.done:
                 self._summary.warn(
@@ -456,6 +435,9 @@ class Deployer:
             is_left = member.address not in replaced and not is_within(member.address, changed)
             if is_left and (why := self._why_left(rollout, member)):
                 self._summary.plan(member.display_path, "leave", why)
+                if why == "program" and is_migration(member.spec, member.supervisor.spec):
+                    skipped = (*self._summary.info.not_migrated, member.display_path)
+                    self._summary.report(not_migrated=tuple(dict.fromkeys(skipped)))
 
     def _why_left(self, rollout: Rollout, member: Member) -> WhyLeft:
         """Returns why a child keeps its process, or "" if that is not worth a mention."""

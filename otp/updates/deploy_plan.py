@@ -34,8 +34,6 @@ from otp.supervisor.children import check_supervisor
 T = TypeVar("T")
 Includes = Callable[[WireChild], bool]
 """Tells whether a child gets its code from the release."""
-Variables = dict[str, dict[str, str]]
-"""The values that running children have read from their env files, by the address of the spec."""
 
 
 class SpecSwitch(msgspec.Struct, frozen=True):
@@ -79,8 +77,17 @@ class DeployPlan(msgspec.Struct, frozen=True):
         )
 
 
-def plan_deploy(old: WireSupervisor, new: WireSupervisor, includes: Includes) -> DeployPlan:
-    """Raises ValueError if the new tree is invalid, or if only a new node can run it."""
+def plan_deploy(
+    old: WireSupervisor, new: WireSupervisor, includes: Includes, *, migrate: bool = False
+) -> DeployPlan:
+    """Raises ValueError if the new tree is invalid, or if only a new node can run it.
+
+    With `migrate`, all migrations count as part of the release.
+    """
+
+    def takes_part(spec: WireChild) -> bool:
+        return includes(spec) or (migrate and is_awaited(spec))
+
     for spec in (new, *(spec for _, spec, _ in walk(new))):
         # The supervisor itself would only refuse it after the commit.
         if isinstance(spec, WireSupervisor) and (words := check_supervisor(spec)):
@@ -90,7 +97,7 @@ def plan_deploy(old: WireSupervisor, new: WireSupervisor, includes: Includes) ->
         if isinstance(change, Add):
             result.added.append(change)
         elif isinstance(change, Replace | Adjust | Template):
-            _sort_changed(result, _spec_before(old, change), change, includes)
+            _sort_changed(result, _spec_before(old, change), change, takes_part)
         else:
             result.later.append(change)
             if isinstance(change, Remove):
@@ -100,7 +107,7 @@ def plan_deploy(old: WireSupervisor, new: WireSupervisor, includes: Includes) ->
         if (
             isinstance(spec, WireChild)
             and is_migration(spec, above)
-            and includes(spec)
+            and takes_part(spec)
             and not is_within(address, started_anyway)
         ):
             result.migrations[address] = spec
@@ -149,45 +156,28 @@ def with_fixed_variables(spec: WireChild, values: dict[str, str]) -> WireChild:
 class TreeHistory:
     """The trees that rollbacks restore: one for each release in the history of the release table.
 
-    A release cannot carry its own tree, since the same code may be deployed with several. The
-    variables are kept apart, since a restart reads env files again without changing the tree.
+    A release cannot carry its own tree, since the same code may be deployed with several.
     """
 
     def __init__(self) -> None:
         self._deploys: list[tuple[WireSupervisor, WireSupervisor]] = []  # before and after each
         self._reloads: tuple[WireSupervisor, WireSupervisor] | None = None
-        self._variables: list[Variables] = []  # before each deploy
-        self._variables_before_reloads: Variables = {}
 
-    def reloaded(
-        self, before: WireSupervisor, after: WireSupervisor, variables: Variables | None = None
-    ) -> None:
+    def reloaded(self, before: WireSupervisor, after: WireSupervisor) -> None:
         """Records a reload with new code, whose specs the current release may not accept."""
-        if self._reloads is None:
-            self._variables_before_reloads = variables or {}
         self._reloads = self.of_current(before), after
 
-    def deployed(
-        self,
-        before: WireSupervisor,
-        after: WireSupervisor,
-        length: int,
-        variables: Variables | None = None,
-    ) -> None:
+    def deployed(self, before: WireSupervisor, after: WireSupervisor, length: int) -> None:
         """Records the trees before and after a deploy.
 
         Keeps `length` entries, to match the release history.
         """
         self._deploys = [*self._deploys, (self.of_current(before), after)][-length:]
-        if self._reloads is not None:
-            variables = self._variables_before_reloads
-        self._variables = [*self._variables, variables or {}][-length:]
         self._reloads = None
 
     def rolled_back(self, length: int) -> None:
         """Forgets the deploy that was rolled back, leaving `length` entries."""
         del self._deploys[length:]
-        del self._variables[length:]
         self._reloads = None
 
     def of_current(self, now: WireSupervisor) -> WireSupervisor:
@@ -197,12 +187,6 @@ class TreeHistory:
     def previous(self, now: WireSupervisor) -> WireSupervisor:
         """Returns the tree before the last deploy."""
         return _restored(*self._deploys[-1], now)
-
-    def earlier_variables(self, *, is_partial: bool) -> Variables:
-        """Returns the variables for the tree `of_current` if `is_partial`, else for `previous`."""
-        if is_partial:
-            return self._variables_before_reloads if self._reloads else {}
-        return self._variables[-1]
 
 
 def _restored(

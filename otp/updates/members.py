@@ -10,7 +10,7 @@ from otp.core.tree import WireChild
 from otp.supervisor import events as e
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.supervisor import RunningSupervisor
-from otp.updates.deploy_plan import Variables, is_dynamic, is_one_child, runs_once
+from otp.updates.deploy_plan import is_dynamic, is_one_child, runs_once
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -62,12 +62,3 @@ def members(supervisor: RunningSupervisor | None, display_path: str = "") -> Ite
             yield Member(supervisor, entry, spec, process, address, display_path or path)
         else:
             yield from members(supervisor.supervisors.get(entry.key), display_path)
-
-
-def running_variables(root: RunningSupervisor | None) -> Variables:
-    """Returns what the running processes read from their env files when they started."""
-    return {
-        member.spec_address: member.process.spec.env_file.values
-        for member in members(root)
-        if member.process is not None and member.process.spec.env_file is not None
-    }

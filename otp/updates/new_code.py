@@ -16,7 +16,7 @@ from otp.spec.replicas import expanded
 from otp.updates.code_change import CodeChange
 from otp.updates.deploy_plan import TreeHistory, address_of, is_one_child, is_within, leaves
 from otp.updates.durable import DurableSteps
-from otp.updates.members import members, running_variables
+from otp.updates.members import members
 from otp.updates.reload import Reloader
 from otp.updates.restart import Restarter
 from otp.updates.rollout import Rollout
@@ -66,6 +66,7 @@ class CodeRestarter:
             except UpdateAborted as error:
                 failed = self._progress.info.child
                 problems = yield from self._code.swap_back(rollout)
+                yield from self._code.recovery.wait()
                 self._progress.set(child=failed)  # the command shows its output
                 raise UpdateAborted(
                     f"{error}; {self._code.outcome(problems)}", state=error.state
@@ -140,14 +141,13 @@ class CodeReloader:
         self._summary.report(step="reloading")
         table = self._releases.table
         before = expanded(self._supervisors.tree)
-        variables = running_variables(self._supervisors.supervisor_at(()))
         try:
             yield from self._reloader.reload(
                 planned, apply_change=partial(self._apply_with_code, new, upgrading)
             )
         finally:
             if table.is_mixed:
-                history.reloaded(before, expanded(self._supervisors.tree), variables)
+                history.reloaded(before, expanded(self._supervisors.tree))
 
     def _apply_with_code(
         self, new: Release, upgrading: Sequence[str], change: AnyChange

@@ -138,7 +138,7 @@ class UpdateQueue:
             manager = self._supervisors.releases
             if manager is not None and manager.table.current.modules:
                 not_compared = f"{NOT_COMPARED}: {error}"
-            respond(ReleaseInfo(problem=str(error), not_compared=not_compared))
+            respond(ReleaseInfo(problem=str(error), not_compared=not_compared, can_migrate=True))
             return
         from otp.updates.release_info import describe_releases
 

@@ -36,6 +36,7 @@ def describe_releases(
         current=current.name,
         running=min(names) if len(names) == 1 else current.name if has_code else "",
         history=tuple(release.name for release in table.history),
+        can_migrate=True,
         link=releases.link,
         folder=folder,
         link_target=folder,

@@ -54,6 +54,7 @@ class Deployment:
         tree: Supervisor | None = None,
         is_rollback: bool = False,
         force: bool = False,
+        migrate: bool = False,
         dry_run: bool = False,
         skip_data_check: bool = False,
         pause: float | None = None,
@@ -69,6 +70,8 @@ class Deployment:
             raise OtpError(f"deploys are not possible: {OLDER_NODE}") from None
         if force and releases.current and not releases.knows_inputs:
             raise OtpError(f"--force is not possible: {OLDER_NODE}")
+        if migrate and not releases.can_migrate:
+            raise OtpError(f"--migrate is not possible: {OLDER_NODE}")
         self._control = control
         self._seconds = seconds
         self._notes: list[str] = []
@@ -92,6 +95,7 @@ class Deployment:
             found.setup,
             skip_data_check,
             force=force,
+            migrate=migrate,
         )
 
     def run(

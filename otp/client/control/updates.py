@@ -183,13 +183,19 @@ def notes_of(end: UpdateInfo, node_options: Sequence[str]) -> list[str]:
     """Returns the warnings of a deploy, and the command for the programs that it left alone."""
     if (deploy := end.deploy) is None:
         return []
-    paths = [child.path for child in deploy.children if child.why == "program"]
+    notes = [*deploy.warnings]
+    if deploy.not_migrated and deploy.kind == "deploy" and end.state != "cancelled":
+        command = shlex.join(["otp", "deploy", "--migrate", *node_options])
+        skipped = f"{', '.join(deploy.not_migrated)} {'would' if deploy.dry_run else 'did'} not run"
+        notes.append(f"{skipped}; if the new code needs a migration, use `{command}`")
+    programs = (child.path for child in deploy.children if child.why == "program")
+    paths = [path for path in programs if path not in deploy.not_migrated]
     if not (paths and (deploy.committed or end.state == "done")):
-        return [*deploy.warnings]
+        return notes
     command = shlex.join(["otp", "restart", *paths, "--rolling", *node_options])
     first = "restore the files and " if deploy.kind == "rollback" else ""
     why = "programs cannot be rolled back without release folders, so they are left alone"
-    return [*deploy.warnings, f"{why}; to replace them, {first}run `{command}`"]
+    return [*notes, f"{why}; to replace them, {first}run `{command}`"]
 
 
 def _progress(info: UpdateInfo) -> str:

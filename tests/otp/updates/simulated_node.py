@@ -76,6 +76,9 @@ class FakeSpawner:
         self._reactor = reactor
         self._serials = itertools.count(1)
 
+    def orphans(self):
+        return {}
+
     def must_wait(self):
         return False
 
@@ -202,6 +205,9 @@ class FakeReleaseManager(ReleaseManager):
 
     def prepare(self, release, then, tree):
         self._reactor.after(LATENCY, lambda: then(self.problem))
+
+    def in_thread(self, work, then):
+        self._reactor.after(LATENCY, lambda: then(work()))
 
     def fork_server(self, spec, release):
         return ""

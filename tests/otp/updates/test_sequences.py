@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import itertools
 
 import pytest
+from msgspec.structs import replace
 
 from otp.core import requests
 from otp.core.tree import (
@@ -17,8 +19,10 @@ from otp.core.tree import (
     WireSupervisor,
     walk,
 )
+from otp.releases import current_link, wrong_release
 from otp.spec.diff import digest, is_awaited, plan
 from otp.spec.replicas import expanded
+from tests.otp.updates import simulated_node
 from tests.otp.updates.simulated_node import CRASH, SimulatedNode, ignore
 
 
@@ -232,27 +236,15 @@ def test_an_undo_at_any_step_restores_the_old_variables(with_limit, on_disk):
     assert failures > 2
 
 
-@pytest.mark.parametrize(("in_file", "expected"), [("20", "10"), ("rotated", "rotated")])
-def test_a_rollback_restores_variables_unless_the_file_has_changed_again(
-    with_limit, in_file, expected
-):
+def test_a_rollback_reads_the_env_file_again(with_limit):
     node = SimulatedNode(with_limit("10"))
     node.releases.on_disk = "v1"
     node.run(requests.Deploy("deploy", tree=with_limit("20")))
+    assert node.run(requests.Rollback("rollback")).state == "done"
     assert limits(node) == ["20", "20"]
-    with_limit(in_file)
-    assert node.run(requests.Rollback("rollback")).state == "done"
-    assert limits(node) == [expected, expected]
 
 
-@pytest.mark.parametrize("deployed", ["rotated", "20"])
-def test_a_rollback_keeps_variables_that_a_restart_loaded_before_the_deploy(with_limit, deployed):
-    node = SimulatedNode(with_limit("revoked"))
-    with_limit("rotated")
-    node.run(requests.Update("restart", restart=(("a",), ("b",))))
-    assert node.run(requests.Deploy("deploy", tree=with_limit(deployed))).state == "done"
-    assert node.run(requests.Rollback("rollback")).state == "done"
-    assert limits(node) == ["rotated", "rotated"]
+# ---------------------------------------------------------------- children that are down
 
 
 def test_the_result_names_a_child_whose_old_version_does_not_start_either():
@@ -260,3 +252,122 @@ def test_the_result_names_a_child_whose_old_version_does_not_start_either():
     node.spawner.is_broken = lambda process: True
     problem = node.run(requests.Deploy("deploy")).problem
     assert problem.endswith("going back failed too: shop/a is not running; see `otp status`")
+
+
+@pytest.mark.parametrize("strategy", ["one_for_one", "one_for_all"])
+def test_an_undo_also_names_the_children_that_their_supervisor_could_not_restart(strategy):
+    node = SimulatedNode(tree(actor("a"), actor("b"), strategy=strategy))
+    node.updates.begin(requests.Deploy("deploy"))
+    while node.info.deploy.step != "trial":
+        assert node.advance(1)
+    node.spawner.is_broken = lambda process: True
+    for process in node.processes:
+        node.spawner.exit(process, CRASH)
+    assert "shop/a, shop/b are not running" in node.finish().problem
+
+
+# ---------------------------------------------------------------- migrations in place
+
+
+@pytest.mark.parametrize("on_disk", ["v1", "v2"])
+@pytest.mark.parametrize("command", ["same", "changed"])
+def test_migrate_runs_a_program_once_and_first(on_disk, command):
+    def with_migration(command):
+        health = HealthConfig(ready=WireProbe("exit"))
+        step = WireChild(
+            "db", kind="program", command=(command,), restart="transient", health=health
+        )
+        return tree(step, actor("a"))
+
+    plain = SimulatedNode(with_migration("same")).run(requests.Deploy("plain"))
+    assert plain.deploy.not_migrated == ("shop/db",)
+    node = SimulatedNode(with_migration("same"))
+    node.releases.on_disk = on_disk
+    started = []
+    node.spawner.is_broken = lambda process: started.append(process.spec.command)
+    info = node.run(requests.Deploy("deploy", tree=with_migration(command), migrate=True))
+    assert (info.state, info.deploy.not_migrated) == ("done", ())
+    assert started == ([(command,), ()] if on_disk == "v2" else [(command,)])
+
+
+# ---------------------------------------------------------------- release folders
+
+
+@pytest.fixture
+def in_folders(tmp_path, monkeypatch):
+    """Returns a function that starts a node, whose link `current` leads to the folder `v1`."""
+    code = simulated_node.code
+    monkeypatch.setattr(
+        simulated_node, "code", lambda name: replace(code(name), folder=str(tmp_path / name))
+    )
+    monkeypatch.setattr(current_link, "sync_folder", ignore)
+    for name in ("v1", "v2"):
+        (tmp_path / name).mkdir()
+
+    def start():
+        link = tmp_path / "current"
+        link.unlink(missing_ok=True)
+        link.symlink_to("v1")
+        node = SimulatedNode(tree(actor("a")))
+        node.releases.link = str(link)
+        return node
+
+    return start
+
+
+def linked_and_running(node, tmp_path):
+    node.settle()
+    return [(tmp_path / "current").resolve().name, *(p.release.name for p in node.processes)]
+
+
+@pytest.mark.parametrize("expected", ["cancelled", "failed"])
+def test_the_link_agrees_with_the_processes_after_a_fault_at_any_step(
+    in_folders, tmp_path, expected
+):
+    states = set()
+    for events in itertools.count():
+        node = in_folders()
+        node.updates.begin(requests.Deploy("deploy"))
+        if not node.advance(events):
+            break
+        if expected == "cancelled":
+            node.updates.cancel("deploy")
+        elif node.processes:
+            node.spawner.exit(node.processes[-1], CRASH)
+        info = node.finish()
+        states.add(info.state)
+        assert linked_and_running(node, tmp_path) == ["v2" if info.deploy.committed else "v1"] * 2
+    assert expected in states
+
+
+@pytest.mark.parametrize(("number", "release"), [(errno.EIO, "v1"), (errno.ENOSYS, "v2")])
+def test_the_folder_is_synced_before_the_link_moves(
+    in_folders, tmp_path, monkeypatch, number, release
+):
+    def sync_folder(folder):
+        assert (tmp_path / "current").resolve().name == "v1"
+        raise OSError(number, "injected")
+
+    monkeypatch.setattr(current_link, "sync_folder", sync_folder)
+    node = in_folders()
+    info = node.run(requests.Deploy("deploy"))
+    assert "injected" in (info.problem or info.deploy.warnings[0])
+    assert linked_and_running(node, tmp_path) == [release] * 2
+
+
+@pytest.mark.parametrize(
+    ("check", "findings", "release"),
+    [
+        ("check_imports", wrong_release.Findings("shop/a is wrong"), "v1"),
+        ("check_processes", wrong_release.Findings("shop/a is wrong"), "v1"),
+        ("check_processes", wrong_release.Findings(unchecked=["shop/a"]), "v2"),
+    ],
+)
+def test_a_wrong_folder_fails_the_deploy_and_an_unknown_one_gets_a_note(
+    in_folders, tmp_path, monkeypatch, check, findings, release
+):
+    monkeypatch.setattr(wrong_release, check, lambda *args: findings)
+    node = in_folders()
+    info = node.run(requests.Deploy("deploy"))
+    assert "shop/a" in (info.problem or info.deploy.warnings[0])
+    assert linked_and_running(node, tmp_path) == [release] * 2

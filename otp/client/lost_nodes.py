@@ -1,0 +1,48 @@
+"""Finds running nodes whose run directory was deleted, as by a cleaner of /tmp."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from otp.core.errors import OtpError
+
+EXIT_SECONDS = 0.5
+"""The time that a stopping node gets between removing its own sockets and its exit."""
+
+
+def require_none_lost(homes: Iterable[str], name: str | None) -> None:
+    """Raises OtpError if a node in these folders is running, but has lost its control socket."""
+    real_homes = {*map(os.path.realpath, homes)}
+    with suppress(OSError):  # /proc is not mounted
+        for pid in filter(str.isdecimal, os.listdir("/proc")):
+            run_dir = _lost_run_dir(pid, real_homes)
+            found = os.path.basename(run_dir).rsplit(".", 2)[0]
+            if not run_dir or name not in (None, found):
+                continue
+            time.sleep(EXIT_SECONDS)
+            if _lost_run_dir(pid, real_homes):
+                raise OtpError(
+                    f"node {found} is running, but cannot be reached: its files in {run_dir} were "
+                    f"deleted; stop it gracefully with `kill {pid}`, start it again, and exclude "
+                    f"{os.path.dirname(run_dir)} from cleanups"
+                )
+
+
+def _lost_run_dir(pid: str, homes: Collection[str]) -> str:
+    """A node keeps its run directory open from the moment it listens: see `marker.lock`."""
+    process = Path("/proc", pid)
+    with suppress(OSError):
+        if process.stat().st_uid != os.geteuid():
+            return ""
+        if b"otp.node" not in (process / "cmdline").read_bytes():
+            return ""
+        for descriptor in (process / "fd").iterdir():
+            with suppress(FileNotFoundError):  # it was closed meanwhile
+                path = os.readlink(descriptor).removesuffix(" (deleted)")
+                if os.path.dirname(path) in homes and descriptor.is_dir():
+                    return "" if os.path.exists(f"{path}/control.sock") else path
+    return ""

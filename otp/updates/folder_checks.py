@@ -1,0 +1,110 @@
+"""The steps of an update that check and sync a release folder, outside the node's event loop."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+from otp.core.system.linux import REFUSALS
+from otp.releases import current_link, wrong_release
+from otp.releases.table import Release
+from otp.releases.wrong_release import Findings, NewChild, ReleaseFolders
+from otp.supervisor.release_manager import ReleaseManager
+from otp.updates.members import Member
+from otp.updates.progress import DeploySummary
+from otp.updates.steps import Steps
+from otp.updates.update import Update
+
+T = TypeVar("T")
+
+INSPECT_SECONDS_MAX = 30.0
+"""How long a deploy checks which release folder its processes use. It then goes on with a note."""
+SYNC_SECONDS_MAX = 600.0
+"""How long a deploy waits until its release folder is written to disk."""
+
+
+class FolderChecks:
+    """Each step returns a problem or "", and ends early if the update is cancelled.
+
+    Without release folders, they do nothing.
+    """
+
+    def __init__(self, update: Update, releases: ReleaseManager, summary: DeploySummary) -> None:
+        self._update = update
+        self._releases = releases
+        self._summary = summary
+
+    def check_imports(self, new: Release) -> Steps[str]:
+        """Checks that the saved sources belong to the release's own folder."""
+        has_run = self._update.kind == "rollback" or new is self._releases.table.current
+        if has_run or not self._releases.link:
+            return ""
+        folders = self._folders(new)
+        return (yield from self._inspect(lambda: wrong_release.check_imports(new.code, folders)))
+
+    def check_processes(self, new: Release, on_trial: Sequence[Member]) -> Steps[str]:
+        """Checks where the new processes run, since a script can override their specs."""
+        if not (on_trial and self._releases.link):
+            return ""
+        folders = self._folders(new)
+        orphans = self._update.spawner.orphans()
+        children = [
+            NewChild(member.display_path, process.spec, pids=[pid, *orphans.get(pid, ())])
+            for member in on_trial
+            if (process := member.process) and (pid := process.os_pid)
+        ]
+        return (yield from self._inspect(lambda: wrong_release.check_processes(children, folders)))
+
+    def sync(self, new: Release) -> Steps[str]:
+        """Writes the folder to disk. Otherwise, a power cut could leave a link to empty files."""
+        link = self._releases.link
+        folder = new.code.folder
+        if not link:
+            return ""
+
+        def sync() -> OSError | None:
+            try:
+                if os.path.isdir(folder) and os.path.realpath(link) != folder:
+                    current_link.sync_folder(folder)
+            except OSError as error:
+                return error
+            return None
+
+        error = yield from self._in_thread(sync, SYNC_SECONDS_MAX)
+        if error is None or self._update.cancelled_by:
+            return ""
+        why = error if isinstance(error, str) else error.strerror
+        is_unsupported = isinstance(error, OSError) and error.errno in REFUSALS
+        if is_unsupported or self._update.kind == "rollback":  # a full disk must not prevent that
+            self._summary.warn(f"a power cut may damage {folder}, since syncing it failed: {why}")
+            return ""
+        return f"cannot write {folder} to disk: {why}; check the disk"
+
+    def _folders(self, new: Release) -> ReleaseFolders:
+        known = (release.code.folder for release in self._releases.table.known.values())
+        return ReleaseFolders(new.code.folder, known, link=self._releases.link)
+
+    def _inspect(self, check: Callable[[], Findings]) -> Steps[str]:
+        findings = yield from self._in_thread(check, INSPECT_SECONDS_MAX)
+        if self._update.cancelled_by:
+            return ""
+        if isinstance(findings, str):
+            self._summary.warn(f"could not check which release folder is in use: {findings}")
+            return ""
+        for path in findings.unchecked:
+            why = "the node has no access to one of its processes"
+            self._summary.warn(f"could not check which release folder {path} runs from: {why}")
+        return findings.problem
+
+    def _in_thread(self, work: Callable[[], T], seconds: float) -> Steps[T | str]:
+        """Returns the result, or the reason why there is none."""
+        results: list[T | str] = []
+
+        def done(result: T | str) -> None:
+            results.append(result)
+            self._update.wake_soon()
+
+        self._releases.in_thread(work, done)
+        yield from self._update.until(lambda: results or self._update.cancelled_by, seconds)
+        return results[0] if results else f"it took more than {seconds:g} s"
