@@ -1,35 +1,38 @@
 """Lets `import` load the saved sources of a release under their real paths, and caches bytecode.
 
-The finders replace Python's own for single folders. So the order of `sys.path`, namespace packages
-and the import hooks of libraries work as usual.
+It patches `FileFinder` and `SourceFileLoader` themselves. The import hooks of libraries create
+instances and subclasses of these, and would bypass a separate finder or be hidden by it.
+
+Three private names of CPython are used: `FileFinder._loaders`, `tokenize._builtin_open` and
+`_imp._fix_co_filename`. The tests in `tests/otp/releases` fail if one of them stops working.
 """
 
 from __future__ import annotations
 
 import _imp
 import contextlib
+import io
 import linecache
 import marshal
 import os
 import pkgutil
 import struct
 import sys
+import tokenize
 from collections.abc import Callable, Collection, Iterator, Sequence
-from importlib import machinery
 from importlib.machinery import FileFinder, ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import MAGIC_NUMBER, cache_from_source, decode_source, spec_from_file_location
 from types import CodeType, ModuleType
 from typing import Any
 
 from otp.core.release import Code, is_within
-from otp.releases import store
+from otp.releases import scan, store
 from otp.releases.store import Archive
 
-_LOADERS = (
-    (machinery.ExtensionFileLoader, machinery.EXTENSION_SUFFIXES),
-    (SourceFileLoader, machinery.SOURCE_SUFFIXES),
-    (machinery.SourcelessFileLoader, machinery.BYTECODE_SUFFIXES),
-)
+_SERVED = "_otp_is_served"
+"""The attribute that marks the loader of a saved module."""
+# The inherited method, since a library may have patched `SourceFileLoader` already.
+_plain_compile = super(SourceFileLoader, SourceFileLoader).source_to_code
 _iter_modules: Any = pkgutil.iter_importer_modules  # type: ignore[attr-defined]
 
 
@@ -44,15 +47,21 @@ class SavedSources:
         self.files: Collection[str] = self.index.files
         self.folders = _folders_of(self.files)
         self.imported: set[str] = set()
+        self._found: set[tuple[str, str]] = set()  # names and paths, until they are loaded
+        self._reloaded: set[str] = set()
+        self._deployed_ns = 0
         self._lines_on_disk = linecache.updatecache
 
     def serve(self) -> None:
         """Makes all later imports of this process and its forks use these sources."""
-        sys.path_hooks.insert(0, self._finder_for)
+        _patch_finders(self)
+        _patch_loaders(self)
+        _patch_pkgutil(self)
+        _patch_tokenize(self)
+        sys.path_hooks.append(self._finder_for_deleted)
         sys.path_importer_cache.clear()
         if self.index.mapped:
             sys.meta_path.insert(sys.meta_path.index(PathFinder) + 1, EditableFinder(self))
-        _iter_modules.register(FolderFinder, FolderFinder.iter_modules)
         # linecache asks a loader only if the file is missing. Filling its cache in advance would
         # keep every source in memory, and last only until somebody clears it.
         linecache.updatecache = self._lines
@@ -70,35 +79,106 @@ class SavedSources:
         for path in self.imported.difference(readable):
             self.forget(path)
         self._archive.close()
+        self._deployed_ns = store.deployed_ns(self.code)  # that user cannot read the store
 
     def forget(self, path: str) -> None:
-        """Lets tracebacks and `inspect` show the file on disk again."""
+        """Lets loaders, tracebacks and `inspect` read the file on disk again."""
         self.imported.discard(path)
+        self._reloaded.add(path)
         linecache.cache.pop(path, None)
 
-    def spec(self, name: str, location: str) -> ModuleSpec | None:
-        """Returns the spec of the saved package or module at a location, which has no suffix."""
-        for file, package in ((f"{location}/__init__.py", [location]), (f"{location}.py", None)):
+    def file_at(self, location: str) -> str:
+        """Returns the saved package or module at a location, which has no suffix, or ""."""
+        for file in (f"{location}/__init__.py", f"{location}.py"):
             if file in self.files:
-                loader = SavedLoader(name, file, self)
-                return spec_from_file_location(
-                    name, file, loader=loader, submodule_search_locations=package
-                )
-        return None
+                return file
+        return ""
+
+    def spec(self, name: str, location: str, create_loader: Any) -> ModuleSpec | None:
+        """Returns the spec of the saved package or module at a location."""
+        file = self.file_at(location)
+        if not file:
+            return None
+        self._found.add((name, file))
+        self._reloaded.discard(file)
+        loader = create_loader(name, file)
+        if isinstance(loader, SourceFileLoader):
+            setattr(loader, _SERVED, True)
+        package = None if file == f"{location}.py" else [location]
+        return spec_from_file_location(
+            name, file, loader=loader, submodule_search_locations=package
+        )
+
+    def serves(self, loader: SourceFileLoader) -> bool:
+        """Whether a loader imports a saved module. An app that loads a file by its path, such as
+        its settings, gets the disk."""
+        path = os.fspath(getattr(loader, "path", ""))  # a subclass may skip `__init__`
+        if path not in self.files or path in self._reloaded:
+            return False
+        name = getattr(loader, "name", "")
+        if hasattr(loader, _SERVED) or (name, path) in self._found:
+            return True
+        # A hook may find the file without Python's finder.
+        module = path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+        return type(loader) is not SourceFileLoader and module.endswith(f".{name}")
+
+    def record_import(self, loader: SourceFileLoader) -> None:
+        """Makes tracebacks and `inspect` show the saved source of this loader."""
+        path = os.fspath(loader.path)
+        setattr(loader, _SERVED, True)
+        self._found.discard((loader.name, path))
+        self.imported.add(path)
+        linecache.cache.pop(path, None)
 
     def existed(self, file: str) -> bool:
         return file in self.index.files or file in self.index.skipped
 
-    def _finder_for(self, entry: str) -> FolderFinder:
+    def is_new(self, file: str) -> bool:
+        """Whether this source was added to a folder after the release was saved."""
+        was_scanned = any(is_within(file, root) for root in self.code.roots)
+        return file.endswith(".py") and was_scanned and not self.existed(file)
+
+    def is_from_later_release(self, file: str) -> bool:
+        """Whether a new source existed at the last deploy, unlike one that the app generates."""
+        if not self.is_new(file):
+            return False
+        try:
+            changed_ns = os.stat(file).st_ctime_ns
+        except OSError:
+            return False
+        if changed_ns > (self._deployed_ns or store.deployed_ns(self.code)):
+            return False
+        return any(scan.reaches(root, file) for root in self.code.roots)
+
+    def would_shadow(self, name: str) -> bool:
+        """Whether the release has this module in another folder of the path."""
+        parent, _, last = name.rpartition(".")
+        path = getattr(sys.modules.get(parent), "__path__", ()) if parent else sys.path
+        return any(self.file_at(f"{folder}/{last}") for folder in path)
+
+    def has_folder(self, folder: str) -> bool:
+        return folder in self.folders or folder in self.code.roots
+
+    def folder_for(self, entry: str) -> str:
+        """Returns this release's folder for an entry of the path, or "" if it has none."""
         with contextlib.suppress(FileNotFoundError):  # the current folder was deleted
             given = os.path.abspath(entry)
             placed = self.code.placed(given)
             for folder in (placed, os.path.realpath(placed)):
-                if folder in self.folders or folder in self.code.roots:
-                    return FolderFinder(folder, self)
+                if self.has_folder(folder):
+                    return folder
             if placed != given and os.path.isdir(placed):  # the link may lead to another release
-                return FolderFinder(placed, self)
-        raise ImportError("the release has no sources in this folder", path=entry)
+                return placed
+        return ""
+
+    def _finder_for_deleted(self, entry: str) -> FileFinder:
+        """Other path hooks refuse a missing folder. It gets the loaders of its parent folder."""
+        folder = self.folder_for(entry)
+        if folder in ("", "/"):
+            raise ImportError("the release has no sources in this folder", path=entry)
+        parent = pkgutil.get_importer(os.path.dirname(folder))
+        loaders = getattr(parent, "_loaders", [(".py", SourceFileLoader)])
+        return FileFinder(folder, *((loader, [suffix]) for suffix, loader in loaders))
 
     def _lines(self, filename: str, module_globals: dict[str, Any] | None = None) -> list[str]:
         if filename not in self.imported:
@@ -118,81 +198,114 @@ def _folders_of(files: Collection[str]) -> set[str]:
     return folders
 
 
-class SavedLoader(SourceFileLoader):
-    """Loads a saved module. The data files next to it come from the disk."""
+def _patch_loaders(sources: SavedSources) -> None:
+    """Makes loaders read saved modules. The data files next to those come from the disk."""
+    patched: Any = SourceFileLoader
+    data_on_disk = SourceFileLoader.get_data
+    code_on_disk = SourceFileLoader.get_code
+    cache = os.path.dirname(sources.code.file)
 
-    def __init__(self, fullname: str, path: str, sources: SavedSources) -> None:
-        super().__init__(fullname, path)
-        self._sources = sources
+    def get_data(self: SourceFileLoader, path: str) -> bytes:
+        file = str(path)
+        if file not in sources.files or not sources.serves(self):
+            return data_on_disk(self, path)
+        if file == str(self.path):  # not in `get_code`, which a hook may replace
+            sources.record_import(self)
+        return sources.read(file)
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        """Libraries that pickle a module's globals also pickle its loader."""
-        return SourceFileLoader, (self.name, self.path)
-
-    def get_data(self, path: str) -> bytes:
-        return self._sources.read(path) if path in self._sources.files else super().get_data(path)
-
-    def get_code(self, fullname: str) -> CodeType:
-        sources = self._sources
-        folder = os.path.dirname(sources.code.file)
+    def get_code(self: SourceFileLoader, fullname: str) -> CodeType | None:
+        if not sources.serves(self):
+            return code_on_disk(self, fullname)
+        path = os.fspath(self.path)
+        source = self.get_data(path)
+        if getattr(self.source_to_code, "__func__", None) is not _plain_compile:
+            # A hook's bytecode must stay out of both caches. Ours would give it to processes
+            # without the hook, and `__pycache__` would take it for that of the file on disk.
+            return self.source_to_code(source, path)
         # The cache of a new node is empty. A tree that never deploys must not start slower for it.
-        use_pycache = sources.code.rereads
-        code = load(self.get_data(self.path), self.path, folder, use_pycache=use_pycache)
-        if self.path in sources.files:
-            linecache.cache.pop(self.path, None)
-            sources.imported.add(self.path)
-        return code
+        return load(source, path, cache, use_pycache=sources.code.rereads)
+
+    patched.get_data = get_data
+    patched.get_code = get_code
 
 
-class FolderFinder(FileFinder):
-    """Finds the modules of a folder: the saved ones, and then those that only the disk has."""
+def _patch_finders(sources: SavedSources) -> None:
+    """Makes finders offer the saved modules of a folder, and then those that only the disk has."""
+    patched: Any = FileFinder
+    plain_init = FileFinder.__init__
+    find_on_disk = FileFinder.find_spec
 
-    def __init__(self, folder: str, sources: SavedSources) -> None:
-        super().__init__(folder, *_LOADERS)
-        self._sources = sources
+    def init(self: FileFinder, path: str, *loader_details: Any) -> None:
+        plain_init(self, sources.folder_for(path) or path, *loader_details)
 
-    def find_spec(self, fullname: str, target: ModuleType | None = None) -> ModuleSpec | None:
-        sources = self._sources
+    def find_spec(self: Any, fullname: str, target: ModuleType | None = None) -> ModuleSpec | None:
+        if not sources.has_folder(self.path):
+            return find_on_disk(self, fullname, target)
+        loader = next((loader for suffix, loader in self._loaders if suffix == ".py"), None)
+        if loader is None:  # a hook for another kind of file
+            return find_on_disk(self, fullname, target)
         if target is not None:  # `importlib.reload`
-            found = super().find_spec(fullname, target)
+            found = find_on_disk(self, fullname, target)
             if found is not None and found.origin:
                 sources.forget(found.origin)
             return found
         location = os.path.join(self.path, fullname.rpartition(".")[2])
-        if saved := sources.spec(fullname, location):
+        if saved := sources.spec(fullname, location, loader):
             return saved
-        found = super().find_spec(fullname)
+        found = find_on_disk(self, fullname)
         is_module = found is not None and found.loader is not None
-        if found is not None and is_module and not self._is_new(found.origin or ""):
+        if found is not None and is_module and not sources.is_new(found.origin or ""):
             return found
         if location in sources.folders and not sources.existed(f"{location}/__init__.py"):
             # It stays a namespace package, whatever it has become on disk.
             portion = ModuleSpec(fullname, None)
             portion.submodule_search_locations = [location]
             return portion
-        return None if is_module and self._would_shadow(fullname) else found
+        return None if is_module and sources.would_shadow(fullname) else found
 
-    def _is_new(self, file: str) -> bool:
-        """Whether this source was added to a folder after the release was saved."""
-        was_scanned = any(is_within(file, root) for root in self._sources.code.roots)
-        return file.endswith(".py") and was_scanned and not self._sources.existed(file)
+    patched.__init__ = init
+    patched.find_spec = find_spec
 
-    def _would_shadow(self, name: str) -> bool:
-        """Whether the release has this module in another folder of the path."""
-        parent, _, last = name.rpartition(".")
-        path = getattr(sys.modules.get(parent), "__path__", ()) if parent else sys.path
-        return any(self._sources.spec(name, f"{folder}/{last}") for folder in path)
 
-    def iter_modules(self, prefix: str = "") -> Iterator[tuple[str, bool]]:
-        """Yields each module that can be imported, and whether it is a package, for `pkgutil`."""
-        modules: dict[str, bool] = dict(_iter_modules.dispatch(FileFinder)(self))
-        folder = os.path.join(self.path, "")
-        for file in self._sources.files:
-            if file.startswith(folder):
-                name, _, rest = file[len(folder) :].removesuffix(".py").partition("/")
-                if rest in ("", "__init__") and name != "__init__":
-                    modules[name] = f"{folder}{name}/__init__.py" in self._sources.files
+def _patch_pkgutil(sources: SavedSources) -> None:
+    """Makes a search for plug-ins list the saved modules, and none that a later release added."""
+    list_on_disk = _iter_modules.dispatch(FileFinder)
+
+    def iter_modules(finder: FileFinder, prefix: str = "") -> Iterator[tuple[str, bool]]:
+        folder = os.path.join(finder.path, "")
+        modules: dict[str, bool] = {}
+        for name, is_package in list_on_disk(finder):
+            ending = "/__init__.py" if is_package else ".py"
+            if not sources.is_from_later_release(folder + name + ending):
+                modules[name] = is_package
+        if sources.has_folder(finder.path):
+            for file in sources.files:
+                if file.startswith(folder):
+                    name, _, rest = file[len(folder) :].removesuffix(".py").partition("/")
+                    if rest in ("", "__init__") and name != "__init__":
+                        modules[name] = f"{folder}{name}/__init__.py" in sources.files
         return ((prefix + name, is_package) for name, is_package in sorted(modules.items()))
+
+    _iter_modules.register(FileFinder, iter_modules)
+
+
+def _patch_tokenize(sources: SavedSources) -> None:
+    """Makes `tokenize.open` read the source that runs. joblib validates its cache with that.
+
+    Replacing the function itself would miss libraries that have already imported it by name.
+    """
+    patched: Any = tokenize
+    open_on_disk = getattr(tokenize, "_builtin_open", open)
+
+    def open_source(file: Any, mode: str) -> Any:
+        path = str(file)
+        if path not in sources.imported:
+            return open_on_disk(file, mode)
+        saved = io.BytesIO(sources.read(path))
+        saved.name = path
+        return saved
+
+    patched._builtin_open = open_source
 
 
 class EditableFinder:
@@ -205,7 +318,7 @@ class EditableFinder:
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         location = self._sources.index.mapped.get(fullname)
-        saved = self._sources.spec(fullname, location) if location else None
+        saved = self._sources.spec(fullname, location, SourceFileLoader) if location else None
         if saved is not None and target is not None:  # `importlib.reload`
             self._sources.forget(saved.origin or "")
             return None

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from otp.core.release import Code, CodeError, Project, is_within, moved
 from otp.releases import inputs, packages, store
 from otp.releases.permissions import Barrier, barriers
-from otp.releases.scan import Scan
+from otp.releases.scan import Scan, plugins_in
 
 SCANS_MAX = 5
 """Attempts to read a project's files while none of them changes."""
@@ -141,7 +141,9 @@ def _read(code: Code) -> tuple[Code, Scan, packages.Installed]:
         try:
             scan = Scan(one for one in folders if one == code.folder or _has_module(one, code))
             if names or scan.roots:
-                scan.add_imported(folders, installed.mapped, names)
+                sites = [packages.site_of(code.python)] if code.python else []
+                plugins = plugins_in((*entries, *sites))
+                scan.add_imported(folders, installed.mapped, names | plugins)
             if not scan.is_settled:  # whoever wrote that file may not have finished
                 time.sleep(RESCAN_SECONDS)
             if Scan(scan.roots).stamp != scan.stamp:

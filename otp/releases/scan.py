@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import re
@@ -11,7 +12,7 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from importlib.machinery import EXTENSION_SUFFIXES
 
-from otp.core.release import CodeError
+from otp.core.release import CodeError, is_within
 from otp.core.system import safe_paths
 from otp.releases.store import digest
 
@@ -26,6 +27,8 @@ SKIP_MARK = ".otp-skip"
 
 _MARKS = (SKIP_MARK, "pyvenv.cfg", "conda-meta", "CACHEDIR.TAG")
 _SKIPPED = ("__pycache__", "node_modules")
+_METADATA = (".dist-info", ".egg-info")
+_COMMANDS = ("[console_scripts]", "[gui_scripts]")
 _OTP = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
 _UNREACHABLE = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.EPERM, errno.ELOOP)
 """An import would fail there too. Any other error could leave a gap in the release."""
@@ -71,7 +74,9 @@ class Scan:
             for entry in self._list(folder):
                 if entry.name.endswith(".py"):
                     self._add_file(entry.path)
-                elif _may_have_sources(entry, at_top=folder == root):
+                elif _is_folder(entry) and _may_have_sources(
+                    entry.path, is_link=entry.is_symlink(), at_top=folder == root
+                ):
                     real = os.path.join(way[-1], entry.name)
                     real = os.path.realpath(real) if entry.is_symlink() else real
                     if real not in way:  # otherwise a link leads in a circle
@@ -153,9 +158,7 @@ class Scan:
         new = {}
         for path in self._files.keys() - self.sources.keys() - self.skipped:
             try:
-                fd = safe_paths.regular(os.open(path, os.O_RDONLY | os.O_NONBLOCK), path)
-                with open(fd, "rb", buffering=0) as file:
-                    new[path] = file.read()
+                new[path] = read_file(path)
             except OSError as error:
                 if error.errno not in _UNREACHABLE:
                     raise
@@ -180,17 +183,64 @@ def _is_excluded(folder: str) -> bool:
     return name in _SKIPPED or any(os.path.exists(f"{folder}/{mark}") for mark in _MARKS)
 
 
-def _may_have_sources(entry: os.DirEntry[str], *, at_top: bool) -> bool:
-    if "." in entry.name:
-        return False
-    is_link = entry.is_symlink()
-    if not (os.path.isdir(entry) if is_link else entry.is_dir()):
+def _is_folder(entry: os.DirEntry[str]) -> bool:
+    return os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()
+
+
+def _may_have_sources(folder: str, *, is_link: bool, at_top: bool) -> bool:
+    parent, name = os.path.split(folder)
+    if "." in name:
         return False
     # Links at the top of a project mostly lead to uploads, logs or other releases.
-    is_doubtful = is_link and at_top and not is_regular(os.path.dirname(entry.path))
-    if (is_doubtful or not entry.name.isidentifier()) and not is_regular(entry.path):
+    is_doubtful = is_link and at_top and not is_regular(parent)
+    if (is_doubtful or not name.isidentifier()) and not is_regular(folder):
         return False
-    return not _is_excluded(entry.path)
+    return not _is_excluded(folder)
+
+
+def reaches(root: str, file: str) -> bool:
+    """Whether a scan of the folder `root` would list this file."""
+    folder = os.path.dirname(file)
+    if not is_within(folder, root):
+        return False
+    while folder != root:
+        parent = os.path.dirname(folder)
+        if not _may_have_sources(folder, is_link=os.path.islink(folder), at_top=parent == root):
+            return False
+        folder = parent
+    return True
+
+
+def plugins_in(folders: Iterable[str]) -> set[str]:
+    """Returns the top-level modules that the entry points of the packages in these folders name.
+
+    An app loads them without naming them. Commands are left out, since no worker imports those.
+    """
+    packages = []
+    for folder in folders:
+        with contextlib.suppress(OSError):
+            names = os.listdir(folder)
+            packages += [f"{folder}/{name}" for name in names if name.endswith(_METADATA)]
+    modules = set()
+    for package in packages:
+        try:
+            lines = read_file(f"{package}/entry_points.txt").decode(errors="replace").splitlines()
+        except OSError:
+            continue
+        group = ""
+        for line in map(str.strip, lines):
+            if line.startswith("["):
+                group = line
+            elif group not in _COMMANDS and (entry := re.match(r"[^#;=][^=]*=\s*(\w+)", line)):
+                modules.add(entry[1])
+    return modules
+
+
+def read_file(path: str) -> bytes:
+    """Reads a regular file, and never waits for a pipe in its place. Raises OSError."""
+    fd = safe_paths.regular(os.open(path, os.O_RDONLY | os.O_NONBLOCK), path)
+    with open(fd, "rb", buffering=0) as file:
+        return file.read()
 
 
 def _roots_at(name: str, location: str) -> list[str]:

@@ -25,6 +25,7 @@ from otp.releases.permissions import Barrier
 SOURCES = ".sources"
 BYTECODE = ".bytecode"
 _PINNED = "pinned"
+_DEPLOYED = ".deployed"
 _SIZES = struct.Struct("<QQ")
 
 
@@ -97,6 +98,8 @@ def discard(code: Code) -> None:
     directory, own_name = os.path.split(code.file)
     with contextlib.suppress(OSError), _own_folder(directory) as folder:
         os.unlink(own_name, dir_fd=folder)
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(own_name + _DEPLOYED, dir_fd=folder)
         names = safe_paths.names_in(folder)
         used: set[str] = set()
         for name in names:
@@ -125,6 +128,20 @@ def pin(run_dir: str) -> None:
 def is_pinned(code: Code) -> bool:
     """Whether workers in new interpreters get this release, and not the files on disk."""
     return not code.rereads or os.path.exists(os.path.join(os.path.dirname(code.file), _PINNED))
+
+
+def mark_deploy(code: Code) -> None:
+    """Records that the unsaved sources now in this release's folders belong to another release."""
+    with contextlib.suppress(OSError):
+        write(code.file + _DEPLOYED, ())
+
+
+def deployed_ns(code: Code) -> int:
+    """Returns the file time of the last `mark_deploy` of this release, or 0."""
+    try:
+        return os.stat(code.file + _DEPLOYED).st_ctime_ns
+    except OSError:
+        return 0
 
 
 def open_stored(file: str) -> BinaryIO:

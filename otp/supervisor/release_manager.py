@@ -94,6 +94,8 @@ class ReleaseManager:
         self._overrides: dict[int, Release] = {}  # by the identity of a spec
         self._holds = 0
         self._rereads = code.rereads
+        self.has_deployed = False
+        """Whether an update has tried to load code."""
         spawner.waits_again = self._start_server_for
 
     # ------------------------------------------------------------ which child has which release
@@ -203,6 +205,15 @@ class ReleaseManager:
                 environ=self._environ(release, finds_otp=not code.python),
             )
         return self._servers[release]
+
+    def mark_deploy(self, new: Release) -> None:
+        """Hides the plug-ins that `new` adds from the other releases in the same folders."""
+        self.has_deployed = True
+        for release in self.table.known.values():
+            # New files in a release's own folder are its own: a migration may have written them.
+            is_own_folder = bool(self.link) and release.code.hash == new.code.hash
+            if release.code.path == new.code.path and not is_own_folder:
+                store.mark_deploy(release.code)
 
     def zygote_exited(self) -> None:
         """The fork servers were killed with the zygote. The next starts bring them back."""

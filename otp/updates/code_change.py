@@ -127,6 +127,8 @@ class CodeChange:
         self.summary.report(step="importing", release=release.name)
         if problem := (yield from self.folders.check_imports(release)):
             raise UpdateAborted(f"{problem}; {UNCHANGED}")
+        if not self.summary.info.dry_run:
+            self.releases.mark_deploy(release)
         problem = yield from self.await_result(
             lambda then: self.releases.prepare(release, then, tree)
         )

@@ -13,7 +13,7 @@ from otp.core.tree import FRONT, RECORDS, WireSupervisor
 from otp.releases.table import Release
 from otp.spec.diff import Add, AnyChange, Path, Replace, Template
 from otp.spec.replicas import expanded
-from otp.updates.code_change import CodeChange
+from otp.updates.code_change import UNCHANGED, CodeChange
 from otp.updates.deploy_plan import TreeHistory, address_of, is_one_child, is_within, leaves
 from otp.updates.durable import DurableSteps
 from otp.updates.members import members
@@ -138,13 +138,48 @@ class CodeReloader:
         yield from self._code.import_release(new, tree)
         upgrading = yield from self._durable.check(new, tree)
         self._replacer.guard.expect_upgrades(upgrading)
+        yield from self._reload(planned, history, partial(self._apply_with_code, new, upgrading))
+
+    def reload_adding(
+        self,
+        added: set[str],
+        tree: WireSupervisor,
+        planned: Callable[[], Sequence[AnyChange]],
+        history: TreeHistory,
+    ) -> Steps[None]:
+        """Applies the planned changes. Only the children at `added` get the code on disk."""
+        try:
+            new = yield from self._code.save(tree)
+            yield from self._code.import_release(new, tree)
+        except UpdateAborted as error:
+            if error.state != "failed":
+                raise
+            # Some projects cannot be imported twice. Their release may still run a new module.
+            cause = str(error).removesuffix(f"; {UNCHANGED}")
+            self._summary.warn(f"added children get the running release: {cause}")
+            try:
+                return (yield from self._reloader.reload(planned))
+            except UpdateAborted as failure:
+                raise UpdateAborted(f"{failure} ({cause})", state=failure.state) from None
+
+        def apply_change(change: AnyChange) -> Steps[None]:
+            if isinstance(change, Add) and address_of(change) in added:
+                return self._apply_with_code(new, upgrading=(), change=change)
+            return self._reloader.apply(change)
+
+        yield from self._reload(planned, history, apply_change)
+
+    def _reload(
+        self,
+        planned: Callable[[], Sequence[AnyChange]],
+        history: TreeHistory,
+        apply_change: Callable[[AnyChange], Steps[None]],
+    ) -> Steps[None]:
         self._summary.report(step="reloading")
         table = self._releases.table
         before = expanded(self._supervisors.tree)
         try:
-            yield from self._reloader.reload(
-                planned, apply_change=partial(self._apply_with_code, new, upgrading)
-            )
+            yield from self._reloader.reload(planned, apply_change=apply_change)
         finally:
             if table.is_mixed:
                 history.reloaded(before, expanded(self._supervisors.tree))

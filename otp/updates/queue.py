@@ -251,7 +251,15 @@ class UpdateQueue:
             supervisors.tree = running()
             return plan(supervisors.tree, tree)
 
-        paths = changed_children(plan(running(), tree))
+        planned = plan(running(), tree)
+        paths = changed_children(planned)
+        lacking: set[str] = set()
+        if not code and supervisors.releases is not None and not self._no_sources:
+            from otp.updates.added_code import lacking_code
+
+            lacking = lacking_code(supervisors.releases, planned)
+            if lacking:
+                code = requests.UpdateCode(request, skip_data_check=False)
         if code and self._uses_code(tree):
             releases = self._releases()
             from otp.updates.new_code import CodeReloader
@@ -259,7 +267,11 @@ class UpdateQueue:
             update = self._update("reload", request, paths)
             change, durable = _code_parts(update, releases, DeployInfo("reload"), code)
             reloader = CodeReloader(update, change, durable)
-            update.steps = change.run(reloader.reload(tree, changes, self._trees))
+            if lacking:
+                steps = reloader.reload_adding(lacking, tree, changes, self._trees)
+            else:
+                steps = reloader.reload(tree, changes, self._trees)
+            update.steps = change.run(steps)
             return update
         update = self._update("reload", request, paths)
         update.steps = Reloader(update, ProcessReplacer(update)).reload(changes)

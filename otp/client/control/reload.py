@@ -180,7 +180,8 @@ def code_notes(control: ControlConnection, diff: Diff, *, new_code: bool) -> lis
     if new_code or not starts_workers:
         return []
     rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
-    return notes_for_start(control, diff.new, rows, started)
+    added = [line.path for line in diff.lines if line.change == "add"]
+    return notes_for_start(control, diff.new, rows, started, adds=has_workers(diff.new, added))
 
 
 def compare(

@@ -58,13 +58,19 @@ def notes_for_start(
     tree: WireSupervisor,
     rows: Sequence[ProcessInfo],
     paths: Sequence[str],
+    *,
+    adds: bool = False,
 ) -> list[str]:
     """Returns a note if the workers at or below these full paths do not get the code on disk."""
     below = tuple(f"{path}/" for path in paths)
     workers = [row for row in rows if row.type == "worker" and f"{row.path}/".startswith(below)]
     if not (workers or has_workers(tree, paths)):
         return []
-    return old_code_notes(releases_of(control, compare=True), workers, paths)
+    releases = releases_of(control, compare=True)
+    notes = old_code_notes(releases, workers, paths)
+    if notes and adds and releases.on_disk:
+        notes[0] += " (an added child gets them only if its module or class is new)"
+    return notes
 
 
 def has_workers(tree: WireSupervisor, paths: Sequence[str]) -> bool:

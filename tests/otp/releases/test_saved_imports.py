@@ -10,13 +10,18 @@ import pickle
 import pkgutil
 import shutil
 import sys
+import tokenize
 import traceback
 from collections.abc import Iterator
+from importlib.machinery import FileFinder, PathFinder, SourceFileLoader
+from importlib.util import module_from_spec, spec_from_file_location
+from types import SimpleNamespace
 
 import pytest
 
 from otp.core.release import CodeError
 from otp.releases import import_hook, save, store
+from otp.testing import eventually
 
 NEW = "VERSION = 2\n"
 
@@ -28,7 +33,17 @@ def _own_import_system(monkeypatch) -> Iterator[None]:
     monkeypatch.setattr(linecache, "updatecache", linecache.updatecache)
     monkeypatch.setattr(import_hook, "installed", None)
     monkeypatch.setattr(import_hook, "_sources", None)
+    for owner, name in (
+        (FileFinder, "__init__"),
+        (FileFinder, "find_spec"),
+        (SourceFileLoader, "get_data"),
+        (SourceFileLoader, "get_code"),
+        (tokenize, "_builtin_open"),
+    ):
+        monkeypatch.setattr(owner, name, getattr(owner, name))
+    list_modules = pkgutil.iter_importer_modules.dispatch(FileFinder)
     yield
+    pkgutil.iter_importer_modules.register(FileFinder, list_modules)
     for name in [name for name in sys.modules if name.startswith("kiosk")]:
         del sys.modules[name]
 
@@ -148,3 +163,92 @@ def test_new_interpreters_follow_the_disk_until_the_first_deploy(disk) -> None:
     store.pin(str(disk.run_dir))
     given, path = import_hook.for_new_interpreter()
     assert (given, path[0]) == (code, str(disk / "app"))
+
+
+class Negating(SourceFileLoader):
+    """Rewrites code, as the loaders of type checkers do."""
+
+    def source_to_code(self, data, path):
+        return compile(data.replace(b"VERSION = ", b"VERSION = -"), path, "exec")
+
+
+def add_hook(kind: str, disk, monkeypatch) -> None:
+    def find_spec(name, path, target=None):
+        if name != "kiosk_a.b":
+            return None
+        if kind == "finds the file":
+            file = str(disk / "app/kiosk_a/b.py")
+            return spec_from_file_location(name, file, loader=Negating(name, file))
+        spec = PathFinder.find_spec(name, path, target)
+        spec.loader = Negating(spec.loader.name, spec.loader.path)
+        return spec
+
+    if kind == "path hook":  # beartype puts it just before Python's own
+        place = ["path_hook_for_FileFinder" in repr(hook) for hook in sys.path_hooks].index(True)
+        sys.path_hooks.insert(place, FileFinder.path_hook((Negating, [".py"])))
+        sys.path_importer_cache.clear()
+    elif kind == "patches the class":
+        monkeypatch.setattr(SourceFileLoader, "source_to_code", Negating.source_to_code)
+    else:
+        sys.meta_path.insert(0, SimpleNamespace(find_spec=find_spec))
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize(
+    "kind", ["path hook", "swaps the loader", "finds the file", "patches the class"]
+)
+def test_an_import_hook_gets_the_saved_source(disk, monkeypatch, kind, is_deleted) -> None:
+    monkeypatch.setattr(sys, "dont_write_bytecode", False)
+    disk.write("app/kiosk_a/b.py")
+    install(disk.save())
+    disk.write("app/kiosk_a/b.py", text=NEW)
+    if is_deleted:
+        shutil.rmtree(disk / "app")
+    add_hook(kind, disk, monkeypatch)
+    assert version("kiosk_a.b") == -1
+    assert disk.stored(store.BYTECODE) == list(disk.folder.rglob("*.pyc")) == []
+
+
+def test_a_file_that_is_loaded_by_its_path_comes_from_the_disk(disk) -> None:
+    install(disk.save())
+    disk.write("app/kiosk.py", text=NEW)
+    assert version("kiosk") == 1
+    spec = spec_from_file_location("kiosk", disk / "app/kiosk.py")
+    module = module_from_spec(spec)
+    spec.loader.exec_module(module)
+    assert module.VERSION == 2
+
+
+def test_tokenize_opens_the_source_that_runs(disk) -> None:
+    open_source = tokenize.open
+    install(disk.save())
+    disk.write("app/kiosk.py", text=NEW)
+    assert version("kiosk") == 1
+    with open_source(disk / "app/kiosk.py") as file:
+        assert file.read() == "VERSION = 1\n"
+
+
+def test_plugins_of_a_later_release_are_not_listed(disk) -> None:
+    disk.write("app/plugins/skipped/__init__.py", "app/plugins/skipped/.otp-skip")
+    code = disk.save()
+    install(code)
+    disk.write("app/plugins/later.py", "app/plugins/package/__init__.py")
+    store.mark_deploy(code)
+
+    def generate() -> bool:  # file times advance in ticks
+        disk.write("app/plugins/generated.py")
+        return (disk / "app/plugins/generated.py").stat().st_ctime_ns > store.deployed_ns(code)
+
+    eventually(generate)
+    listed = pkgutil.iter_modules([str(disk / "app/plugins")])
+    assert [module.name for module in listed] == ["generated", "skipped"]
+    store.discard(code)
+    assert disk.stored("deployed") == []
+
+
+def test_entry_points_lead_to_plugins_but_not_to_commands(disk) -> None:
+    disk.write("lib/kiosk_tax/rates.py", "lib/kiosk_tool.py")
+    entries = "[console_scripts]\ntool = kiosk_tool:main\n\n[shop]\ntax = kiosk_tax.rates:Tax\n"
+    disk.write("site-packages/tax-1.dist-info/entry_points.txt", text=entries)
+    code = disk.save("app", "lib", "site-packages")
+    assert disk.saved(code) == {"app/kiosk.py", "lib/kiosk_tax/rates.py"}

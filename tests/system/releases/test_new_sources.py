@@ -1,0 +1,50 @@
+"""The cases in which a child gets newer sources without a deploy."""
+
+from __future__ import annotations
+
+import pytest
+
+from otp.core.requests import GetReleases
+from tests.system.releases.projects import Project
+from tests.system.releases.test_one_version import crash
+
+pytestmark = pytest.mark.long
+
+STEP = {"id": "step", "command": ["sh", "-c", "cp next/*.py ."], "ready": "exit"}
+
+
+def plain(id: str, **fields: object) -> dict[str, object]:
+    return {"id": id, "start": "shop:Plain", **fields}
+
+
+def test_children_get_the_sources_of_earlier_steps_only_at_the_start(project: Project) -> None:
+    project.code(1)
+    project.code(22, folder="next")
+    nested = {"id": "inner", "children": [STEP]}
+    node = project.run(plain("early"), nested, plain("late"), options=("--wait",), max_restarts=9)
+    assert project.versions("early", "late") == [1, 22]
+    assert project.ask(GetReleases(False)).history == ()
+    project.code(333, folder="next")
+    node.restart("inner")
+    assert "333" in (project.folder / "shop_lazy.py").read_text()
+    crash(project, "early")
+    crash(project, "late")
+    assert project.versions("early", "late") == [1, 22]
+
+
+def test_a_node_starts_although_a_step_breaks_its_sources(project: Project) -> None:
+    project.code(1)
+    project.code(22, "raise KeyError('broken')", folder="next")
+    project.run(STEP, plain("late"), options=("--wait",))
+    assert project.versions("late") == [1]
+
+
+def test_a_reload_loads_code_only_for_an_added_class_that_is_new(project: Project) -> None:
+    project.code(1)
+    project.run(plain("changed"))
+    project.code(22, "class Mailer(Plain): ...")
+    project.tree(plain("changed", args={"key": 1}), plain("old"), plain("new", start="shop:Mailer"))
+    done = project.otp("reload")
+    assert done.returncode == 0, done.stderr
+    crash(project, "new")
+    assert project.versions("changed", "old", "new") == [1, 1, 22]
