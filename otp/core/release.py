@@ -12,6 +12,8 @@ NO_LINK = (
     "`node: {release: current}`"
 )
 NOT_COMPARED = "the files on disk were not compared with the running code"
+UNSAVED = "+disk"
+"""Follows the release's name for a worker that has imported changed files: see `Code.rereads`."""
 
 
 class CodeError(Exception):

@@ -5,8 +5,11 @@ The finders are loaded on demand, so a node without releases does not pay for th
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Collection
+from contextlib import closing
+from types import ModuleType
 from typing import TYPE_CHECKING
 
 from otp.core.release import Code, CodeError, moved
@@ -56,3 +59,32 @@ def restrict(uid: int, groups: Collection[int]) -> None:
     """Keeps only the sources that this user may read. Call it before changing to that user."""
     if _sources is not None and uid != 0:
         _sources.restrict(uid, groups)
+
+
+def has_unsaved_code(code: Code) -> bool:
+    """Whether this process, which reads the disk, has imported a source that `code` has in
+    another version. Unless a file or a link has changed, this reads no source."""
+    folders = (*code.roots, *code.links)
+    # Asking a lazy module for its file would import it.
+    modules = [module for module in list(sys.modules.values()) if type(module) is ModuleType]
+    paths = [str(vars(module).get("__file__")) for module in modules]
+    try:
+        saved_ns = os.stat(code.file).st_ctime_ns
+        has_moved = any(os.path.realpath(link) != real for link, real in code.links.items())
+        changed = [
+            path
+            for path in paths
+            if path.startswith(folders)
+            and "/site-packages/" not in path
+            and (has_moved or os.stat(path).st_ctime_ns >= saved_ns)
+        ]
+        if not changed:
+            return False
+        from otp.releases.scan import read_file
+        from otp.releases.store import Archive
+
+        with closing(Archive(code.file)) as archive:
+            saved = [path for path in changed if code.placed(path) in archive.index.files]
+            return any(archive.read(code.placed(path)) != read_file(path) for path in saved)
+    except OSError:
+        return False  # `otp status` reports deleted files

@@ -209,6 +209,8 @@ class ReleaseManager:
     def mark_deploy(self, new: Release) -> None:
         """Hides the plug-ins that `new` adds from the other releases in the same folders."""
         self.has_deployed = True
+        if any(process.has_unsaved_code for process in self._spawner.processes.values()):
+            store.pin(self._config.run_dir)  # their replacements must not read the disk again
         for release in self.table.known.values():
             # New files in a release's own folder are its own: a migration may have written them.
             is_own_folder = bool(self.link) and release.code.hash == new.code.hash

@@ -453,6 +453,8 @@ class CodeChange:
 def _is_stale(rollout: Rollout, member: Member) -> bool:
     if (process := member.process) is None:
         return member.is_failing and rollout.is_pending(member.address)
+    if process.has_unsaved_code:
+        return True
     return not rollout.is_new(member.address, process.release, process.declared)
 
 

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from otp.core.requests import ReleaseInfo
 from otp.core.tree import WireSupervisor
-from otp.releases.table import Release
 from otp.supervisor.release_manager import OnDisk, ReleaseManager
 from otp.supervisor.supervisor import Respond, RunningSupervisor
 from otp.updates.deploy_plan import is_dynamic, leaves, runs_once
@@ -30,7 +29,7 @@ def describe_releases(
     current = table.current
     folder = current.code.folder if releases.link else ""
     used = [*_used(releases, root)] if root else []
-    names = {release.name for _, release in used}
+    names = {name for _, name in used}
     has_code = bool(used or (root and any(map(releases.includes, leaves(root.spec)))))
     info = ReleaseInfo(
         current=current.name,
@@ -47,7 +46,7 @@ def describe_releases(
         respond(info)
         return
     target = os.path.realpath(releases.link) if os.path.isdir(releases.link) else ""
-    others = {path: release.name for path, release in used if release.name != info.running}
+    others = {path: name for path, name in used if name != info.running}
     lost = {
         release.name
         for release in (*table.active, *table.history[-1:])
@@ -66,20 +65,20 @@ def describe_releases(
         respond(info)
 
 
-def _used(releases: ReleaseManager, root: RunningSupervisor) -> Iterator[tuple[str, Release]]:
+def _used(releases: ReleaseManager, root: RunningSupervisor) -> Iterator[tuple[str, str]]:
     """The path and release of each child, also if it has no process now. Jobs end anyway."""
     table = releases.table
     for member in members(root):
         if not member.runs_once and releases.includes(member.spec):
             yield (
                 member.display_path,
-                (member.process and member.process.release) or table.at(member.address),
+                (member.process and member.process.release_name) or table.at(member.address).name,
             )
     for supervisor in _below(root):
         spec = supervisor.machine.spec
         templates = leaves(spec) if is_dynamic(spec) else []
         if any(releases.includes(leaf) and not runs_once(leaf, spec) for leaf in templates):
-            yield supervisor.path, table.at(supervisor.address)
+            yield supervisor.path, table.at(supervisor.address).name
 
 
 def _below(supervisor: RunningSupervisor) -> Iterator[RunningSupervisor]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.core.errors import Undecodable
-from otp.core.release import NOT_COMPARED
+from otp.core.release import NOT_COMPARED, UNSAVED
 from otp.core.requests import GetDeclared, GetReleases, ProcessInfo, ReleaseInfo
 from otp.core.tree import WireChild, WireSupervisor, walk
 
@@ -90,6 +90,7 @@ def old_code_notes(
         return [f"Python workers keep their code: {releases.problem or 'no sources were saved'}"]
     names = {row.release for row in workers if row.release}
     names = names or {releases.mixed.get(path, releases.running) for path in paths}
+    names = {name for name in names if not name.endswith(UNSAVED)}  # those read the disk
     old = ", ".join(sorted(names - {releases.on_disk}))
     if not (old and releases.on_disk):
         return []

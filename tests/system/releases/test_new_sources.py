@@ -6,7 +6,7 @@ import pytest
 
 from otp.core.requests import GetReleases
 from tests.system.releases.projects import Project
-from tests.system.releases.test_one_version import crash
+from tests.system.releases.test_one_version import FORKED, FRESH, READS_ENV, crash
 
 pytestmark = pytest.mark.long
 
@@ -48,3 +48,19 @@ def test_a_reload_loads_code_only_for_an_added_class_that_is_new(project: Projec
     assert done.returncode == 0, done.stderr
     crash(project, "new")
     assert project.versions("changed", "old", "new") == [1, 1, 22]
+
+
+def test_a_worker_with_undeployed_files_is_shown_and_replaced(project: Project) -> None:
+    project.code(1, READS_ENV)
+    node = project.run(FORKED, FRESH, max_restarts=9)
+    project.code(1, READS_ENV)
+    crash(project, "fresh")
+    assert not project.ask(GetReleases(False)).mixed
+    project.code(22, READS_ENV)
+    crash(project, "fresh")
+    project.code(1, READS_ENV)
+    releases = project.ask(GetReleases(False))
+    assert releases.mixed == {"shop/fresh": f"{releases.current}+disk"}
+    assert f"{releases.current}+disk" in [row.release for row in node.processes()]
+    assert not project.deploy().problem
+    assert project.versions("forked", "fresh") == [1, 1]
