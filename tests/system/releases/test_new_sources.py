@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
 from otp.core.requests import GetReleases
+from otp.testing import eventually
+from tests.system.help import PATIENCE_SECONDS
 from tests.system.releases.projects import Project
 from tests.system.releases.test_one_version import FORKED, FRESH, READS_ENV, crash
 
@@ -37,6 +42,19 @@ def test_a_node_starts_although_a_step_breaks_its_sources(project: Project) -> N
     project.code(22, "raise KeyError('broken')", folder="next")
     project.run(STEP, plain("late"), options=("--wait",))
     assert project.versions("late") == [1]
+
+
+def test_a_stop_does_not_wait_for_the_import_after_a_step(project: Project) -> None:
+    project.code(1)
+    project.code(22, "open('importing', 'w').close(); time.sleep(999)", folder="next")
+    project.tree(STEP, plain("late"))
+    command = [sys.executable, "-m", "otp", "run"]
+    with subprocess.Popen(command, cwd=project.folder, env=project.env) as run:
+        try:
+            eventually((project.folder / "importing").exists, within=PATIENCE_SECONDS)
+        finally:
+            run.terminate()
+        assert run.wait(PATIENCE_SECONDS) == 0
 
 
 def test_a_reload_loads_code_only_for_an_added_class_that_is_new(project: Project) -> None:
