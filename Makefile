@@ -34,6 +34,8 @@ SOAK_MINUTES ?= 5
 SOAK_VOTES ?= 100000
 # How many random deploys, rollbacks and kills `make soak` carries out.
 SOAK_DEPLOYS ?= 150
+# How many steps with random commits `make soak` compares with a fresh Python, in each mode.
+SOAK_COMMITS ?= 500
 # How many random classes `make soak` calls both directly and through a handle.
 SOAK_CLASSES ?= 2000
 # Containers often set it. Without compiled files, each process of a test would compile all modules
@@ -168,6 +170,8 @@ soak: $(READY)
 		|| failed="$$failed classes"; \
 	$(BIN)/python -m tests.system.releases.random_deploys --seed $$seed --steps $(SOAK_DEPLOYS) \
 		|| failed="$$failed deploys"; \
+	$(BIN)/python -m tests.system.releases.random_commits --seed $$seed --steps $(SOAK_COMMITS) \
+		|| failed="$$failed commits"; \
 	$(MAKE) --no-print-directory simulate SEED=$$seed || failed="$$failed simulator"; \
 	$(BIN)/python -m tests.fuzz --seed $$seed --seconds $$((60 * $(SOAK_MINUTES))) \
 		|| failed="$$failed fuzzer"; \

@@ -14,7 +14,7 @@ import random
 import tempfile
 import uuid
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import psutil
@@ -223,17 +223,24 @@ def _kill(rows: list[ProcessInfo]) -> None:
     assert_gone(row.pid for row in rows)
 
 
-def play(folder: Path, seed: int, steps: Iterable[tuple[str, str]], *, in_place: bool) -> None:
-    """Raises AssertionError at the first broken promise, or if any process is left at the end."""
+@contextmanager
+def checked_project(folder: Path) -> Iterator[Project]:
+    """Yields a project that prints its logs after a failure, and must leave no process behind."""
     with tempfile.TemporaryDirectory() as runs, leaves_nothing():
         project = Project(folder, runs)
         try:
-            Run(project, seed, in_place=in_place).play(steps)
+            yield project
         except Exception:
             print(project.otp("logs", "-n", "40").stdout)
             raise
         finally:
             project.stop()
+
+
+def play(folder: Path, seed: int, steps: Iterable[tuple[str, str]], *, in_place: bool) -> None:
+    """Raises AssertionError at the first broken promise, or if any process is left at the end."""
+    with checked_project(folder) as project:
+        Run(project, seed, in_place=in_place).play(steps)
 
 
 def main() -> None:
