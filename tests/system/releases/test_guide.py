@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 import shlex
+import shutil
 import site
+import socket
 import subprocess
 import sys
-import venv
+import zipfile
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -15,20 +17,46 @@ import pytest
 
 from tests.ports import ports_in_a_row
 from tests.system.help import PATIENCE_SECONDS
+from tests.system.releases.commits import commit_all
 from tests.system.releases.projects import Project
 
 pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs/otp/deploy.md").read_text()
-HASH = re.compile(r"\b[0-9a-f]{8}\b")
+HASH = re.compile(r"\b[0-9a-f]{7,8}\b")
 SERVER = f"""#!{sys.executable} -S
-import os, signal, socket
+import os, socket
 if address := os.environ.get("NOTIFY_SOCKET"):
     socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b"READY=1", address.replace("@", "\\0"))
-signal.pause()
+listener = socket.socket(fileno=3)
+listener.setblocking(True)
+while True:
+    with listener.accept()[0] as client, open("page.html", "rb") as page:
+        client.sendall(page.read())
 """
 WORKER = "#!/bin/sh\necho Listening on default; exec sleep 1000\n"
+REPORT = """
+class Carts(Carts):
+    def report(self):
+        import library
+
+        with open(os.path.dirname(__file__) + "/page.html") as page:
+            return [self.version(), library.VERSION, int(page.read())]
+"""
+SSH = f"""
+ssh() (cd $1; export OTP_RUNS_DIR="$OTP_RUNS_DIR/$1"; shift; "{sys.executable}" -m "$@")
+"""
+PYPROJECT = """
+[project]
+name = "shop"
+version = "1"
+requires-python = ">=3.11"
+dependencies = ["library"]
+
+[tool.uv.sources]
+library.path = "{wheel}"
+"""
 
 
 def blocks(heading, language):
@@ -47,9 +75,7 @@ def type_commands(project, heading):
             assert done.returncode == ("otp deploy:" in shown), done.stderr
             printed = done.stdout + done.stderr
         else:
-            printed = subprocess.check_output(
-                [program, *words], cwd=project.folder, text=True, timeout=PATIENCE_SECONDS
-            )
+            printed = shell(project, command)
         assert HASH.sub("HASH", printed) == HASH.sub("HASH", shown), command
 
 
@@ -63,29 +89,85 @@ def test_deploy_in_place(project):
     assert [warning.kind for warning in node.status().warnings] == ["undeployed_code"]
 
 
-def test_release_folders(project):
-    """With stand-ins for Redis, Django, gunicorn and RQ."""
-    for number in (41, 42):
-        folder = project.release(number)
-        venv.create(folder / ".venv", symlinks=True)
-        (libraries,) = folder.glob(".venv/lib/*/site-packages")
-        (libraries / "ours.pth").write_text("\n".join([str(ROOT), *site.getsitepackages()]))
-        (folder / "manage.py").touch()
-        for name, code in (("gunicorn", SERVER), ("rq", WORKER)):
-            (folder / ".venv/bin" / name).write_text(code)
-            (folder / ".venv/bin" / name).chmod(0o755)
+def shell(project, command):
+    return subprocess.check_output(
+        ["sh", "-ec", command],
+        cwd=project.folder,
+        env=project.env,
+        text=True,
+        timeout=4 * PATIENCE_SECONDS,
+    )
+
+
+def publish(project, version):
+    """Commits a version of the app to `origin`, with a new version of its only dependency.
+
+    That wheel has stand-ins for gunicorn and RQ, and a path to otp, so uv needs no index.
+    """
+    origin = project.code(version, REPORT, folder="origin")
+    name = f"library-{version}"
+    wheel = f"{name}-py3-none-any.whl"
+    files = {
+        "library.py": f"VERSION = {version}",
+        "ours.pth": "\n".join([str(ROOT), *site.getsitepackages()]),
+        f"{name}.data/scripts/gunicorn": SERVER,
+        f"{name}.data/scripts/rq": WORKER,
+        f"{name}.dist-info/METADATA": f"Metadata-Version: 2.1\nName: library\nVersion: {version}",
+        f"{name}.dist-info/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any",
+    }
+    with zipfile.ZipFile(origin / wheel, "w") as archive:
+        for path, text in files.items():
+            archive.writestr(path, text)
+        archive.writestr(f"{name}.dist-info/RECORD", "".join(f"{path},,\n" for path in files))
+    (origin / "pyproject.toml").write_text(PYPROJECT.format(wheel=wheel))
+    (origin / "page.html").write_text(str(version))
+    (origin / "manage.py").write_text(f"open('../../migrations', 'a').write('{version} ')")
+    shell(project, "uv lock -q --project origin")
+    commit_all(origin)
+
+
+def test_release_folders_with_git_and_uv(project):
+    path = f"{Path(sys.executable).parent}:{project.env['PATH']}"
+    if not (shutil.which("git") and shutil.which("uv", path=path)):
+        pytest.skip("needs git and uv")
+    project.env = {
+        **{
+            name: text for name, text in project.env.items() if not name.startswith(("UV_", "GIT_"))
+        },
+        "PATH": path,
+        "UV_OFFLINE": "1",
+        "UV_PYTHON": sys.executable,
+        "UV_CACHE_DIR": str(project.folder / "cache"),
+    }
+    port = ports_in_a_row(1)
     (tree,) = blocks("Use release folders", "yaml")
-    tree = tree.replace("0.0.0.0:8000", f"127.0.0.1:{ports_in_a_row(1)}")
+    tree = tree.replace("0.0.0.0:8000", f"127.0.0.1:{port}")
     tree = tree.replace("redis-server", "sleep, '1000'").replace("stable_for: 5s", "stable_for: 0")
-    (project.folder / "supervisors.yaml").write_text(tree)
+    (project.folder / "supervisors.yaml").write_text(tree + "update: {stable_for: 0}")
+    (project.folder / "deploy.sh").write_text(*blocks("Use release folders", "sh"))
     (project.folder / ".env").touch()
+
+    def versions():
+        with socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS) as web:
+            return {int(web.recv(10)), *project.actor("carts").report()}
+
+    publish(project, 41)
+    shell(project, "git clone -q origin repo; sh deploy.sh")
     project.run()
+    assert versions() == {41}
+
+    publish(project, 42)
     type_commands(project, "Use release folders")
-    assert project.versions("carts") == [42]
+    assert versions() == {42}
+    assert "already runs" in shell(project, "sh deploy.sh")
+
+    shell(project, "otp rollback; otp status --strict")
+    assert versions() == {41}
+    assert (project.folder / "migrations").read_text() == "41 42 "
 
 
 def test_three_nodes(project):
-    """Each machine is a folder, so the commands run without `ssh`."""
+    """Each machine is a folder, and `ssh` is a shell function."""
     with ExitStack() as stack:
         machines = {}
         for name in "abc":
@@ -95,8 +177,6 @@ def test_three_nodes(project):
             machine.release(42)
             machine.run({"id": "carts", "start": "shop:Carts"})
             machines[name] = machine
-        for line in blocks("Deploy three nodes", "sh")[0].splitlines():
-            _, name, _, *words = line.replace("/srv/shop/", "").split()
-            done = machines[name].otp(*words)
-            assert done.returncode == 0, done.stdout + done.stderr
+        (script,) = blocks("Deploy three nodes", "sh")
+        shell(project, SSH + script.replace("/srv/shop/", ""))
         assert [machine.versions("carts") for machine in machines.values()] == [[42]] * 3
