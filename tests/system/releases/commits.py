@@ -134,7 +134,10 @@ def commit_all(folder: Path) -> None:
     """Commits to `main`, whatever the user's git settings. Creates the repository if necessary."""
     env = {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1"}
     git = ["git", "-c", "user.name=Ann", "-c", "user.email=ann@example.org", "-c", "gc.auto=0"]
-    for command in ("init -q -b main", "add -A", "commit -q --allow-empty -m Change"):
+    commands = ["add -A", "commit -q --allow-empty -m Change"]
+    if not (folder / ".git").exists():
+        commands.insert(0, "init -q -b main")
+    for command in commands:
         subprocess.check_call(
             [*git, *command.split()], cwd=folder, env=env, timeout=PATIENCE_SECONDS
         )

@@ -17,6 +17,8 @@ import tempfile
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
+import otp
+from otp.client.control.deploy import Deployment
 from otp.core.requests import UpdateInfo
 from otp.testing import eventually
 from tests.orphans import mark_session
@@ -105,11 +107,18 @@ class Run:
             commits.commit_all(self.project.folder)
         self.disk = files
 
+    def _request_deploy(self) -> UpdateInfo:
+        """Reads the tree only if its variables have changed, since that takes another Python."""
+        if self.disk["child.env"] == self.running["child.env"]:
+            return self.project.deploy(self.folder, force=self.needs_force)
+        control = self.project.node.control
+        return Deployment(control, self.folder or None, force=self.needs_force).run()
+
     # ------------------------------------------------------------ steps
 
     def _deploy(self, files: Files) -> None:
         self._commit(files)
-        end = self.project.deploy(self.folder, force=self.needs_force)
+        end = self._request_deploy()
         assert end.state == "done", end.problem
         if not end.deploy.is_unchanged:
             self.history = [*self.history, self.running][-HISTORY_MAX:]
@@ -120,7 +129,7 @@ class Run:
 
         if self.random.random() < 0.5:
             pids = self._pids()
-            assert self.project.deploy(self.folder).deploy.is_unchanged, "deployed twice"
+            assert self._request_deploy().deploy.is_unchanged, "deployed twice"
             assert self._pids() == pids, "a repeated deploy replaced a worker"
             warnings = self.project.node.status().warnings
             kinds = {warning.kind for warning in warnings}
@@ -129,10 +138,15 @@ class Run:
     def _deploy_broken(self) -> None:
         good = self.disk
         self._commit(commits.edited(good, self.random) | self.random.choice(FAULTS))
-        end = self.project.deploy(self.folder, force=self.needs_force)
-        print(f"    {end.problem}")
-        assert end.state == "failed", "a broken commit was accepted"
-        self._check(excused=self._not_restored(end), may_repeat=True)
+        try:
+            end = self._request_deploy()
+        except otp.OtpError as error:  # reading the tree imports the code
+            assert "eager.py" in str(error)
+            self._check(may_repeat=True)
+        else:
+            print(f"    {end.problem}")
+            assert end.state == "failed", "a broken commit was accepted"
+            self._check(excused=self._not_restored(end), may_repeat=True)
         self._commit(good)
 
     def _roll_back(self) -> None:
