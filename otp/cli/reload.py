@@ -89,6 +89,7 @@ def _reload(arguments: argparse.Namespace) -> int:
     restore_python_path()  # after SIGHUP, the node runs this command
     with closing(connect(arguments)) as control:
         diff = _compare(arguments, control)
+        notes: list[str] = []
         result = reload(
             control,
             diff,
@@ -96,7 +97,10 @@ def _reload(arguments: argparse.Namespace) -> int:
             report_cancel,
             new_code=arguments.new_code,
             skip_data_check=arguments.skip_data_check,
+            on_note=notes.append,
         )
+    complain(OK, *(f"otp reload: {note}" for note in notes))
+    diff.notes += notes
     if arguments.json:
         print_json(_as_json(diff) | msgspec.to_builtins(result))
     elif not result.problem:

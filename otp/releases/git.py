@@ -67,9 +67,11 @@ def _list_files(folder: str, option: str, deadline: float) -> list[bytes]:
     checkout = checkout_of(folder)
     # A file system monitor is a hook or a daemon, which even reading the index would start.
     settings = ("-c", "core.fsmonitor=", "-c", f"safe.directory={checkout}")
+    # git's own search could end in another repository than the one whose owner is checked.
+    place = (f"--git-dir={checkout}/.git", f"--work-tree={checkout}")
     try:
         process = subprocess.Popen(
-            ("/bin/sh", "-c", _SCRIPT, "sh", *settings, "ls-files", "-z", option),
+            ("/bin/sh", "-c", _SCRIPT, "sh", *settings, *place, "ls-files", "-z", option),
             cwd=folder,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

@@ -36,10 +36,7 @@ def read(code: Code) -> Inputs:
         python=packages.interpreter_version(code.python or sys.executable),
     )
     tops = _top_folders(code)
-    for top in tops:
-        file = os.path.join(top, ".env")
-        if (content := _content(file)) is not None:
-            found.dotenv[os.fsencode(file)] = store.digest(content)
+    found.dotenv = _dotenv(tops)
     try:
         found.tracked = _tracked(code, tops)
     except git.GitError as error:
@@ -52,10 +49,13 @@ def record(code: Code) -> Inputs:
     found = read(code)
     with contextlib.closing(store.Archive(code.file)) as archive:
         found.sources = {os.fsencode(path) for path in archive.index.files}
-    for path in found.tracked.keys() - found.sources - found.dotenv.keys():
-        with contextlib.suppress(OSError):
-            found.times[path] = os.lstat(path).st_mtime_ns
+    found.times = _times(found)
     return found
+
+
+def after_step(code: Code, old: Inputs) -> Inputs:
+    """Returns a record that includes what a `ready: exit` step has written since `old`."""
+    return msgspec.structs.replace(old, dotenv=_dotenv(_top_folders(code)), times=_times(old))
 
 
 def write_first(code: Code) -> None:
@@ -111,6 +111,23 @@ def _top_folders(code: Code) -> list[str]:
     above = (entry for entry in code.path if any(is_within(root, entry) for root in code.roots))
     folders = filter(os.path.isdir, {code.folder, *above, *code.roots})
     return sorted({os.path.realpath(folder) for folder in folders})
+
+
+def _dotenv(tops: Iterable[str]) -> dict[bytes, str]:
+    hashes = {}
+    for top in tops:
+        file = os.path.join(top, ".env")
+        if (content := _content(file)) is not None:
+            hashes[os.fsencode(file)] = store.digest(content)
+    return hashes
+
+
+def _times(found: Inputs) -> dict[bytes, int]:
+    times = {}
+    for path in found.tracked.keys() - found.sources - found.dotenv.keys():
+        with contextlib.suppress(OSError):
+            times[path] = os.lstat(path).st_mtime_ns
+    return times
 
 
 def _tracked(code: Code, tops: Iterable[str]) -> dict[bytes, bytes]:

@@ -19,6 +19,7 @@ _STANDARD = os.path.dirname(os.__file__)
 _SETUPTOOLS_MAPPING = re.compile(r"^MAPPING\b[^=\n]*= *(\{.*\})$", re.MULTILINE)
 _EDITABLES_MAPPING = re.compile(r"\.map_module(\(.*\))$", re.MULTILINE)
 _INSTALLER_FILE = re.compile(r"\.dist-info/(?!METADATA,|entry_points\.txt,)|\.pyc,")
+_SOURCE = re.compile(r"[a-zA-Z].*\.py,")  # not scripts or editable finders, which name a folder
 _IS_EDITABLE = re.compile(r'"editable"\s*:\s*true')
 _VENV_VERSION = re.compile(r"^version(?:_info)? *= *([\d.]*\d)", re.MULTILINE)
 
@@ -33,6 +34,9 @@ class Installed(msgspec.Struct):
     versions: list[str] = []
     by_name: dict[str, str] = {}
     """The version of each package, except for editable installs, whose sources are saved."""
+    contents: set[str] = set()
+    """Versions, and the hashes of local packages' sources. Nothing here depends on the folder, so
+    two environments can be compared."""
     folders: list[str] = []
     mapped: dict[str, str] = {}
 
@@ -84,9 +88,12 @@ def _add(found: Installed, site: str, name: str) -> None:
         is_first = package not in found.by_name  # it hides those later in the path
         found.by_name.setdefault(package, name)
         found.versions.append(name)
+        found.contents.add(name)
         if os.path.exists(f"{path}/direct_url.json"):
             # A package from a folder or a repository often changes without a new version.
-            found.versions.append(_hash_of_files(path))
+            record = _text(f"{path}/RECORD").splitlines()
+            found.versions.append(_hash_of_files(record))
+            found.contents.update(filter(_SOURCE.match, record))
             if is_first and _IS_EDITABLE.search(_text(f"{path}/direct_url.json")):
                 del found.by_name[package]
             elif is_first:
@@ -103,9 +110,8 @@ def _add(found: Installed, site: str, name: str) -> None:
             found.mapped[module] = file.removesuffix(".py").removesuffix("/__init__")
 
 
-def _hash_of_files(dist_info: str) -> str:
+def _hash_of_files(lines: Iterable[str]) -> str:
     """Leaves out the installer's own files: uv writes a timestamp into one of them."""
-    lines = _text(f"{dist_info}/RECORD").splitlines()
     return digest(repr(sorted(line for line in lines if not _INSTALLER_FILE.search(line))).encode())
 
 

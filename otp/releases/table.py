@@ -129,6 +129,9 @@ class Release(msgspec.Struct, eq=False):
     """Tree files and env files. They replace only the children that they change."""
     is_stale: bool = False
     """Its processes may have read other inputs than the recorded ones, so nothing may reuse it."""
+    may_be_stale: bool = False
+    """An input was rewritten, but no comparison has seen a change. A deploy imports afresh. New
+    code for single children does not, since that would mix releases and divert a rollback."""
     comparison: Difference = Difference()
     """What the last save has compared before it returned this release."""
     repeats: str = ""

@@ -215,7 +215,7 @@ def _venv_problems(
     if not is_within(venv, folders.own) and (is_intended or not os.path.isdir(own_venv)):
         return  # all releases share it, and this program may not import the project at all
     installed = _installed(venv)
-    if own_venv and _contents(installed) != _contents(_installed(own_venv)):
+    if own_venv and installed.contents != _installed(own_venv).contents:
         advice = f"{RECREATE}, and do not name {folders.link} in scripts"
         yield f"uses the packages of {venv} instead of {own_venv}; {advice}"
     # These folders may precede an editable install in the search path, as with `--app-dir=src`.
@@ -231,9 +231,3 @@ def _venv_problems(
 
 def _installed(venv: str) -> packages.Installed:
     return packages.read_installed(map(str, Path(venv).glob("lib/python*/site-packages")))
-
-
-def _contents(installed: packages.Installed) -> set[str]:
-    """The versions of packages and the hashes of local ones, without files that name a folder."""
-    lines = (line for version in installed.versions for line in version.splitlines())
-    return {line for line in lines if re.fullmatch(r".*-info|[a-zA-Z].*\.py,.*", line)}

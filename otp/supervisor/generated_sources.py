@@ -58,7 +58,11 @@ class GeneratedSources:
         self._step = step
         late = f"loading them took more than {IMPORT_SECONDS_MAX:g} s"
         self._timer = self._reactor.after(IMPORT_SECONDS_MAX, lambda: self._end(step, late))
-        releases.in_thread(partial(save.differs, current.code), partial(self._compared, step))
+        releases.accept_step_output(current, lambda _: self._compare(step))
+
+    def _compare(self, step: ChildProcess) -> None:
+        code = self._releases.table.current.code
+        self._releases.in_thread(partial(save.differs, code), partial(self._compared, step))
 
     def _compared(self, step: ChildProcess, differs: bool | str) -> None:
         current = self._releases.table.current

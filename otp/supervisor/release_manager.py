@@ -261,7 +261,7 @@ class ReleaseManager:
                 if old.inputs is None or _difference(old, now, exempt).names:
                     continue
                 if inputs.may_have_differed(old.inputs, now, old.exempt | exempt):
-                    old.is_stale = True
+                    old.may_be_stale = True
                 return _Saved(code, now, exempt, twin=old)
             return _Saved(code, now, exempt, twin=None)
 
@@ -270,7 +270,10 @@ class ReleaseManager:
                 then(result)
                 return
             twin = result.twin
-            if twin is not None and twin in reusable and not twin.is_stale:
+            is_stale = twin is not None and (
+                twin.is_stale or (twin.may_be_stale and reuse != "any")
+            )
+            if twin is not None and twin in reusable and not is_stale:
                 release = twin
                 release.modules = new.modules
             else:
@@ -295,6 +298,31 @@ class ReleaseManager:
             then(result)
 
         self.in_thread(lambda: self._compare(release, tree), compared)
+
+    def accept_step_output(self, release: Release, then: Callable[[bool], None]) -> None:
+        """Counts what a `ready: exit` step has written as part of its release, not as a change.
+
+        `then` learns whether that includes `.env`, of which the imports have seen an older version.
+        """
+        old = release.inputs
+        if old is None:
+            then(False)
+            return
+
+        def accept(new: Inputs | str) -> None:
+            if isinstance(new, str):
+                then(False)  # the old record stays, so the status reports any difference
+            elif release.inputs is not old:  # the result for a parallel step may be newer
+                self.accept_step_output(release, then)
+            else:
+                release.inputs = new
+                has_changed = new.dotenv != old.dotenv and bool(release.modules)
+                # Only once, or a step that always writes a new token would cause endless deploys.
+                if has_changed and not release.repeats:
+                    release.may_be_stale = True
+                then(has_changed)
+
+        self.in_thread(lambda: inputs.after_step(release.code, old), accept)
 
     def find_on_disk(self, tree: WireSupervisor, then: Callable[[OnDisk], None]) -> None:
         """Finds the release that a reboot would start."""

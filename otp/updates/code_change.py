@@ -267,7 +267,9 @@ class CodeChange:
             if member.process and member.process.release is rollout.new
             if self.is_on_trial(rollout, member.process)
         ]
-        problem = yield from self.folders.check_processes(rollout.new, on_trial)
+        problem = yield from self.folders.check_processes(
+            rollout.new, on_trial, trial_seconds=seconds
+        )
         self.check_trial()
         if problem:
             raise UpdateAborted(problem)

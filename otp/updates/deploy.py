@@ -228,6 +228,7 @@ class Deployer:
             if self._may_start(address):
                 self._summary.report(step="migrating")
                 yield from self._migrate(path_of(address), spec, rollout.new)
+                yield from self._code.inputs.after_migration(rollout.new)
         for added in changes.added:
             self._summary.report(step="adding")
             yield from self._start_new(rollout, added)

@@ -20,6 +20,9 @@ T = TypeVar("T")
 
 INSPECT_SECONDS_MAX = 30.0
 """How long a deploy checks which release folder its processes use. It then goes on with a note."""
+SCRIPT_SECONDS = 1.0
+"""How long a program without `ready` runs before the check, even if the trial is shorter. Its start
+script needs time to change the folder, and to start the real program."""
 SYNC_SECONDS_MAX = 600.0
 """How long a deploy waits until its release folder is written to disk."""
 
@@ -43,10 +46,17 @@ class FolderChecks:
         folders = self._folders(new)
         return (yield from self._inspect(lambda: wrong_release.check_imports(new.code, folders)))
 
-    def check_processes(self, new: Release, on_trial: Sequence[Member]) -> Steps[str]:
+    def check_processes(
+        self, new: Release, on_trial: Sequence[Member], *, trial_seconds: float
+    ) -> Steps[str]:
         """Checks where the new processes run, since a script can override their specs."""
         if not (on_trial and self._releases.link):
             return ""
+        specs = (member.process.spec for member in on_trial if member.process)
+        checks = (spec.health for spec in specs if spec.kind == "program")
+        rest = SCRIPT_SECONDS - trial_seconds
+        if rest > 0 and not all(health and health.ready for health in checks):
+            yield from self._update.until(lambda: bool(self._update.cancelled_by), rest)
         folders = self._folders(new)
         orphans = self._update.spawner.orphans()
         children = [

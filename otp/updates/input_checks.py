@@ -54,6 +54,20 @@ class InputChecks:
             advice = "if only they change, use `otp deploy --force`"
             self._notes.append(f"{release.comparison.skipped}; {advice}")
 
+    def after_migration(self, release: Release) -> Steps[None]:
+        """Accepts the files that a migration has written. They came too late for the imports."""
+        results: list[bool] = []
+
+        def done(has_new_dotenv: bool) -> None:
+            results.append(has_new_dotenv)
+            self._update.wake_soon()
+
+        self._releases.accept_step_output(release, done)
+        yield from self._update.until(lambda: bool(results), _COMPARE_SECONDS)
+        if any(results):
+            advice = "if your modules read it during their import, use `otp deploy --force`"
+            self._notes.append(f"a migration changed .env after the code was imported; {advice}")
+
     def before_rollback(self, release: Release, tree: WireSupervisor) -> Steps[None]:
         """Finds what has changed since this release. Aborts if that includes its own code."""
         difference = yield from self._compare(release, tree)

@@ -180,6 +180,10 @@ class CodeReloader:
         before = expanded(self._supervisors.tree)
         try:
             yield from self._reloader.reload(planned, apply_change=apply_change)
+        except UpdateAborted as error:
+            if error.state == "failed":  # the reloader has undone the last change
+                yield from self._code.inputs.after_undo()
+            raise
         finally:
             if table.is_mixed:
                 history.reloaded(before, expanded(self._supervisors.tree))

@@ -123,12 +123,15 @@ def change_tree(
     *,
     new_code: bool = False,
     skip_data_check: bool = False,
+    on_note: Callable[[str], None] = lambda note: None,
 ) -> Reloaded:
     """Changes the tree that the node has `sent` to the new one, perhaps only by a `scale`."""
     try:
         update = new_update(scale=scale) if scale else new_update(tree=new, seen=digest(sent))
         request = UpdateCode(update, skip_data_check) if new_code else update
         end = carry_out(control, request, seconds, on_cancel=on_cancel)
+        for note in end.deploy.warnings if end.deploy else ():
+            on_note(note)
         return Reloaded(end.changes, end.done, end.problem)
     except Undecodable:
         return _reload_at_once(control, Reload(new, digest(sent)), seconds)

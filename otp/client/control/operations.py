@@ -113,11 +113,20 @@ def reload_from(
     if diff.options or not isinstance(source, Supervisor):  # `otp.start` may have had the options
         diff.notes += option_notes(diff.declared, diff.options)
     diff.notes += code_notes(control, diff, new_code=new_code)
-    result = reload(control, diff, seconds, new_code=new_code, skip_data_check=skip_data_check)
+    notes: list[str] = []
+    result = reload(
+        control,
+        diff,
+        seconds,
+        new_code=new_code,
+        skip_data_check=skip_data_check,
+        on_note=notes.append,
+    )
     if result.problem:
         rest = f"; {result.done} of {result.changes} changes applied; `otp diff` shows the rest"
-        raise OtpError(f"{result.problem}{rest if result.changes else ''}")
-    return Reloaded(diff.changes, diff.notes)
+        problem = f"{result.problem}{rest if result.changes else ''}"
+        raise OtpError("; ".join((problem, *notes)))
+    return Reloaded(diff.changes, [*diff.notes, *notes])
 
 
 @contextmanager

@@ -156,6 +156,7 @@ def reload(
     *,
     new_code: bool = False,
     skip_data_check: bool = False,
+    on_note: Callable[[str], None] = lambda note: None,
 ) -> Reloaded:
     """Applies the result of `compare`. A failed change is returned as `problem`, not raised."""
     # Also without changes: a file that was put right again ends the failure in `otp status`.
@@ -167,6 +168,7 @@ def reload(
         on_cancel,
         new_code=new_code,
         skip_data_check=skip_data_check,
+        on_note=on_note,
     )
     return result if diff.changes else Reloaded(0, 0)
 

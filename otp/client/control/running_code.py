@@ -68,7 +68,7 @@ def notes_for_start(
         return []
     releases = releases_of(control, compare=True)
     notes = old_code_notes(releases, workers, paths)
-    if notes and adds and releases.on_disk:
+    if notes and adds and releases.on_disk and releases.knows_inputs:  # not in an older node
         notes[0] += " (an added child gets them only if its module or class is new)"
     return notes
 

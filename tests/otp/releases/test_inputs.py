@@ -130,3 +130,10 @@ def test_a_repeated_install_is_no_change_but_other_files_or_another_python_are(d
     disk.write(f"{info}/RECORD", text="a.py,2")
     disk.write("env/pyvenv.cfg", text="version_info = 3.11.9")
     assert changed(disk, code, old) == ["package a", "the Python interpreter"]
+
+
+def test_git_uses_only_the_repository_whose_owner_was_checked(disk):
+    commit(disk.folder)
+    (disk / "app/.git").mkdir()
+    with pytest.raises(git.GitError, match="failed"):
+        git.tracked(str(disk / "app"), time.monotonic() + 60)

@@ -84,3 +84,17 @@ def test_a_copied_editable_install_is_found_unless_the_release_comes_first(top, 
     code = save.save(project, str(top / "shared"), str(top / "2"))
     assert bool(check_imports(code, folders(top)).problem) == is_wrong
     assert bool(problem_of(top, f".venv/{PYTHON}")) == is_wrong
+
+
+def test_the_old_environment_is_refused_if_a_local_package_has_other_sources(top):
+    def install(release, source):
+        info = site(top / release) / "shop-1.dist-info"
+        info.mkdir(exist_ok=True)
+        (info / "direct_url.json").touch()
+        (info / "RECORD").write_text(f"shop.py,{source}\n../../../bin/shop,{release}")
+
+    install("1", "same")
+    install("2", "same")
+    assert not problem_of(top, f"../1/.venv/{PYTHON}")
+    install("2", "other")
+    assert f"packages of {top}/1/.venv" in problem_of(top, f"../1/.venv/{PYTHON}")

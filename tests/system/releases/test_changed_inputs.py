@@ -103,3 +103,47 @@ def test_a_skipped_check_and_deleted_sources_are_not_well(project, monkeypatch):
     assert warnings(project) == ["not_compared"]
     assert project.deploy(force=True).state == "done"
     assert "git failed" in project.otp("status", "--strict").stdout
+
+
+def step(script):
+    return {"id": "step", "command": ["sh", "-c", script], "ready": "exit"}
+
+
+@pytest.mark.long
+def test_a_dotenv_from_a_step_causes_no_warning_and_one_fresh_import(project):
+    project.release(1)
+    node = project.run(step("echo A=$$ > .env") | {"cwd": "current"}, CARTS, options=("--wait",))
+    assert warnings(project) == []
+    assert ".env" in node.deploy(project.release(2)).notes[0]
+    assert warnings(project) == []
+    assert [node.deploy().is_unchanged for _ in range(2)] == [False, True]
+
+
+@pytest.mark.long
+def test_a_step_that_rewrites_a_tracked_file_causes_no_deploy(project):
+    write_app(project)
+    commit(project.folder)
+    node = project.run(step("printf old > data"), CARTS, options=("--wait",))
+    assert node.deploy(migrate=True).is_unchanged
+    assert node.deploy().is_unchanged
+
+
+@pytest.mark.long
+def test_a_failed_reload_with_new_code_names_what_it_has_not_restored(project):
+    project.code(1)
+    project.run(MODEL)
+    project.code(2, BROKEN_MODEL)
+    (project.folder / ".env").write_text("A=1")
+    project.tree(MODEL | {"args": {"key": 1}})
+    assert f"not restored: {project.folder}/.env" in project.otp("reload", "--new-code").stderr
+
+
+@pytest.mark.long
+def test_new_code_after_a_mere_touch_does_not_divert_the_rollback(project):
+    data = write_app(project)
+    commit(project.folder)
+    node = project.run(CARTS, MODEL)
+    first = node.deploy(force=True).previous
+    data.touch()
+    node.restart("carts", new_code=True)
+    assert node.rollback().release == first

@@ -46,3 +46,11 @@ def test_a_node_whose_run_directory_was_deleted_is_named(project):
     os.kill(pid, signal.SIGTERM)
     assert_gone(pids)
     assert "no node is running" in project.otp("status").stderr
+
+
+def test_a_script_has_time_to_enter_the_link_even_without_a_trial(project):
+    for version in (1, 2):
+        script = f"sleep 0.1; cd {project.folder}/current; exec sleep 1000"
+        (project.release(version) / "start.sh").write_text(script)
+    project.run({"id": "web", "command": ["sh", "start.sh"], "cwd": "current"})
+    assert "shop/web runs from" in project.deploy(project.folder / "releases/2").problem
