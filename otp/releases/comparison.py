@@ -66,8 +66,14 @@ def compare(old: Inputs, new: Inputs, exempt: Collection[bytes]) -> Difference:
     )
 
 
-def is_saved(module: str, inputs: Inputs) -> bool:
+def is_saved(module: str, inputs: Inputs, search_path: Collection[str]) -> bool:
     """Whether the release has its own copy of a module, as opposed to an installed one."""
     path = b"/" + module.replace(".", "/").encode()
     endings = (path + b".py", path + b"/__init__.py")
-    return any(source.endswith(endings) for source in inputs.sources)
+    folders = (source.rpartition(path)[0] for source in inputs.sources if source.endswith(endings))
+    # Inside a package, the file is another module: `tests.shop` is not `shop`.
+    return any(
+        folder + b"/__init__.py" not in inputs.sources
+        or folder.decode(errors="surrogateescape") in search_path
+        for folder in folders
+    )

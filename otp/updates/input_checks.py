@@ -80,7 +80,9 @@ class InputChecks:
             return
         modules = {spec.modules[0] for spec in specs if spec.modules}
         modules = {module for module in modules if not module.startswith("otp.")}
-        installed = {module for module in modules if not is_saved(module, release.inputs)}
+        installed = {
+            module for module in modules if not is_saved(module, release.inputs, release.code.path)
+        }
         for module in sorted(installed):
             if installed == modules or module.partition(".")[0].lower() in difference.packages:
                 raise UpdateAborted(

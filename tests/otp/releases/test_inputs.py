@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from otp.releases import git, inputs, packages, save
-from otp.releases.comparison import compare
+from otp.releases.comparison import Inputs, compare, is_saved
 from tests.otp.releases.disk import commit, run_git
 
 
@@ -137,3 +137,10 @@ def test_git_uses_only_the_repository_whose_owner_was_checked(disk):
     (disk / "app/.git").mkdir()
     with pytest.raises(git.GitError, match="failed"):
         git.tracked(str(disk / "app"), time.monotonic() + 60)
+
+
+def test_a_submodule_of_the_same_name_does_not_make_a_module_saved():
+    saved = Inputs(sources={b"/app/tests/__init__.py", b"/app/tests/shop.py"})
+    assert not is_saved("shop", saved, ["/app"])
+    assert is_saved("tests.shop", saved, ["/app"])
+    assert is_saved("shop", saved, ["/app/tests"])
