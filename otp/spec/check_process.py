@@ -108,6 +108,9 @@ def _exchange(connection: Connection, job: Callable[[], T], setting: Setting, se
         if setting.python and not has_started:
             text = f"{setting.python} is not a working Python"
             raise WrongPython(f"{text}: create its virtual environment again") from None
+        if setting.python and module == "otp":  # builds between two releases share a version
+            text = f"{setting.python} could not run the check, probably with another build of otp"
+            raise WrongPython(f"{text}: use the `otp` command of that environment") from None
         text = f"Python crashed or exited while importing {format_value(module)}"
         raise NoAnswer(f"{text}: import it with `python -X faulthandler` to see where") from None
     text = f"importing {format_value(module)} did not finish within {seconds:.3g} s"
