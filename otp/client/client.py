@@ -16,9 +16,11 @@ import socket
 import threading
 import time
 import weakref
+from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any, Self, TypeVar, cast, overload
 
+from otp.client.callers import Caller
 from otp.core import codec
 from otp.core.codec import decode_envelope, decode_failure, decode_frame, encode
 from otp.core.errors import Disconnected, NotRunning, Overloaded
@@ -63,6 +65,8 @@ SEND_SECONDS_MAX = 30.0
 POLL_SECONDS_MAX = 1.0
 """The longest wait in one `poll`; longer waits call it again. A Ctrl-C that arrives just before
 `poll`, or in another thread, does not interrupt it: Python raises it only when `poll` returns."""
+SPARE_CONNECTIONS_MAX = 8
+"""The connections of finished greenlets that a thread keeps for its next ones."""
 RESOLUTION_SECONDS = 0.001
 """The resolution of `poll`. Waits are rounded up to it, so that they never end early."""
 
@@ -329,7 +333,7 @@ class Client:
         self.exit_reason: Callable[[], str] = str
         """Returns why the node has exited, if that is known."""
         self._local = threading.local()
-        self._channels: dict[Channel, threading.Thread] = {}
+        self._channels: dict[Channel, Caller] = {}
         self._lock = threading.Lock()
         forked.add(self)
 
@@ -472,7 +476,7 @@ class Client:
         only if nothing is left in it. So after an exception of a signal handler, the next message
         opens a new one, and a handler may send messages itself.
         """
-        existing: Channel | None = vars(self._local).pop("channel", None)
+        existing: Channel | None = vars(self._local).pop("channel", None) or self._take_over()
         try:
             channel = existing or self._connect(deadline)
         except NotRunning as error:
@@ -519,22 +523,37 @@ class Client:
         try:
             if reason := self.exit_reason():  # the mailroom of a killed node exits a little later
                 raise NotRunning(where=path, problem="the node has exited", ended=reason)
-            self._remember(channel)
+            with self._lock:
+                self._channels[channel] = Caller(self._local)
         except BaseException:
             channel.close()
             raise
         return channel
 
-    def _remember(self, channel: Channel) -> None:
-        """Lets `close` find a connection, and closes those of threads that have finished."""
+    def _take_over(self) -> Channel | None:
+        """Returns the connection of this thread's last finished caller, and closes unneeded ones.
+
+        Only messages on one connection stay in order, and a native thread is a new caller in each
+        callback. So a connection never moves to another thread, as it would in a common pool.
+        """
+        taken = None
+        spares: Counter[int] = Counter()
         with self._lock:
-            finished = [
-                unused for unused, thread in self._channels.items() if not thread.is_alive()
-            ]
-            for unused in finished:
-                del self._channels[unused]
-                unused.close()
-            self._channels[channel] = threading.current_thread()
+            current = Caller(self._local)
+            for channel, caller in reversed(list(self._channels.items())):
+                if not caller.has_finished:
+                    continue
+                thread_id = caller.thread_id
+                if taken is None and thread_id == current.thread_id:
+                    taken = channel
+                    del self._channels[channel]  # moves it to the end
+                    self._channels[channel] = current
+                elif spares[thread_id] < SPARE_CONNECTIONS_MAX and caller.may_have_successor:
+                    spares[thread_id] += 1
+                else:
+                    del self._channels[channel]
+                    channel.close()
+        return taken
 
     def _keep(self, channel: Channel) -> None:
         """Keeps a connection for the next message of this thread."""

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import math
 import os
 import select
@@ -209,6 +210,30 @@ def test_each_thread_has_a_connection(client: Client, mailroom: FakeMailroom) ->
     client.call("counter", Ask())
     assert len(mailroom.accepted) == 6
     eventually(lambda: [s.fileno() < 0 for s in mailroom.accepted].count(True) == 5)
+
+
+def test_a_native_thread_keeps_its_connection_between_callbacks(client, mailroom) -> None:
+    libc = ctypes.CDLL(None)
+    key = ctypes.c_uint()
+    results = []
+
+    @ctypes.CFUNCTYPE(None, ctypes.c_void_p)
+    def callback(is_last):
+        results.append(client.call("counter", Ask()))
+        if not is_last:  # the key's destructor is a second callback, with a new thread state
+            libc.pthread_setspecific(key, ctypes.c_void_p(1))
+
+    libc.pthread_key_create(ctypes.byref(key), callback)
+    for _ in range(3):
+        thread = ctypes.c_void_p()
+        libc.pthread_create(ctypes.byref(thread), None, callback, None)
+        libc.pthread_join(thread, None)
+    libc.pthread_key_delete(key)
+    assert results == [7] * 6
+    assert len(mailroom.accepted) == 3
+    eventually(lambda: not any(caller.may_have_successor for caller in client._channels.values()))
+    client.call("counter", Ask())
+    eventually(lambda: [s.fileno() < 0 for s in mailroom.accepted].count(True) == 3)
 
 
 def test_many_threads_at_a_time(client: Client, mailroom: FakeMailroom) -> None:
