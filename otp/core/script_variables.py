@@ -24,7 +24,14 @@ from typing import Any
 
 from otp.core import script
 from otp.core.messages import LARGE_BYTES_MIN
-from otp.core.pickled import Pickled, Reduced, dump_beside, dump_inheritable, keep_large
+from otp.core.pickled import (
+    MappedBuffers,
+    Pickled,
+    Reduced,
+    dump_beside,
+    dump_inheritable,
+    keep_large,
+)
 from otp.core.script import DELETED, MAIN, Program, Variable
 from otp.core.script_pickler import (
     ANY_NAME,
@@ -402,7 +409,7 @@ class Script:
         self._buffers = kind()
         with io.BytesIO() as file:
             pickler = Pickler(file, protocol=5, buffer_callback=keep_large(self._buffers))
-            dump_inheritable(pickler, value)
+            dump_inheritable(pickler, value, is_shared=kind is MappedBuffers)
             self._data = file.getvalue()
         self.needs = needs | pickler.needs
 

@@ -15,6 +15,8 @@ from otp.core.hints.reading import without_alias
 from otp.values.errors import SerializationError
 
 DTYPE = "otp.dtype"
+PADDING_BYTES_MAX = 64 * 1024 * 1024
+"""The memory that a list of strings may gain as an array, in which all have the same width."""
 _PORTABLE = r"[<>|]([biuf][1248]|c8|c16|[SU]\d+|[mM]8(\[\w+\])?)"
 """The dtypes whose bytes are their whole value, and mean the same on every machine."""
 _STRUCT_CODES = {
@@ -77,6 +79,7 @@ def _read(plain: Any, item: Any) -> Any:
         flat = numpy.frombuffer(encoding.data, encoding.dtype)
         view = flat.reshape(encoding.shape, order=encoding.order)
         return view.copy(encoding.order)  # a copy is writable
+    _check_padding(plain)
     found = numpy.array(plain)
     if found.dtype.hasobject:
         raise ValueError("expected numbers or strings")
@@ -88,6 +91,23 @@ def _read(plain: Any, item: Any) -> Any:
         if kind not in "iu" or array.tolist() == plain:  # numpy truncates 1.5 silently
             return array
     raise ValueError(f"expected values of the dtype {numpy.dtype(item)}")
+
+
+def _check_padding(plain: Any) -> None:
+    """Raises ValueError before numpy allocates a huge array for a short message."""
+    sizes = []
+    todo = [plain]
+    for part in todo:  # grows meanwhile
+        if type(part) in (list, tuple):
+            todo += part
+        else:
+            sizes.append(4 * len(part) if type(part) in (str, bytes) else 0)  # UTF-32
+    padding = len(sizes) * max(sizes, default=0) - sum(sizes)
+    if padding > PADDING_BYTES_MAX:
+        raise ValueError(
+            f"an array pads each string to the longest, which would add {padding} bytes, but the "
+            f"limit is {PADDING_BYTES_MAX} (list[str] needs no padding)"
+        )
 
 
 def as_lists(plain: dict[Any, Any]) -> Any:
