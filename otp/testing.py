@@ -51,7 +51,6 @@ from pathlib import Path
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 import psutil
-import pytest
 
 from otp.bench import results
 from otp.client.control_connection import ControlConnection
@@ -67,6 +66,15 @@ from otp.core.text import split_host_port
 from otp.durable import testing
 from otp.spec.tree import Supervisor
 from otp.zygote import faults
+
+try:
+    import pytest
+    from pytest import fixture as _fixture
+except ModuleNotFoundError:  # only the fixtures need it, and only pytest calls them
+
+    def _fixture(function: Any = None, **_: Any) -> Any:  # type: ignore[no-redef]
+        return function or _fixture
+
 
 BenchResult: TypeAlias = results.BenchResult
 ChildResult: TypeAlias = results.ChildResult
@@ -359,7 +367,7 @@ DISK_FOLDER = "/var/tmp"
 """The usual place for temporary files that survive a reboot."""
 
 
-@pytest.fixture(scope="session")
+@_fixture(scope="session")
 def _otp_disk_root(pytestconfig: pytest.Config) -> Iterator[str]:
     """A folder on a disk. It lasts for the session, so it outlives the nodes of all fixtures."""
     places = (DISK_FOLDER, str(pytestconfig.rootpath))
@@ -371,7 +379,7 @@ def _otp_disk_root(pytestconfig: pytest.Config) -> Iterator[str]:
         yield root
 
 
-@pytest.fixture
+@_fixture
 def otp_disk_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Returns a new, empty folder on a disk, for durable children of `otp.start` or `otp run`.
 
@@ -383,7 +391,7 @@ def otp_disk_path(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempP
     return Path(tempfile.mkdtemp(dir=request.getfixturevalue("_otp_disk_root")))
 
 
-@pytest.fixture
+@_fixture
 def otp_start(request: pytest.FixtureRequest) -> Iterator[Start]:
     """Starts trees like `otp.start`; stops all nodes after the test, in reverse order.
 
@@ -409,7 +417,7 @@ def otp_start(request: pytest.FixtureRequest) -> Iterator[Start]:
         warnings.warn(problem, stacklevel=1)
 
 
-@pytest.fixture
+@_fixture
 def otp_expect() -> Expect:
     """Waits for reports of any node: `with otp_expect(node, (ChildExited, "root/a"), GaveUp):`.
 
@@ -433,7 +441,7 @@ class MakeWire(Protocol):
     def __call__(self, to: str) -> Wire: ...
 
 
-@pytest.fixture
+@_fixture
 def otp_wire() -> Iterator[MakeWire]:
     """Creates TCP proxies that simulate network partitions; closes them after the test."""
     wires: list[Wire] = []
