@@ -7,35 +7,58 @@ these objects as they are, and converts and checks everything else.
 from __future__ import annotations
 
 import datetime
+import enum
 import typing
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from copy import deepcopy
 from itertools import chain, repeat
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from otp.core.hints import older_structs
-from otp.values import arrays, models, times
+from otp.values import aliases, arrays, models, times
+from otp.values.compare import same
 from otp.values.encode import ITEMS, MAXLEN
 from otp.values.errors import SerializationError, field_step, item_step, mismatch
-from otp.values.type_info import TypeInfo, added, type_info_of
+from otp.values.type_info import TypeInfo, added, for_msgspec, has_pydantic_dataclass, type_info_of
 
 _ANY = type_info_of(Any)
 
 
-def converted(plain: Any, annotation: Any) -> Any:
-    """Returns decoded msgpack as the type of an annotation. Raises ValidationError."""
+class _Scope(NamedTuple):
+    """Says how to decode a part of a value."""
+
+    is_input: bool = False
+    """Somebody has written the data, so it is not the encoding of an object."""
+    owner: TypeInfo | None = None
+    """The nearest enclosing class that pydantic builds."""
+    as_dicts: bool = False
+    """Nested models stay dicts, and pydantic builds them with the outermost one."""
+
+
+def converted(plain: Any, annotation: Any, *, is_input: bool = False) -> Any:
+    """Returns decoded msgpack as the type of an annotation. Raises ValidationError.
+
+    `is_input`: the data was written by hand, so no validator has seen it yet.
+    """
     if older_structs.has_any:
         plain = older_structs.updated(plain, annotation)
     try:
-        try:
-            # msgspec comes first, so the data of earlier versions keeps its meaning.
-            return msgspec.convert(plain, annotation)
-        except msgspec.ValidationError:
-            if (info := type_info_of(annotation)).is_native:
-                raise
-        return msgspec.convert(_decode(plain, info, False), annotation)
+        if has_pydantic_dataclass(annotation):
+            checked_as = for_msgspec(annotation)
+        else:
+            checked_as = annotation
+            try:
+                # msgspec comes first, so the data of earlier versions keeps its meaning.
+                return msgspec.convert(plain, annotation)
+            except msgspec.ValidationError:
+                if type_info_of(annotation).is_native:
+                    raise
+        decoded = _decode(plain, type_info_of(annotation), _Scope(is_input))
+        return msgspec.convert(decoded, checked_as)
     except (TypeError, NameError) as error:  # msgspec does not support the annotation
         raise msgspec.ValidationError(str(error)) from None
     except SerializationError as error:
@@ -51,16 +74,35 @@ def as_serialization_error(error: Exception) -> SerializationError:
     return mismatch(problem, path.removesuffix("`"))
 
 
-def _decode(plain: Any, info: TypeInfo, in_model: bool) -> Any:
+def _decode(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
     """Data of the wrong kind stays as it is, for the final conversion to refuse."""
-    if info.is_native or not _fits(plain, info):
+    if scope.as_dicts and info.cls is typing.Literal:
+        return _literal(plain, info)
+    if _is_ready(info, scope) or not _fits(plain, info):
         return plain
     try:
-        return _built(plain, info, in_model)
+        return _built(plain, info, scope)
     except SerializationError:
         raise
     except Exception as error:  # validators and `load` can raise anything
         raise as_serialization_error(error) from error
+
+
+def _is_ready(info: TypeInfo, scope: _Scope) -> bool:
+    """Whether the final conversion takes the data of this type as it is."""
+    if not info.is_native:
+        return False
+    if info.kind == "other":
+        return True
+    if scope.owner is None:
+        return not info.pydantic_dataclasses
+    return not (scope.as_dicts or scope.owner.record_paths)
+
+
+def _literal(plain: Any, info: TypeInfo) -> Any:
+    """pydantic does not take the value of an enum's member for a `Literal` of that member."""
+    members = (choice for choice in typing.get_args(info.hint) if isinstance(choice, enum.Enum))
+    return next((member for member in members if same(member.value, plain)), plain)
 
 
 def _fits(plain: Any, info: TypeInfo) -> bool:
@@ -94,24 +136,24 @@ def _fits_record(plain: Any, cls: type) -> bool:
     return config is None or tag is None or plain.get(config.tag_field, tag) == tag
 
 
-def _built(plain: Any, info: TypeInfo, in_model: bool) -> Any:
+def _built(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
     match info.kind:
         case "union":
-            return _member(plain, info, in_model)
+            return _member(plain, info, scope)
         case "items":
-            return _items(plain, repeat(info.arguments[0]), in_model)
+            return _items(plain, repeat(info.arguments[0]), scope)
         case "tuple":
-            return _items(plain, info.arguments, in_model)
+            return _items(plain, info.arguments, scope)
         case "deque":
-            return _deque(plain, info, in_model)
+            return _deque(plain, info, scope)
         case "map":
-            return _map(plain, info, in_model)
+            return _map(plain, info, scope)
         case "special map":
-            return _special_map(plain, info, in_model)
+            return _special_map(plain, info, scope)
         case "record":
-            return _record(plain, info, in_model)
+            return _record(plain, info, scope)
         case "model":
-            return _model(plain, info)
+            return _model(plain, info, scope)
         case "time" | "other":
             return times.from_text(datetime.datetime if info.is_model_time else info.cls, plain)
         case "text":
@@ -124,55 +166,66 @@ def _built(plain: Any, info: TypeInfo, in_model: bool) -> Any:
             return added[info.cls].load(converted(plain, added[info.cls].encoded_as))
 
 
-def _part(plain: Any, info: TypeInfo, in_model: bool, step: Callable[[Any], str], at: Any) -> Any:
+def _part(plain: Any, info: TypeInfo, scope: _Scope, step: Callable[[Any], str], at: Any) -> Any:
     try:
-        return _decode(plain, info, in_model)
+        return _decode(plain, info, scope)
     except SerializationError as error:
         raise error.inside(step(at)) from None
 
 
-def _items(plain: Any, infos: Iterable[TypeInfo], in_model: bool) -> Any:
+def _items(plain: Any, infos: Iterable[TypeInfo], scope: _Scope) -> Any:
     pairs = enumerate(zip(plain, chain(infos, repeat(_ANY)), strict=False))
-    return type(plain)(_part(item, info, in_model, item_step, at) for at, (item, info) in pairs)
+    return type(plain)(_part(item, info, scope, item_step, at) for at, (item, info) in pairs)
 
 
-def _map(plain: dict[Any, Any], info: TypeInfo, in_model: bool) -> dict[Any, Any]:
+def _map(plain: dict[Any, Any], info: TypeInfo, scope: _Scope) -> dict[Any, Any]:
     keys, values = info.arguments
     return {
-        _decode(key, keys, in_model): _part(value, values, in_model, item_step, key)
+        _decode(key, keys, scope): _part(value, values, scope, item_step, key)
         for key, value in plain.items()
     }
 
 
-def _fields(plain: dict[Any, Any], infos: dict[str, TypeInfo], in_model: bool) -> dict[Any, Any]:
+def _fields(plain: dict[Any, Any], infos: dict[str, TypeInfo], scope: _Scope) -> dict[Any, Any]:
     return {
-        name: _part(value, infos.get(name, _ANY), in_model, field_step, name)
+        name: _part(value, infos.get(name, _ANY), scope, field_step, name)
         for name, value in plain.items()
     }
 
 
-def _record(plain: Any, info: TypeInfo, in_model: bool) -> Any:
+def _record(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
+    if info.is_pydantic_dataclass:
+        if scope.as_dicts:
+            return _input_for(plain, info, scope)
+        if scope.owner is None:
+            return (_input_dataclass if scope.is_input else _saved_dataclass)(plain, info)
     if type(plain) is dict:
-        return _fields(plain, info.fields, in_model)
+        fields = _fields(plain, info.fields, scope)
+        if scope.owner and (paths := scope.owner.record_paths.get(frozenset(info.fields))):
+            models.drop_defaults(info.cls, fields, _without_tags(paths, info))
+            return aliases.applied(fields, paths)
+        return fields
     config = getattr(info.cls, "__struct_config__", None)
     tag = [_ANY] if config and config.tag is not None else []
-    return _items(plain, [*tag, *info.fields.values()], in_model)
+    return _items(plain, [*tag, *info.fields.values()], scope)
 
 
 def _like(container: Any, info: TypeInfo) -> Any:
     """Returns `list[int]` for `deque[int]`, and so on: msgspec does not look inside the latter."""
-    return container[(*typing.get_args(info.hint), Any, Any)[: len(info.arguments)]]
+    return for_msgspec(container[(*typing.get_args(info.hint), Any, Any)[: len(info.arguments)]])
 
 
-def _deque(plain: Any, info: TypeInfo, in_model: bool) -> deque[Any]:
+def _deque(plain: Any, info: TypeInfo, scope: _Scope) -> deque[Any]:
     encoding = plain if type(plain) is dict else {MAXLEN: None, ITEMS: plain}
-    items = _items(msgspec.convert(encoding[ITEMS], list), repeat(info.arguments[0]), in_model)
-    return deque(items if in_model else msgspec.convert(items, _like(list, info)), encoding[MAXLEN])
+    items = _items(msgspec.convert(encoding[ITEMS], list), repeat(info.arguments[0]), scope)
+    return deque(
+        items if scope.owner else msgspec.convert(items, _like(list, info)), encoding[MAXLEN]
+    )
 
 
-def _special_map(plain: dict[Any, Any], info: TypeInfo, in_model: bool) -> Any:
-    entries = _map(plain, info, in_model)
-    if in_model:
+def _special_map(plain: dict[Any, Any], info: TypeInfo, scope: _Scope) -> Any:
+    entries = _map(plain, info, scope)
+    if scope.owner:
         return entries
     entries = msgspec.convert(entries, _like(dict, info))
     if info.cls is Counter:
@@ -184,32 +237,141 @@ def _special_map(plain: dict[Any, Any], info: TypeInfo, in_model: bool) -> Any:
     return defaultdict(values.cls if has_factory else None, entries)
 
 
-def _model(plain: Any, info: TypeInfo) -> Any:
+def built_by_pydantic(plain: Any, info: TypeInfo) -> Any:
+    """Validates the encoding of an object. Raises SerializationError, and errors of validators."""
+    return _model(plain, info, _Scope())
+
+
+def _model(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
+    """Lets pydantic build a model or a dataclass.
+
+    A validator may expect nested models as objects or as dicts. Objects come first: saved data was
+    checked that way, and only they tell pydantic which member of a union is meant.
+    """
+    if scope.as_dicts:
+        return _input_for(plain, info, scope)
+    try:
+        model = models.validated(info.cls, _input_for(plain, info, scope))
+    except Exception as error:  # validators can raise anything
+        if scope.owner is not None:
+            raise
+        try:
+            given = _input_for(plain, info, scope._replace(as_dicts=True))
+            model = models.validated(info.cls, given)
+        except Exception as second_error:
+            # A verdict of pydantic says more than the crash of a validator.
+            raise (error if isinstance(error, SerializationError) else second_error) from None
+        models.restore_unset(model, plain)
+        return model
+    if info.kind == "model" and type(plain) is dict and not models.is_root(info.cls):
+        model.model_fields_set.difference_update(plain.get(models.UNSET, ()))
+    return model
+
+
+def _input_for(plain: Any, info: TypeInfo, outer: _Scope) -> Any:
+    """Turns the encoding of a model or a pydantic dataclass into input for its validation."""
+    scope = _Scope(outer.is_input, info, outer.as_dicts)
     if models.is_root(info.cls):
-        return models.validated(info.cls, _decode(plain, info.fields["root"], True))
+        return _decode(plain, info.fields["root"], scope)
     if type(plain) is not dict:
-        return models.validated(info.cls, plain)
+        return plain
     infos = info.fields
     if paths := info.input_paths:  # `otp call` may use the aliases
         infos = {path[0]: infos[name] for name, path in paths.items() if len(path) == 1} | infos
-    return models.from_fields(info.cls, _fields(plain, infos, True), paths)
+        if scope.is_input and models.config_of(info.cls).get("extra") == "allow":
+            # Beside its alias, the name of a field is an extra field.
+            used = plain.keys() - info.fields.keys()
+            paths = {name: path for name, path in paths.items() if path[0] not in used}
+    fields = _fields(plain, infos, scope)
+    unset = msgspec.convert(fields.pop(models.UNSET, []), list[str])
+    if info.is_pydantic_dataclass and not scope.is_input:
+        unset = list(fields)  # it does not remember which fields were set
+    if scope.as_dicts:
+        unset = _without_tags(unset, info)
+    models.drop_defaults(info.cls, fields, unset)
+    return aliases.applied(fields, paths)
 
 
-def _member(plain: Any, union: TypeInfo, in_model: bool) -> Any:
+def _without_tags(names: Iterable[str], info: TypeInfo) -> list[str]:
+    """Leaves out the fields by which pydantic may choose the member of a union."""
+    return [name for name in names if info.fields.get(name, _ANY).cls is not typing.Literal]
+
+
+def _input_dataclass(plain: dict[Any, Any], info: TypeInfo) -> Any:
+    """Validates the input for a pydantic dataclass, which is written as for any dataclass.
+
+    pydantic would not read bytes as base64, build a struct, or know the arguments of a generic.
+    """
+    given = dict(plain)
+    declared = models.declared_fields(info.cls)
+    for name in plain.keys() & info.fields.keys() & declared.keys():
+        field = info.fields[name]
+        pairs = field.walk(into_models=False, into_pydantic_dataclasses=False)
+        is_generic = field.hint != type_info_of(info.cls).fields[name].hint
+        is_encoded = any(hasattr(rule, "encoder") for rule in declared[name].metadata)
+        if not is_encoded and (is_generic or any(_needs_msgspec(part.cls) for _, part in pairs)):
+            with suppress(msgspec.ValidationError):  # a validator may take it
+                given[name] = converted(plain[name], field.hint, is_input=True)
+    return _model(given, info, _Scope(is_input=True))
+
+
+def _needs_msgspec(cls: Any) -> bool:
+    is_record = hasattr(cls, "__struct_fields__") or hasattr(cls, "__attrs_attrs__")
+    return is_record or cls in (bytes, bytearray)
+
+
+def _saved_dataclass(plain: dict[Any, Any], info: TypeInfo) -> Any:
+    """Reads a pydantic dataclass. Its values stay, even if validation refuses or changes them.
+
+    Version 0.3.0 has saved and still sends such values, in the same encoding. See `rules`.
+    """
+    fields = info.fields
+    has_hooks = info.cls.__pydantic_decorators__.model_validators  # they may set other attributes
+    is_complete = plain.keys() >= fields.keys() and not has_hooks
+    if is_complete and info.has_native_fields:
+        try:
+            return msgspec.convert(plain, info.hint)  # the same result as below, but faster
+        except (msgspec.ValidationError, TypeError):
+            pass
+    saved = {}
+    for name in filter(plain.__contains__, fields):
+        with suppress(msgspec.ValidationError):  # only pydantic reads a URL, for example
+            saved[name] = converted(plain[name], fields[name].hint)
+    if is_complete and len(saved) == len(fields):
+        return models.unvalidated(info.cls, saved)  # pydantic has nothing to add
+    if models.config_of(info.cls).get("extra") == "allow":  # extra attributes cannot be saved
+        plain = {name: part for name, part in plain.items() if name in fields}
+    try:
+        built = built_by_pydantic(deepcopy(plain), info)  # a validator may change its input
+    except Exception:
+        if saved.keys() != plain.keys() & fields.keys():
+            raise
+        return models.unvalidated(info.cls, saved)
+    values = {name: getattr(built, name) for name in fields if hasattr(built, name)}
+    if all(same(part, values.get(name)) for name, part in saved.items()):
+        return built
+    return models.unvalidated(info.cls, values | saved)
+
+
+def _member(plain: Any, union: TypeInfo, scope: _Scope) -> Any:
     """Reads the closest member of a union. Only within a model can several of them fit."""
+    if scope.as_dicts:
+        for member in union.arguments:
+            if member.cls is typing.Literal and (choice := _literal(plain, member)) is not plain:
+                return choice
     fitting = [member for member in union.arguments if _fits(plain, member)]
     if len(fitting) > 1:
         fitting.sort(key=lambda member: _distance(plain, member))
     errors = []
     for member in fitting:
         try:
-            return _decode(plain, member, in_model)
+            return _decode(plain, member, scope)
         except SerializationError as error:
             errors.append(error)
             if _tags(plain, member) == {True}:  # trying the others could take exponential time
                 raise
     others = [one for one in union.arguments if one not in fitting and one.cls is not type(None)]
-    if errors and not (in_model and others):  # pydantic may read a string as an enum, say
+    if errors and not (scope.owner and others):  # pydantic may read a string as an enum, say
         raise errors[0]
     return plain
 

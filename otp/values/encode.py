@@ -130,7 +130,10 @@ class ValueEncoder:
         names = field_names(record.__class__) or {}
         found = ((name, getattr(record, name, msgspec.UNSET)) for name in names)
         fields = {name: part for name, part in found if part is not msgspec.UNSET}
-        parts = self._each(fields.items(), field_step)
+        if models.is_dataclass(type(record)):
+            parts = list(self._model_fields(record, fields).values())
+        else:
+            parts = self._each(fields.items(), field_step)
         plain = dict(zip(map(names.get, fields), parts, strict=True))
         config = getattr(record, "__struct_config__", None)
         if config and config.tag is not None:
@@ -141,15 +144,19 @@ class ValueEncoder:
     def _model(self, model: Any) -> Any:
         self.has_models = True
         self.unsaved.append(repr(model.__pydantic_private__))
+        plain = self._model_fields(model, models.field_values(model))
+        if unset := models.unset_fields(model):
+            plain[models.UNSET] = unset
+        return plain["root"] if models.is_root(type(model)) else plain
+
+    def _model_fields(self, model: Any, fields: dict[str, Any]) -> dict[str, Any]:
         plain = {}
-        for name, part in models.field_values(model).items():
+        for name, part in fields.items():
             try:
                 plain[name] = self._model_field(model, name, part)
             except SerializationError as error:
                 raise error.inside(field_step(name)) from None
-        if unset := models.unset_fields(model):
-            plain[models.UNSET] = unset
-        return plain["root"] if models.is_root(type(model)) else plain
+        return plain
 
     def _model_field(self, model: Any, name: str, value: Any) -> Any:
         """Serialisers come second, since many are meant for display, and round or omit data."""

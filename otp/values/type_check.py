@@ -10,7 +10,7 @@ import msgspec
 
 from otp.values import models
 from otp.values.errors import SerializationError, name_of, record_as_key, unsupported
-from otp.values.type_info import TypeInfo, is_unknown, type_info_of
+from otp.values.type_info import TypeInfo, for_msgspec, is_unknown, type_info_of
 
 _PLAIN: tuple[Any, ...] = (0, 0.0, "", b"", [], {}, datetime.datetime.min)
 """msgspec accepts decoded data for any class that it is an instance of, such as `Iterable`."""
@@ -30,13 +30,13 @@ def _first_error(annotation: Any) -> SerializationError | None:
     if problem := _undecodable_part(annotation):
         return problem
     info = type_info_of(annotation)
-    for path, part in info.walk(into_models=False):
+    for path, part in info.walk(into_models=False, into_pydantic_dataclasses=False):
         if part.kind == "other" and _has_no_values(part.cls):
             return unsupported(part.cls).inside(path)
         if part.kind in ("map", "special map") and _is_map(part.arguments[0]):
             return record_as_key().inside(path)
     for path, part in info.walk():
-        if part.kind == "model" and (problem := _secret_in(part)):
+        if (part.kind == "model" or part.is_pydantic_dataclass) and (problem := _secret_in(part)):
             return problem.inside(path)
     return None
 
@@ -44,10 +44,10 @@ def _first_error(annotation: Any) -> SerializationError | None:
 def _undecodable_part(annotation: Any) -> SerializationError | None:
     """Returns why msgspec refuses an annotation, whatever the value."""
     # An error spoils all the types around it, so the innermost one is to blame.
-    parts = list(type_info_of(annotation).walk(into_models=False))
+    parts = list(type_info_of(annotation).walk(into_models=False, into_pydantic_dataclasses=False))
     for path, part in reversed(parts):
         try:
-            msgspec.msgpack.Decoder(part.hint)
+            msgspec.msgpack.Decoder(for_msgspec(part.hint))
         except NameError as error:
             return SerializationError(
                 str(error), "define or import it at the top level of its module", path
@@ -88,6 +88,6 @@ def _secret_in(model: TypeInfo) -> SerializationError | None:
     for name, field in model.fields.items():
         for path, part in field.walk(into_models=False):
             is_hidden = part.kind == "other" and models.is_secret(part.cls)
-            if is_hidden and not model.cls.model_fields[name].metadata:
+            if is_hidden and not models.declared_fields(model.cls)[name].metadata:
                 return unsupported(part.cls).inside(f".{name}{path}")
     return None

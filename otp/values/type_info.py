@@ -12,6 +12,7 @@ import enum
 import sys
 import types
 import typing
+from abc import ABCMeta
 from collections import Counter, OrderedDict, abc, defaultdict, deque
 from collections.abc import Callable, Iterator
 from functools import cached_property, lru_cache
@@ -20,7 +21,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 import msgspec
 
 from otp.core.hints.reading import without_alias
-from otp.values import arrays, models
+from otp.values import aliases, arrays, models
 
 T = TypeVar("T")
 Kind = Literal[
@@ -171,9 +172,42 @@ class TypeInfo:
         return {saved: type_info_of(hints.get(name, Any)) for name, saved in names.items()}
 
     @cached_property
-    def input_paths(self) -> dict[str, list[Any]]:
-        """The aliases of a model."""
-        return models.input_paths(self.cls)
+    def input_paths(self) -> aliases.Paths:
+        """The aliases of a model or a pydantic dataclass."""
+        return aliases.of_fields(self.cls)
+
+    @cached_property
+    def record_paths(self) -> dict[frozenset[str], aliases.Paths]:
+        """The aliases of the records inside a model or a pydantic dataclass."""
+        has_records = any(part.kind == "record" for path, part in self.walk() if path)
+        return aliases.of_records(self.cls) if has_records else {}
+
+    @cached_property
+    def is_pydantic_dataclass(self) -> bool:
+        """Whether this is a record that msgspec would build without its defaults and rules."""
+        return self.kind == "record" and models.is_dataclass(self.cls)
+
+    @cached_property
+    def has_native_fields(self) -> bool:
+        """Whether msgspec alone can build each field of a record."""
+        fields = self.fields.values()
+        return self.is_native and not any(field.pydantic_dataclasses for field in fields)
+
+    @cached_property
+    def stand_in(self) -> Any:
+        """The annotation of a pydantic dataclass for msgspec: see `for_msgspec`."""
+        try:
+            msgspec.msgpack.Decoder(self.hint)
+        except TypeError:
+            base: Any = ABCMeta(self.cls.__name__, (), {})
+            base.register(self.cls)
+            return base
+        return self.hint
+
+    @cached_property
+    def pydantic_dataclasses(self) -> list[TypeInfo]:
+        """The pydantic dataclasses in this type, outside any model."""
+        return [part for _, part in self.walk(into_models=False) if part.is_pydantic_dataclass]
 
     @property
     def is_model_time(self) -> bool:
@@ -186,7 +220,9 @@ class TypeInfo:
         """Whether msgspec handles all values of this type by itself."""
         return all(part.kind in NATIVE and not part.is_model_time for _, part in self.walk())
 
-    def walk(self, *, into_models: bool = True) -> Iterator[tuple[str, TypeInfo]]:
+    def walk(
+        self, *, into_models: bool = True, into_pydantic_dataclasses: bool = True
+    ) -> Iterator[tuple[str, TypeInfo]]:
         """Yields this type and once each type within it, with the fields that lead there."""
         todo = deque([("", self)])
         seen: set[TypeInfo] = set()
@@ -197,6 +233,8 @@ class TypeInfo:
             seen.add(info)
             yield path, info
             todo += ((path, part) for part in info.arguments)
+            if info.is_pydantic_dataclass and not into_pydantic_dataclasses:
+                continue
             if into_models or info.kind != "model":
                 todo += ((f"{path}.{name}", part) for name, part in info.fields.items())
 
@@ -210,6 +248,30 @@ def type_info_of(annotation: Any) -> TypeInfo:
         return _cached_info(annotation)
     except TypeError:  # the extras of `Annotated` may have no hash
         return TypeInfo(annotation)
+
+
+def has_pydantic_dataclass(annotation: Any) -> bool:
+    """Whether a type has a pydantic dataclass outside any model."""
+    if "pydantic.dataclasses" not in sys.modules:  # spares most programs the lookup
+        return False
+    return bool(type_info_of(annotation).pydantic_dataclasses)
+
+
+def for_msgspec(annotation: Any) -> Any:
+    """Hides the fields of pydantic dataclasses that msgspec refuses, such as a union of records.
+
+    msgspec then only checks the class of the finished object, as it does for a model.
+    """
+    if not has_pydantic_dataclass(annotation):
+        return annotation
+    info = type_info_of(annotation)
+    if info.is_pydantic_dataclass:
+        return annotation if info.stand_in is info.hint else info.stand_in
+    if all(part.stand_in is part.hint for part in info.pydantic_dataclasses):
+        return annotation
+    arguments = tuple(map(for_msgspec, typing.get_args(info.hint)))
+    generic = typing.Union if info.kind == "union" else info.cls
+    return generic[arguments] if arguments else annotation
 
 
 def _unwrapped(hint: Any) -> Any:

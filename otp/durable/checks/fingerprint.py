@@ -126,9 +126,9 @@ def _parts_of_class(cls: Any, package: str) -> list[Any]:
     elif issubclass(cls, msgspec.Struct):
         parts += [getattr(cls.__struct_config__, name) for name in _STRUCT_OPTIONS]
         parts.append([one is msgspec.NODEFAULT for one in cls.__struct_defaults__])
-    elif models.is_model(cls):
-        parts.append(cls.model_config)
-        for field in cls.model_fields.values():
+    elif models.is_model(cls) or models.is_dataclass(cls):
+        parts.append(models.config_of(cls))
+        for field in models.declared_fields(cls).values():
             parts.append((field.is_required(), field.validation_alias, field.metadata))
     for base in cls.__mro__:
         if _is_own(base.__module__, package):

@@ -24,8 +24,8 @@ from otp.values.encode import ITEMS
 from otp.values.type_info import TYPES_MAX, TypeInfo, field_names, kind_of, type_info_of
 
 _ANY = type_info_of(Any)
-_CONSTANT = (None, dataclasses.MISSING, msgspec.NODEFAULT, list, dict, set, tuple, frozenset)
-"""No factory, or one whose result is always the same."""
+_NO_FACTORY = (None, dataclasses.MISSING, msgspec.NODEFAULT)
+_CONSTANT_FACTORIES = (list, dict, set, tuple, frozenset)
 
 
 class _Part(NamedTuple):
@@ -52,7 +52,7 @@ class Differences:
         self._extras: dict[int, _Extras] = {}
 
     def note(self, title: str, value: Any, plain: Any, hint: Any) -> bool:
-        """Compares a loaded field. Returns whether a factory has made up a part of it."""
+        """Compares a loaded field. Returns whether a class has made up a part of it."""
         if older_structs.has_any:
             plain = older_structs.updated(plain, hint)
         is_invented = False
@@ -80,7 +80,8 @@ class Differences:
         missing = {n for n, one in values.items() if n not in saved and one is not msgspec.UNSET}
         if not (config and config.omit_defaults):
             self.new.update(f"{cls.__name__}.{name}" for name in missing)
-        return not missing.isdisjoint(_invented_fields(cls))
+        defaults = _defaults(cls)
+        return any(not same(defaults[name], values[name]) for name in missing & defaults.keys())
 
     def with_unknown(self, value: Any, data: bytes, hint: Any) -> bytes:
         """Returns an encoded field, in which each loaded record has its unknown fields again."""
@@ -202,15 +203,26 @@ def _tags_in(cls: type) -> int:
 
 
 @lru_cache(TYPES_MAX)
-def _invented_fields(cls: Any) -> set[str]:
-    """Returns the fields whose default may differ each time, such as an id or a date."""
-    factories = {}
-    if models.is_model(cls):
-        factories = {name: one.default_factory for name, one in cls.model_fields.items()}
+def _defaults(cls: Any) -> dict[str, Any]:
+    """Returns the constant default of each field, or a placeholder that equals no value.
+
+    Any other value of a new field may differ at each read, such as an id or a date. It comes from
+    a factory, a validator or a hook such as `__post_init__`.
+    """
+    fields: dict[str, Any] = {}
+    if models.is_model(cls) or models.is_dataclass(cls):
+        fields = models.declared_fields(cls)
     elif issubclass(cls, msgspec.Struct):
-        factories = {one.encode_name: one.default_factory for one in msgspec.structs.fields(cls)}
+        fields = {field.encode_name: field for field in msgspec.structs.fields(cls)}
     elif hasattr(cls, "__attrs_attrs__"):
-        factories = {one.name: getattr(one.default, "factory", None) for one in cls.__attrs_attrs__}
+        fields = {field.name: field for field in cls.__attrs_attrs__}
     elif dataclasses.is_dataclass(cls):
-        factories = {one.name: one.default_factory for one in dataclasses.fields(cls)}
-    return {name for name, factory in factories.items() if factory not in _CONSTANT}
+        fields = {field.name: field for field in dataclasses.fields(cls)}
+    return {name: _default_of(field) for name, field in fields.items()}
+
+
+def _default_of(field: Any) -> Any:
+    factory: Any = getattr(field, "default_factory", getattr(field.default, "factory", None))
+    if factory in _NO_FACTORY:
+        return field.default
+    return factory() if factory in _CONSTANT_FACTORIES else msgspec.NODEFAULT

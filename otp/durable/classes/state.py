@@ -6,6 +6,8 @@ nothing is pickled. Whatever the class does not know is written again unchanged.
 
 from __future__ import annotations
 
+from collections.abc import Set
+from contextlib import suppress
 from functools import cached_property
 from typing import Any
 
@@ -18,6 +20,8 @@ from otp.values.decode import converted
 from otp.values.encode import ValueEncoder
 from otp.values.errors import SerializationError
 from otp.values.round_trip import dump, snapshot
+from otp.values.rules import broken_rules
+from otp.values.type_info import has_pydantic_dataclass
 
 _decode = msgspec.msgpack.Decoder().decode
 _SIMPLE = frozenset({int, float, str, bool, type(None)})
@@ -102,7 +106,24 @@ class Loaded:
         self._nested = self._nested or Differences()
         title = f"{self._cls.__name__}.{name}"
         if self._nested.note(title, value, _decode(saved), self._types[name]):
-            self._before[name] = None  # even a read saves it, or the next would see another value
+            # Even a read saves it, or the next would see another value.
+            with suppress(SerializationError):  # a value that cannot be saved can still be read
+                dump(value, self._types[name])
+                self._before[name] = None
+
+    def _check_rules(self, value: Any, exempt: Set[type]) -> None:
+        """Raises SerializationError for an invalid pydantic dataclass.
+
+        A class is exempt while the saved state has an invalid object of it, so that methods can
+        change, copy and move that object.
+        """
+        if broken := list(broken_rules(value)):
+            saved = _object_of(self._cls, self._saved)
+            values = [getattr(saved, name) for name in self._types]
+            exempt = exempt | {cls for cls, _ in broken_rules(values)}
+        for cls, error in broken:
+            if cls not in exempt:
+                raise error
 
     def differences(self) -> Differences:
         """Returns how the class differs from the saved state, at all levels."""
@@ -112,8 +133,11 @@ class Loaded:
         found.new.update(f"{title}.{name}" for name in self._types.keys() - self._saved.keys())
         return found
 
-    def changed_state(self) -> bytes | None:
-        """Returns the new state, or None without a change. Raises TypeError and ValueError."""
+    def changed_state(self, exempt: Set[type] = frozenset()) -> bytes | None:
+        """Returns the new state, or None without a change. Raises TypeError and ValueError.
+
+        `exempt` has the pydantic dataclasses whose objects may be invalid.
+        """
         cls = self._cls
         for name in vars(self.object).keys() - self._types.keys() - {"otp"}:
             if name[0] != "_" and not isinstance(getattr(cls, name, None), cached_property):
@@ -130,6 +154,8 @@ class Loaded:
                 continue
             try:
                 data = dump(value, self._types[name])
+                if type(value) not in _SIMPLE and has_pydantic_dataclass(self._types[name]):
+                    self._check_rules(value, exempt)
             except SerializationError as refusal:
                 raise TypeError(refusal.not_saved(f"{cls.__name__}.{name}")) from None
             if is_written:

@@ -1,6 +1,8 @@
 """States meet classes that are older or newer than the one that saved them."""
 
 import dataclasses
+import subprocess
+import sys
 import uuid
 from collections import deque
 from typing import TypedDict
@@ -147,7 +149,24 @@ def test_a_read_saves_what_a_factory_has_made_up():
     class LineModel(pydantic.BaseModel):
         id: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
 
-    for record in (Line, LineModel):
+    @dataclasses.dataclass
+    class Filled:
+        id: str = ""
+
+        def __post_init__(self):
+            self.id = self.id or str(uuid.uuid4())
+
+    class FilledModel(pydantic.BaseModel):
+        id: str = ""
+
+        def model_post_init(self, context):
+            Filled.__post_init__(self)
+
+    @pydantic.dataclasses.dataclass
+    class Validated:
+        id: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
+
+    for record in (Line, LineModel, Filled, FilledModel, Validated):
         saved = rewritten(record, {}, str)
         assert uuid.UUID(saved["id"])
         assert rewritten(record, saved, str) is None
@@ -236,3 +255,9 @@ def test_the_check_tries_the_calls_of_all_children_to_this_one():
 )
 def test_no_state_is_upgraded_until_every_copy_has_the_class(own, agreed, b, c, decision):
     assert decide(own, agreed, {"b": b, "c": c}, is_empty=False) == decision
+
+
+@pytest.mark.long
+def test_the_kit_needs_no_pytest():
+    code = "import sys; sys.modules['pytest'] = None; from otp.testing import DurableKit"
+    subprocess.run([sys.executable, "-c", f"{code}; DurableKit({{}})"], check=True)
