@@ -147,6 +147,8 @@ OTP: Final[Mapping[str, str]] = {
         messages waiting for another node to connect | {otp.mailroom.peers:BACKLOG_BYTES_MAX bytes}
         lanes of one process | {otp.worker.lanes:LANES_MAX}, each with up to
             {otp.worker.lanes:LANE_BYTES_MAX bytes} of unsent messages
+        the `args` of a child, with the variables of its script
+            | {otp.core.transport:FRAME_BYTES_MAX bytes}
         postponed messages of a state machine | {otp.worker.state_machine:POSTPONED_MAX}
         handlers of an event manager | {otp.worker.event_manager:HANDLERS_MAX}
         a key of `per_key`, together with its path | {otp.worker.handles:VIA_BYTES_MAX} bytes
@@ -210,6 +212,9 @@ OTP: Final[Mapping[str, str]] = {
         an id or a name | {otp.core.text:ID_CHARS_MAX} characters
         an `env_file` | {otp.spec.environment:ENV_FILE_BYTES_MAX bytes}
         the absolute path of a Unix `socket` | {otp.spec.socket_address:PATH_BYTES_MAX} bytes
+        the start of a tree by `otp.start` or `otp run -d`
+            | {otp.client.start_limit:START_SECONDS_MAX seconds}, plus each `start_timeout` or
+            `ready` timeout that is longer; `--timeout` overrides it
         one run of `on_give_up` | {otp.node.alarm:SECONDS_MAX seconds}
         a line of output | {otp.telemetry.logger:LINE_BYTES_MAX bytes}, or
             {otp.telemetry.log_daemons:SYSLOG_LINE_BYTES_MAX} bytes for syslog; longer lines are

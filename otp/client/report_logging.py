@@ -26,6 +26,7 @@ from otp.core.reports import (
     ChildExited,
     ChildStartFailed,
     GaveUp,
+    LoggedReasons,
     MessagesDropped,
     NodeFault,
     PeerDown,
@@ -60,6 +61,7 @@ class LogThread:
     def __init__(self, sock: socket.socket, node: str) -> None:
         self._channel, self._node = Channel(sock), node
         self._logger = logging.getLogger(LOGGER)
+        self._reasons = LoggedReasons()
         self.stopping = False
         self._thread = threading.Thread(target=self._run, name=f"otp-log-{node}", daemon=True)
         try:
@@ -94,4 +96,5 @@ class LogThread:
 
     def _log(self, report: Report) -> None:
         extra = {"otp_node": self._node, "otp_report": report}
-        self._logger.log(level(report), "%s", report_text(report), extra=extra)
+        text = report_text(self._reasons.without_repeat(report))
+        self._logger.log(level(report), "%s", text, extra=extra)

@@ -5,9 +5,11 @@ The log, `otp events`, `otp top`, the metrics and the tests all read the same st
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
-from otp.core.messages import AUTO_SHUTDOWN, NORMAL, SHUTDOWN, Reason
+from otp.core.messages import AUTO_SHUTDOWN, NORMAL, SHUTDOWN, Reason, reduce_without_unset
 
 
 class Report(msgspec.Struct, frozen=True, tag=True):
@@ -24,11 +26,17 @@ class Report(msgspec.Struct, frozen=True, tag=True):
 class ChildStarted(Report, frozen=True):
     """A child started, and is ready if it has a readiness probe.
 
-    `pid` is the OS pid, 0 for a supervisor.
+    `pid` is the OS pid, 0 for a supervisor. A worker's `start_method` is "fork", "import" for a
+    fork that imports a module itself, or "interpreter". `start_reason` explains the last two.
     """
 
     pid: int = 0
     restarts: int = 0
+    start_method: str = ""
+    start_reason: str = ""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return reduce_without_unset(self, "start_method", "start_reason")
 
 
 class ChildExited(Report, frozen=True):
@@ -159,6 +167,33 @@ class ExitSummary:
                 self.text = f"{path}: {text}"
 
 
+NOT_PRELOADED = "the child was added later; to share the module, list it in `preload`"
+"""Ends the `start_reason` of a worker whose module the zygote has not tried to import."""
+REASONS_MAX = 1_000
+"""How many reasons for slow starts a log remembers. After that, it may repeat them."""
+
+
+class LoggedReasons:
+    """Lets a log give each reason for a slow start only once."""
+
+    def __init__(self) -> None:
+        self._seen: set[str] = set()
+
+    def without_repeat(self, report: Report) -> Report:
+        """Returns the report to log."""
+        if not isinstance(report, ChildStarted) or not report.start_reason:
+            return report
+        reason = report.start_reason
+        # If the zygote has tried to share the module, a `NodeFault` has given the reason.
+        was_reported = report.start_method == "import" and not reason.endswith(NOT_PRELOADED)
+        if was_reported or reason in self._seen:
+            return msgspec.structs.replace(report, start_reason="")
+        if len(self._seen) >= REASONS_MAX:
+            self._seen.clear()
+        self._seen.add(reason)
+        return report
+
+
 def report_text(report: Report) -> str:
     """The report as a log line, without its time.
 
@@ -173,7 +208,8 @@ def report_text(report: Report) -> str:
 def _text(report: Report) -> str:
     match report:
         case ChildStarted(path, _, pid, restarts):
-            return f"{path}: started{_pid(pid)}{f' (restart {restarts})' if restarts else ''}"
+            text = f"{path}: started{_pid(pid)}{f' (restart {restarts})' if restarts else ''}"
+            return f"{text}; {report.start_reason}" if report.start_reason else text
         case ChildExited(path, _, pid, reason, restart):
             return f"{path}: exited{_pid(pid)} ({reason}){', restarting' if restart else ''}"
         case OrphansKilled(path, _, count, text):

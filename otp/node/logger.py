@@ -28,7 +28,7 @@ from otp.core.frames import (
     ReportsLogged,
 )
 from otp.core.reactor import Reactor
-from otp.core.reports import ChildStarted, Report, report_text
+from otp.core.reports import ChildStarted, LoggedReasons, Report, report_text
 from otp.core.system.safe_paths import make_folders
 from otp.core.tree import LogConfig, WireChild, WireSupervisor
 from otp.supervisor.spawner import ChildProcess, Spawner
@@ -81,6 +81,7 @@ class LoggerManager:
         self.capturing = self._captures_all or _needs_capture(config.root)
         self._process: ChildProcess | None = None
         self._captured: dict[int, _CapturedOutput] = {}
+        self._reasons = LoggedReasons()
         self._spawned_at: dict[ChildProcess, float] = {}  # programs whose start is not reported yet
         self._stderr = NonBlockingStream(reactor, 2)
         self._waiting: deque[LogReport] = deque()
@@ -245,6 +246,7 @@ class LoggerManager:
 
         A report about the process of a `key` goes to the log that all keys of its child share.
         """
+        report = self._reasons.without_repeat(report)
         node = self._config.name
         style = self._config.log
         line = format_report(report, node, style) if style != "none" else ""

@@ -71,9 +71,9 @@ def preloaded_modules(services: WireSupervisor, of_app: tuple[str, ...]) -> tupl
 
 
 def modules_of(tree: WireSupervisor) -> list[str]:
-    """The modules of all workers in a tree."""
+    """The modules of all forked workers in a tree."""
     children = (spec for _, spec, _ in walk(tree) if isinstance(spec, WireChild))
-    return [module for child in children for module in child.modules]
+    return [module for child in children for module in child.shared_modules]
 
 
 def is_service(process: ChildProcess) -> bool:

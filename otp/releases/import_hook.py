@@ -41,13 +41,13 @@ def install(code: Code) -> None:
     installed = code
 
 
-def for_new_interpreter() -> tuple[Code | None, list[str]]:
+def for_new_interpreter(*, may_reread: bool = True) -> tuple[Code | None, list[str]]:
     """Returns the release and the path for an interpreter that replaces this process."""
     if installed is None or not installed.file:
         return None, sys.path
     from otp.releases.store import is_pinned
 
-    if is_pinned(installed):
+    if not may_reread or is_pinned(installed):
         return installed, sys.path
     path = sys.path
     for link, folder in installed.links.items():

@@ -136,6 +136,8 @@ class Release(msgspec.Struct, eq=False):
     """What the last save has compared before it returned this release."""
     repeats: str = ""
     """The name of the release that had the same code and inputs when this one was added."""
+    unforked: tuple[str, ...] = ()
+    """The modules that only children with `fork: false` need."""
 
     @property
     def links(self) -> dict[str, str]:

@@ -123,7 +123,8 @@ class ForkServer:
         self.failed_imports = []
         preload = msgspec.structs.replace(
             self._spawner.preload,
-            modules=release.imports,
+            modules=tuple(name for name in release.imports if name not in release.unforked),
+            unforked=release.unforked if self._waiting else (),  # only an update needs the check
             path=(),
             common=release.preload,
             setup=release.setup,

@@ -87,6 +87,7 @@ class ReleaseManager:
         self.table = ReleaseTable(
             Release(code.name, code, modules=modules, preload=config.preload, setup=config.setup)
         )
+        self.table.first.unforked = _unforked(self.table.first, config.root)
         self.table.first.inputs = inputs.read_first(code)
         self.table.first.exempt = self._exempt(code, config.root)
         self._in_zygote = None if code.python else self.table.first
@@ -143,7 +144,7 @@ class ReleaseManager:
             names = [*first.preload, first.setup.partition(":")[0]]
         for address, spec, _ in walk(tree):
             if isinstance(spec, WireChild) and self.release_for(spec, address) in (None, first):
-                names += spec.modules
+                names += spec.shared_modules
         return tuple(names)
 
     # ------------------------------------------------------------ starts
@@ -411,6 +412,7 @@ class ReleaseManager:
         if not self._spawner.is_ready:
             then("the zygote is restarting; try again")
             return
+        release.unforked = _unforked(release, tree)
         server = self._server(release)
         specs = list(_leaves(tree))
 
@@ -468,6 +470,15 @@ def _difference(release: Release, now: Inputs, exempt: frozenset[bytes]) -> Diff
     if difference.names:
         release.is_stale = True  # nothing ever resets it, so any thread may set it
     return difference
+
+
+def _unforked(release: Release, tree: WireSupervisor) -> tuple[str, ...]:
+    """Returns the modules of a release that its fork server must not hold."""
+    specs = list(_leaves(tree))
+    names = {name for spec in specs for name in spec.modules}
+    names -= {name for spec in specs for name in spec.shared_modules}
+    names -= {*release.preload, release.setup.partition(":")[0]}
+    return tuple(name for name in release.modules if name in names)
 
 
 def _is_fatal(failed: ImportFailed, release: Release, specs: Iterable[WireChild]) -> bool:

@@ -132,6 +132,7 @@ class DataChecker:
             env=like.env,
             env_file=like.env_file,
             cwd=like.cwd,
+            fork=like.fork,
         )
         self._then = then
         self._process, self._mailbox = self._supervisors.spawn_unsupervised(

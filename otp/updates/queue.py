@@ -39,7 +39,8 @@ UPDATES_MAX = 100
 WATCHERS_MAX = 1_000
 """The limit of requests that wait for progress. The oldest, perhaps abandoned, are dropped."""
 NO_SOURCES = (
-    "the node has not saved its sources; pass `release=` with the app's folder to `otp.start`"
+    "the node has not saved its sources; pass `release=` with the app's folder to `otp.start`. "
+    "For a class from a notebook or the main script, start a new node instead"
 )
 
 

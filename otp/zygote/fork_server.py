@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import faulthandler
 import gc
+import importlib
 import os
 import signal
 import socket
@@ -20,6 +21,7 @@ from otp.core import codec, importer
 from otp.core.frames import (
     Control,
     ImportBegan,
+    ImportFailed,
     Preload,
     WorkerExiting,
     WorkerStarted,
@@ -27,7 +29,7 @@ from otp.core.frames import (
 )
 from otp.core.messages import Reason
 from otp.core.release import CodeError
-from otp.core.system.linux import libc, merge_memory
+from otp.core.system.linux import kill_quietly, libc, merge_memory
 from otp.core.transport import receive_fds, with_length
 from otp.releases import import_hook
 from otp.worker import process_end
@@ -93,7 +95,28 @@ def _import_release(preload: Preload, control: socket.socket, orders: socket.soc
         os.execv(command[0], command)
     for report in (*attempt.reports, *attempt.failures):
         _send(control, report)
+    for name in preload.unforked:
+        _check_import(name, control)
     attempt.prepare_workers(preload.setup)
+
+
+def _check_import(name: str, control: socket.socket) -> None:
+    """Imports a module in a disposable process, so that a bad deploy stops no worker."""
+    _send(control, ImportBegan(name))
+    pid = os.fork()
+    if pid == 0:
+        try:
+            os.setpgid(0, 0)
+            importlib.import_module(name)
+        except (Exception, SystemExit) as error:
+            text = importer.import_failure(name, error).encode(errors="backslashreplace").decode()
+            _send(control, ImportFailed(name, text, isinstance(error, SyntaxError)))
+        finally:
+            os._exit(0)
+    # After a crash, the worker's own start decides, since this fork may have been the cause.
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    kill_quietly(-pid)  # processes that the import has started
+    os.waitpid(pid, 0)
 
 
 def _serve(orders: socket.socket, zygote: int, oom_score: int) -> None:

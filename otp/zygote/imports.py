@@ -113,6 +113,7 @@ class Attempt:
             frozenset(self._excluded.variables),
             os.fsencode(os.readlink("/proc/self/cwd")),  # `getcwd` fails in a removed folder
             debugger.find_terminal(),
+            reasons={report.module: report.text for report in self.reports},
         )
         stacks.install()  # after the imports, whose own handlers stay
 

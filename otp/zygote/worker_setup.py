@@ -26,7 +26,7 @@ class WorkerSetup(msgspec.Struct, frozen=True):
 
     The modules in `reopened` leave something open, and may read `variables`. They must find the
     same files as in the zygote, so a worker imports them in the node's `folder`, as its user.
-    `terminal` is for `breakpoint()`.
+    `terminal` is for `breakpoint()`. `reasons` says why each module is not shared.
     """
 
     preload: tuple[str, ...] = ()
@@ -35,6 +35,7 @@ class WorkerSetup(msgspec.Struct, frozen=True):
     variables: frozenset[str] = frozenset()
     folder: bytes = b""
     terminal: str = ""
+    reasons: dict[str, str] = {}
 
     @property
     def function_module(self) -> str:

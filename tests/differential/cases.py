@@ -42,6 +42,9 @@ ERRORS = (
 )  # fmt: skip
 
 ROUTES = ("path", "key", "pool", "durable", "other node")
+NO_FORK = "no fork"
+"""A route that only every `NO_FORK_INTERVAL`th case takes, since its start is slow."""
+NO_FORK_INTERVAL = 15
 CHOICES = {
     "handle": ("asyncio",),
     "is_async": (True,),
@@ -188,7 +191,10 @@ class Case:
 def random_cases(seed: int, count: int) -> list[Case]:
     """Returns cases that take the routes in turn."""
     random = Random(seed)
-    return [_draw(random, ROUTES[number % len(ROUTES)]) for number in range(count)]
+    cases = [_draw(random, ROUTES[number % len(ROUTES)]) for number in range(count)]
+    for number in range(0, count, NO_FORK_INTERVAL):
+        cases[number] = replace(cases[number], route=NO_FORK)
+    return cases
 
 
 def _draw(random: Random, route: str) -> Case:

@@ -110,6 +110,7 @@ class Comparer:
             "path": (self._near, name, temporary),
             "key": (self._near, otp.Via("subjects", name), temporary),
             "pool": (self._near, name, {"pool": {"size": 1}}),
+            "no fork": (self._near, name, {**temporary, "fork": False}),
             "durable": (
                 self._near,
                 otp.Via(name, "a key"),

@@ -384,6 +384,14 @@ def started_at(pid: int) -> float:
     return time.time() - since_boot + ticks / os.sysconf("SC_CLK_TCK")
 
 
+def stack_address(pid: int) -> int:
+    """Where the stack of a process begins, or 0. A fork keeps the address; `exec` changes it."""
+    try:
+        return int(_stat(pid)[25])
+    except _UNREADABLE:
+        return 0
+
+
 def cpu_seconds(pid: int, *, exited_children: bool = False) -> float | None:
     """The CPU time of a process, or None if it has exited.
 

@@ -73,6 +73,9 @@ class Kills:
         self.processes[serial] = running
         return running
 
+    def fork_server_pids(self) -> dict[str, int]:
+        return {}
+
     def orphans(self) -> dict[int, list[int]]:
         return {}
 
@@ -91,7 +94,7 @@ def test_only_a_child_above_its_limit_must_exit_and_much_above_it_is_killed(
     monkeypatch.setattr(memory, "SAMPLE_SECONDS", 0)
     reactor, kills = Reactor(), Kills()
     has = {1: 512 * MEGABYTE, 2: 613 * MEGABYTE}
-    guard = MemoryGuard(reactor, cast(Spawner, kills), lambda pids, most: has[pids[0]])
+    guard = MemoryGuard(reactor, cast(Spawner, kills), lambda pids, most, server: has[pids[0]])
     one, two = kills.add(1, 512 * MEGABYTE), kills.add(2, 512 * MEGABYTE)
     for running in (one, two):
         guard.watch(running)
@@ -110,7 +113,7 @@ def test_it_looks_no_longer_than_somebody_is_there(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(memory, "SAMPLE_SECONDS", 0)
     looks: list[int] = []
 
-    def measure(pids: Sequence[int], most: int) -> int:
+    def measure(pids: Sequence[int], most: int, server: object) -> int:
         looks.extend(pids)
         return 0
 
@@ -129,7 +132,7 @@ def test_a_node_without_descriptors_looks_again(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(memory, "SAMPLE_SECONDS", 0)
     found: list[int | OSError] = [OSError(errno.EMFILE, "Too many open files"), 2]
 
-    def measure(pids: Sequence[int], most: int) -> int:
+    def measure(pids: Sequence[int], most: int, server: object) -> int:
         if isinstance(has := found.pop(0), OSError):
             raise has
         return has

@@ -100,7 +100,7 @@ def test_the_env_file_of_another_user_reaches_no_import_of_root(
 def test_each_way_to_read_counts(
     read: Callable[[], object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(variables, "_read", set())
+    monkeypatch.setattr(variables, "_read", {})
     child = WireChild("a", env={"A": "1"})
     read()
     assert not variables.come_too_late(child)

@@ -1,0 +1,42 @@
+"""How long `otp.start` waits for its tree."""
+
+import math
+
+import pytest
+
+import otp
+from otp.client import start_limit
+from otp.spec import encode
+
+
+def job():
+    pass
+
+
+@pytest.mark.parametrize(
+    ("fields", "seconds"),
+    [
+        ({}, 120),
+        ({"ready": "exit"}, 120),
+        ({"ready": "notify", "start_timeout": 60}, 120),
+        ({"start_timeout": 600, "autostart": False}, 120),
+        ({"start_timeout": 600}, 1320),
+        ({"ready": {"notify": True, "timeout": "5m"}}, 720),
+        ({"ready": {"after": 200}}, 520),
+        ({"ready": {"notify": True, "timeout": "infinity"}}, math.inf),
+    ],
+)
+def test_only_longer_timeouts_extend_the_limit(fields, seconds):
+    child = otp.ChildSpec("a", job, **fields)
+    tree = otp.Supervisor("r", [child, otp.Supervisor("inner", [child])])
+    assert start_limit.seconds_for(encode.tree(tree)) == seconds
+
+
+@pytest.mark.long
+def test_the_error_names_the_child_and_the_field(otp_start):
+    slow = otp.ChildSpec("slow", command=["sleep", "600"], ready="notify", autostart=False)
+    node = otp_start(otp.Supervisor("r", [slow]))
+    with pytest.raises(otp.OtpError):
+        node.control.ask(otp.RestartChild("slow"), to="/", timeout=0.05)
+    text = start_limit.timeout_text(node.run_dir, 120, is_from_flag=False)
+    assert "r/slow" in text and "`ready` timeout" in text
