@@ -90,6 +90,8 @@ def test_every_process_is_a_row_parents_first(root: RunningSupervisor) -> None:
     assert (zygote.path, zygote.type, zygote.pid) == ("zygote", "zygote", FakeProcess.pid)
     kept = "permanent"
     assert [row.status for row in rows] == [*("running",) * 3, "starting", "inactive"]
+    assert [row.start_method for row in rows] == ["", "fork", "", "", ""]
+    rows = [msgspec.structs.replace(row, start_method="") for row in rows]
     assert [msgspec.structs.replace(row, status="", crashes=None) for row in rows] == [
         ProcessInfo("root", "supervisor", "running", 0, "<c.s1@a>", 0, AT),
         ProcessInfo("root/w", "worker", "running", 101, "<c.1@a>", 2, AT, "killed", restart=kept),
