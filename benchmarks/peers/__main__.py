@@ -89,7 +89,7 @@ class Part:
 def measure_calls(quick: bool) -> Results:
     part = Part("calls", ACTOR_SYSTEMS, quick)
     with on_disk() as folder, part.all_running(folder) as running:
-        part.take_turns(running, "call", "calls", "stream")
+        part.take_turns(running, "call", "calls", "stream", "prefetch")
     return part.results()
 
 

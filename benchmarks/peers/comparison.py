@@ -48,6 +48,7 @@ ACTOR_LINES: Final = {
     "call_time": Line("a call", "µs", {"Ray": 0.3, "xoscar": 0.7}),
     "calls_time": Line(f"a call, with {INFLIGHT} in flight", "µs"),
     "stream_time": Line("an item of a stream", "µs"),
+    "prefetch_time": Line("the same, with `prefetch`", "µs", {"Ray": 0.2}),
     "kill_time": Line("`kill -9` to the next answer", "ms", {"Ray": 0.03}),
     "start_time": Line("start to the first answer", "ms", {"Ray": 0.15}),
     "many_time": Line(f"start of {ACTORS} actors", "ms", {"Ray": 0.06}),
@@ -92,6 +93,8 @@ def side_by_side(figures: Figures) -> str:
     ):
         cells = [[heading, *systems]]
         for name, line in lines.items():
+            if name not in figures:
+                continue
             cells.append([line.title, *(_cell(figures[name], one, line.unit) for one in systems)])
         tables.append(markdown(cells))
     return "\n\n".join(tables)

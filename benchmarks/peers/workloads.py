@@ -76,6 +76,10 @@ class Actors(ABC):
     def sum_of_stream(self) -> int:
         return sum(self.ask("numbers"))
 
+    def sum_with_prefetch(self) -> int:
+        """The peers have no such option: Ray always runs ahead, and the others never do."""
+        return self.sum_of_stream()
+
     def first_answer(self) -> None:
         expect(self.ask("add", 1), 1)
 
@@ -92,6 +96,10 @@ class Actors(ABC):
     def stream(self) -> Sample:
         total = sum(range(ITEMS))
         return repeated(lambda: expect(self.sum_of_stream(), total)).throughput(ITEMS)
+
+    def prefetch(self) -> Sample:
+        total = sum(range(ITEMS))
+        return repeated(lambda: expect(self.sum_with_prefetch(), total)).throughput(ITEMS)
 
     def medium_array(self) -> Sample:
         array = ones(1)

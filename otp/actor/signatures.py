@@ -21,7 +21,9 @@ from typing import (
     overload,
 )
 
-from otp.worker.methods import TIMEOUT
+from otp.core.hints.reading import signature_of
+from otp.worker.decorators import layers_of
+from otp.worker.methods import PREFETCH, TIMEOUT, is_stream
 
 A = TypeVar("A")
 P = ParamSpec("P")
@@ -126,23 +128,37 @@ class _Decorator(Protocol):
     @overload
     def __call__(self, function: _WithKeywords[P, R], /) -> MarkedMethod[P, R]: ...
     @overload
-    def __call__(self, *, timeout: float | None = None) -> _Decorator: ...
+    def __call__(self, *, timeout: float | None = None, prefetch: int = 0) -> _Decorator: ...
 
 
-def _method(function: Any = None, /, *, timeout: float | None = None) -> Any:
+def _method(function: Any = None, /, *, timeout: float | None = None, prefetch: int = 0) -> Any:
     """Marks a method of an actor: `@otp.method`, or `@otp.method(timeout=60)`.
 
     `timeout` is the default of its callers, in seconds. Without that, only type checkers need the
     mark: for asyncio callers, `.cast` and `.wait`. The method stays an ordinary function.
+
+    `prefetch` lets a generator run up to that many items ahead of its reader.
     """
     if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
         raise ValueError(
             f"otp.method: timeout is {timeout!r}; it must be a positive number of seconds"
         )
+    if type(prefetch) is not int or prefetch < 0:
+        raise ValueError(
+            f"otp.method: prefetch is {prefetch!r}; it must be a number of items, such as 100"
+        )
     if function is None:
-        return lambda function: _method(function, timeout=timeout)
+        return lambda function: _method(function, timeout=timeout, prefetch=prefetch)
     if not hasattr(function, "__get__"):
         raise TypeError(f"otp.method: {function!r} is not a method; write @otp.method(timeout=60)")
+    if prefetch:
+        inner = list(layers_of(function))[-1]
+        if not is_stream(inner, signature_of(inner)):
+            raise TypeError(
+                f"otp.method: {getattr(inner, '__qualname__', inner)} has prefetch, but is not a "
+                "generator; yield its items, or remove prefetch"
+            )
+        setattr(function, PREFETCH, prefetch)
     setattr(function, TIMEOUT, timeout)
     return function
 

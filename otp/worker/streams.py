@@ -1,18 +1,63 @@
-"""The reader's side of a stream: asks an actor for one item after the other."""
+"""The reader's side of a stream: asks an actor for one item, or one batch, after the other.
+
+A read asks for a batch by negating the number of its stream. A further field would hide the read
+from older mailrooms, which recognize it by its first bytes. Older readers get single items.
+"""
 
 from __future__ import annotations
 
+import time
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Generator
 from contextlib import suppress
 from typing import Any, cast
 
-from otp.core import codec
+import msgspec
+
+from otp.core import codec, pickled, pickling
 from otp.core.errors import NoProcess, OtpError, ServerDown, StreamClosed
-from otp.core.frames import MSGPACK
+from otp.core.frames import MSGPACK, PICKLE, TRUSTED
 from otp.core.messages import CLOSE, NEXT, NOPROC, Address, Reason
 from otp.worker.methods import END, Stream
 
 _ONE_WAY = "cannot send a value into an actor's stream; pass it to another method instead"
+
+Encoded = tuple[int, bytes]
+"""An item as (codec, body)."""
+SEPARATE: Encoded = (-1, b"")
+"""Ends a batch whose next item needs a read of its own."""
+_decode_batch = msgspec.msgpack.Decoder(list[Encoded]).decode
+
+
+def dump_batch(items: list[Encoded], asked_as: int) -> Encoded:
+    """Encodes items as one reply, which needs as much trust as they do."""
+    if all(encoding not in (PICKLE, TRUSTED) for encoding, _ in items):
+        return MSGPACK, codec.encode(items)
+    if asked_as != MSGPACK:
+        return TRUSTED, codec.encode(items)
+    # The mailroom removes the pickle for a reader that accepts none.
+    plain = []
+    for encoding, body in items:
+        if encoding == PICKLE and (part := pickled.plain_part(body, pickled.WHOLE)) is not None:
+            plain.append((MSGPACK, part))
+        else:
+            plain.append((encoding, body))
+    return codec.dump_pickled(items, codec.encode(plain), pickled.WHOLE)
+
+
+def load_batch(encoding: int, body: bytes) -> list[Encoded]:
+    """Returns the items of a reply. Raises ValueError for a pickle that no mailroom has checked."""
+    if encoding == PICKLE:
+        return cast("list[Encoded]", pickling.loads(body))
+    items = _decode_batch(codec.contents(body))
+    if encoding != TRUSTED and any(item[0] != MSGPACK and item != SEPARATE for item in items):
+        raise ValueError(codec.NO_PICKLE)
+    return items
+
+
+def step_body(kind: str, stream: int) -> bytes:
+    """Encodes NEXT or CLOSE."""
+    return codec.encode({"type": kind, "stream": stream})
 
 
 class StreamStep(codec.Prepared):
@@ -21,7 +66,7 @@ class StreamStep(codec.Prepared):
     def __init__(
         self, kind: str, stream: Stream, name: str, load: Callable[[int, bytes], Any]
     ) -> None:
-        self._body = codec.encode({"type": kind, "stream": stream.stream})
+        self._body = step_body(kind, stream.stream)
         self._name, self._load = name, load
 
     @property
@@ -51,6 +96,10 @@ class StreamReader:
     ) -> None:
         self._call, self._cast_now, self._pid = call, cast_now, stream.pid
         self._next, self._close = (StreamStep(kind, stream, name, load) for kind in (NEXT, CLOSE))
+        self._next_batch = StreamStep(NEXT, Stream(stream.pid, -stream.stream), name, load_batch)
+        self._batch: deque[Encoded] = deque()
+        self._renew_seconds = stream.renew_seconds
+        self._renewed_at = 0.0
 
     def items(self, timeout: float) -> Generator[Any, None, None]:
         """Yields the items for a caller that blocks."""
@@ -64,8 +113,34 @@ class StreamReader:
             self.leave(item)
 
     def ask(self, timeout: float) -> Any:
-        """Returns the next item or END; for asyncio, a coroutine with that result."""
+        """Returns the next item or END."""
+        if self._renew_seconds and not self._batch:
+            self._store(self._call(self._pid, self._next_batch, timeout=timeout))
+        if (item := self._take()) is not SEPARATE:
+            return item
         return self._call(self._pid, self._next, timeout=timeout)
+
+    async def ask_async(self, timeout: float) -> Any:
+        """Like `ask`, for asyncio."""
+        if self._renew_seconds and not self._batch:
+            self._store(await self._call(self._pid, self._next_batch, timeout=timeout))
+        if (item := self._take()) is not SEPARATE:
+            return item
+        return await self._call(self._pid, self._next, timeout=timeout)
+
+    def _store(self, batch: list[Encoded]) -> None:
+        self._batch.extend(batch)
+        self._renewed_at = time.monotonic()
+
+    def _take(self) -> Any:
+        """Decodes the next item of the batch. Returns SEPARATE if the actor has that item."""
+        if not self._batch or (item := self._batch.popleft()) == SEPARATE:
+            return SEPARATE
+        if (now := time.monotonic()) - self._renewed_at > self._renew_seconds:
+            self._renewed_at = now
+            with suppress(OtpError):  # the next read reports it
+                self._cast_now(self._pid, self._next)
+        return codec.load_reply(self._next, *item)
 
     def cut(self) -> ServerDown:
         """Returns the error for a stream whose process has exited between two items."""

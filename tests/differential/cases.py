@@ -121,6 +121,7 @@ class Case:
     raises: str = ""
     context_setter: str = "init"
     reading: str = "all"
+    prefetch: int = 0
 
     def __repr__(self) -> str:
         return f"Case({', '.join(f'{n}={v!r}' for n, v in self._alternatives().items())})"
@@ -165,6 +166,8 @@ class Case:
         if self.body == "yields" and not self.is_async:
             body.append("return 'the end'")
         members = [f"@{self.decorator}"] if self.decorator else []
+        if self.prefetch and self.streams:
+            members.insert(0, f"@otp.method(prefetch={self.prefetch})")
         members += [self._header(), indent("\n".join(body), "    ")]
         if self.has_async_sibling:
             members.append("async def sibling(self): pass")
@@ -189,12 +192,14 @@ class Case:
 
 
 def random_cases(seed: int, count: int) -> list[Case]:
-    """Returns cases that take the routes in turn."""
+    """Returns cases that take the routes in turn, and then their streams with `prefetch`."""
     random = Random(seed)
     cases = [_draw(random, ROUTES[number % len(ROUTES)]) for number in range(count)]
     for number in range(0, count, NO_FORK_INTERVAL):
         cases[number] = replace(cases[number], route=NO_FORK)
-    return cases
+    # If a reader leaves early, the log of a stream that runs ahead depends on timing.
+    complete = [replace(case, reading="all") for case in cases if case.streams]
+    return cases + [replace(case, prefetch=random.choice((1, 2, 50))) for case in complete]
 
 
 def _draw(random: Random, route: str) -> Case:

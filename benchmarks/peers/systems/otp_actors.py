@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import otp
@@ -10,7 +11,9 @@ from benchmarks.peers.workloads import ACTORS, Actors, Counter
 
 
 class OurCounter(Counter, otp.Actor):
-    pass
+    @otp.method(prefetch=100)
+    def prefetched(self) -> Iterator[int]:
+        return self.numbers()
 
 
 class System(Actors):
@@ -26,6 +29,9 @@ class System(Actors):
 
     def share(self, array: Any) -> Any:
         return otp.share(array)
+
+    def sum_with_prefetch(self) -> int:
+        return sum(self._counter.prefetched())
 
     def start_actors(self) -> list[int]:
         names = [f"counter{number}" for number in range(ACTORS)]
