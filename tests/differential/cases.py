@@ -166,7 +166,8 @@ class Case:
         if self.body == "yields" and not self.is_async:
             body.append("return 'the end'")
         members = [f"@{self.decorator}"] if self.decorator else []
-        if self.prefetch and self.streams:
+        # `collects_and_yields` is only called directly, and hides its generator.
+        if self.prefetch and self.streams and self.decorator != "collects_and_yields":
             members.insert(0, f"@otp.method(prefetch={self.prefetch})")
         members += [self._header(), indent("\n".join(body), "    ")]
         if self.has_async_sibling:

@@ -35,7 +35,7 @@ class Rows(otp.Actor):
             if then == "lock":
                 yield threading.Lock()
             while then == "wait" and not self.otp.cancelled:
-                time.sleep(0.01)
+                time.sleep(0.01)  # noqa: TID251 - a `def` has to poll
         finally:
             self.closed = True
 
@@ -109,7 +109,7 @@ def test_stream_timeout_spares_a_slow_reader_but_not_an_absent_one(one):
     stream = actor.rows(1000)
     for _ in range(22):
         next(stream)
-        time.sleep(0.08)
+        time.sleep(0.08)  # noqa: TID251 - the slow reader
     eventually(lambda: actor.state()[1])
     with pytest.raises(otp.StreamClosed):
         list(stream)
