@@ -19,7 +19,7 @@ from benchmarks.report import Machine, Row, last_lines, parser, table
 
 BENCHMARKS: Final = (
     *SOURCES,
-    *("spawn_many", "call", "actors", "large", "tasks", "orphans", "dashboard"),
+    *("spawn_many", "call", "actors", "large", "tasks", "overload", "orphans", "dashboard"),
     *("logs", "elections", "cluster", "count", "web", "votes", "hall", "office"),
     *("readers", "envelopes", "site_jobs", "server", "deploys", "releases", "durable"),
 )

@@ -19,13 +19,15 @@ from otp.core.requests import (
     ReleaseInfo,
     UpdateInfo,
 )
-from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop
+from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop, state_name
 from otp.core.text import one_line
 from otp.telemetry.certificates import certificate_problems
 from otp.telemetry.durable_health import DATA_REMEDY, MISMATCH_ADVICE
 
 STUCK_SECONDS = 10.0
 """A stalled worker becomes a warning when it has not finished a call for this long."""
+FAILING_SECONDS = 10.0
+"""Failing calls become a warning when the first and the last failure are this far apart."""
 COMPARE_SECONDS = 30.0
 """How often `otp top`, the dashboard and the metrics have the node read the project's files."""
 MIXED_NAMES_MAX = 3
@@ -135,6 +137,46 @@ def _stuck_workers(facts: Facts) -> Findings:
                 target = calls.path
         advice = f"see `otp stack {_short_path(target, facts.rows)}`"
         yield calls.path, facts.now - max(ages), f"{problem} for {_roughly(min(ages))}; {advice}"
+
+
+_FAILURE_TEXTS = {
+    "timeout": "have timed out; see `otp stack PATH`, or add workers if they are only busy",
+    "overloaded": "were refused as overloaded; add capacity or send less, and see `otp top`",
+    "down": "found it down, or it could not start; see `otp logs PATH`",
+}
+_NOT_SERVING = ("starting", "stopping", "stopped", "scheduled", "inactive")
+
+
+def _serving_since(path: str, rows: Sequence[ProcessInfo]) -> float | None:
+    """Returns when a child's oldest worker started, or None if nobody expects it to answer.
+
+    Keys do not count, since even a failing call starts one.
+    """
+    below = [row for row in rows if row.key is None and f"{row.path}/".startswith(f"{path}/")]
+    workers = [row for row in below if row.type == "worker"] or below
+    if any(row.paused or row.kept for row in below):
+        return None
+    serving = [row for row in workers if state_name(row) not in _NOT_SERVING]
+    return min((row.started for row in serving), default=None)
+
+
+def _failing_calls(facts: Facts) -> Findings:
+    for calls in facts.calls:
+        if calls.failing is None or (started := _serving_since(calls.path, facts.rows)) is None:
+            continue
+        since = max(started, facts.now - calls.failing.first_age)
+        if facts.now - calls.failing.last_age - since >= FAILING_SECONDS:
+            text = _FAILURE_TEXTS.get(calls.failing.cause, "have failed; see `otp logs PATH`")
+            text = text.replace("PATH", _short_path(calls.path, facts.rows))
+            yield calls.path, since, f"most of its recent calls {text}"
+
+
+def _growing_queues(facts: Facts) -> Findings:
+    for calls in facts.calls:
+        if calls.growing_for and _serving_since(calls.path, facts.rows) is not None:
+            text = f"messages have been piling up in its queue for {_roughly(calls.growing_for)}"
+            advice = f"see `otp stack {_short_path(calls.path, facts.rows)}`, or add workers"
+            yield calls.path, facts.now - calls.growing_for, f"{text}; {advice}"
 
 
 def _short_path(path: str, rows: Sequence[ProcessInfo]) -> str:
@@ -323,6 +365,8 @@ def _sums(facts: Facts, name: str) -> dict[str, float]:
 KINDS: dict[str, Callable[[Facts], Findings]] = {
     "crash_loop": _crash_loops,
     "stuck_worker": _stuck_workers,
+    "failing_calls": _failing_calls,
+    "growing_queue": _growing_queues,
     "missing_data": _missing_data,
     "record_store": _record_stores,
     "etcd_member": _etcd_members,

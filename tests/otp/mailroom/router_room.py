@@ -16,6 +16,7 @@ from otp.core.frames import (
     MailroomConfig,
     NodeDisconnected,
 )
+from otp.core.large import LargeLoad
 from otp.core.messages import Via
 from otp.core.reactor import Reactor
 from otp.core.transport import FrameSocket
@@ -41,6 +42,9 @@ class Queue:
 
     def load_with(self, frame: bytes) -> int:
         return self.waiting + len(frame)
+
+    def large_waiting(self) -> LargeLoad:
+        return LargeLoad()
 
     def close(self) -> None:
         self.waiting = 0
