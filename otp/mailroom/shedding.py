@@ -20,10 +20,12 @@ DURATIONS_MAX = 32
 DURATIONS_MIN = 3
 """Fewer durations predict nothing: the first call may have loaded a model."""
 METHODS_MAX = 256
-"""How many methods of one pool have their durations kept."""
+"""How many methods of one queue have their durations kept."""
 FRESH_SHARE = 0.1
 """A call that has waited for less than this share of its timeout always starts. So the pool keeps
 measuring, and notices when calls become faster."""
+PATIENCE_FACTOR = 2.0
+"""A lost call shows overload only for calls with up to this multiple of its timeout."""
 SLOW_QUANTILE = 0.9
 MARGIN_FACTOR = 1.2
 """A call is likely to finish if it has this multiple of the duration at `SLOW_QUANTILE`."""
@@ -68,20 +70,25 @@ def started_call(call: Envelope, deadline: float, now: float) -> StartedCall:
 
 
 class LoadShedder:
-    """Tracks whether one pool is overloaded, and how long its calls take."""
+    """Tracks whether one queue is overloaded, and how long its calls take."""
 
     def __init__(self) -> None:
-        self.overloaded_until = 0.0
+        self._overloaded_until = 0.0
+        self._longest_lost = (0.0, 0.0)  # the longest recent timeout, and until when it counts
         self._durations: dict[str, deque[float]] = {}
 
     def lost(self, timeout: float, now: float) -> None:
-        """Notes that waiting has cost a call its answer.
+        """Notes that waiting has cost a call its answer. The overload lasts for its timeout."""
+        self._overloaded_until = max(self._overloaded_until, now + timeout)
+        longest, until = self._longest_lost
+        if timeout >= longest or now >= until:
+            self._longest_lost = timeout, now + timeout
 
-        The overload lasts for that call's timeout, so an impatient caller has little effect.
-        """
-        self.overloaded_until = max(self.overloaded_until, now + timeout)
+    def is_overloaded(self, timeout: float, now: float) -> bool:
+        """Whether calls with such a timeout are being lost, and not only impatient ones."""
+        return now < self._overloaded_until and timeout <= self._longest_lost[0] * PATIENCE_FACTOR
 
-    def finished(self, call: StartedCall, now: float) -> None:
+    def finished(self, call: StartedCall, now: float, *, is_error: bool) -> None:
         """Notes that a worker has finished a call, in time or not."""
         method, timeout, deadline, started = call
         if (durations := self._durations.get(method)) is None:
@@ -92,9 +99,12 @@ class LoadShedder:
         seconds = now - started
         # Cancellations free async workers so fast that no call may ever expire in the queue.
         has_waited = deadline - started < timeout * (1 - FRESH_SHARE)
-        if has_waited and has_timed_out(timeout=timeout, left=deadline - now):
+        # Shortly before the deadline, an error confirms a cancellation, but a result is in time.
+        left = deadline - now
+        is_lost = left <= 0 or (is_error and has_timed_out(timeout=timeout, left=left))
+        if has_waited and is_lost and seconds < timeout:
             self.lost(timeout, now)
-            if abs(deadline - now) < REPLY_SECONDS:
+            if abs(left) < REPLY_SECONDS:
                 seconds = min(seconds * CUT_SHORT_FACTOR, timeout * (1 - FRESH_SHARE))
         durations.append(seconds)
 

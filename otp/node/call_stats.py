@@ -2,15 +2,30 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 
 from otp.core.frames import Control, ReadMeters
 from otp.core.reactor import Reactor, Timer
 from otp.core.requests import CallStats
+from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.supervisor import Respond, SupervisorRunner
 
 MAILROOM_SECONDS_MAX = 1.0
 """The wait for the mailroom's stats. The status must work even while the mailroom is frozen."""
+
+SLOW_START_SECONDS = 2.0
+"""A faster start cannot cause a warning, so it costs no message to the mailroom."""
+
+
+def has_started_slowly(process: ChildProcess) -> bool:
+    """Whether calls may have failed or piled up while this server started.
+
+    Keys do not count: they start all the time, and would hide every outage of their child.
+    """
+    if process.spec.kind != "server" or process.key is not None:
+        return False
+    return time.time() - process.started_at >= SLOW_START_SECONDS
 
 
 def series_of(address: str, supervisors: SupervisorRunner) -> str:

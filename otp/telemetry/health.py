@@ -28,6 +28,8 @@ STUCK_SECONDS = 10.0
 """A stalled worker becomes a warning when it has not finished a call for this long."""
 FAILING_SECONDS = 10.0
 """Failing calls become a warning when the first and the last failure are this far apart."""
+CATCH_UP_SECONDS = 15.0
+"""A new worker has this long to shrink the queue that grew while its predecessor drained."""
 COMPARE_SECONDS = 30.0
 """How often `otp top`, the dashboard and the metrics have the node read the project's files."""
 MIXED_NAMES_MAX = 3
@@ -173,7 +175,9 @@ def _failing_calls(facts: Facts) -> Findings:
 
 def _growing_queues(facts: Facts) -> Findings:
     for calls in facts.calls:
-        if calls.growing_for and _serving_since(calls.path, facts.rows) is not None:
+        if not calls.growing_for or (started := _serving_since(calls.path, facts.rows)) is None:
+            continue
+        if facts.now - started >= CATCH_UP_SECONDS:
             text = f"messages have been piling up in its queue for {_roughly(calls.growing_for)}"
             advice = f"see `otp stack {_short_path(calls.path, facts.rows)}`, or add workers"
             yield calls.path, facts.now - calls.growing_for, f"{text}; {advice}"

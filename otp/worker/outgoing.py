@@ -44,6 +44,14 @@ class Outgoing:
         except EOFError:
             self._write_failed()
 
+    def send_unheld(self, frame: bytes) -> None:
+        """Answers the mailroom during a read, which has the guard.
+
+        A held answer would also hold the messages of other threads during the next handler.
+        """
+        with contextlib.suppress(EOFError):  # the next read notices a lost connection
+            self._mailroom.send_now(frame, "", None)
+
     def sending(self, queue: Callable[..., object], *arguments: Any) -> None:
         """Calls a function that queues frames on lanes, and writes them unless they are held."""
         self._guard.run(self._sending, queue, arguments)

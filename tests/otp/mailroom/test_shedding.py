@@ -8,6 +8,7 @@ import pytest
 
 import otp
 from otp.core.frames import CALL, Envelope, OpenPool
+from otp.core.messages import replica_number
 from otp.mailroom.pools import WaitingCall, WorkerPool
 from otp.worker.methods import methods_of
 from tests.otp.mailroom.router_room import CLIENT, endpoint
@@ -33,9 +34,9 @@ class Call(NamedTuple):
     data: object = 0
 
 
-def simulate(calls, server="actor"):
+def simulate(calls, server="actor", hash_by=""):
     """Returns the numbers of the calls that were started, and of those answered in time."""
-    pool = WorkerPool(OpenPool("model", WORKERS, 1000))
+    pool = WorkerPool(OpenPool("model", WORKERS, 1000, hash_by=hash_by))
     for number in range(WORKERS):
         pool.join(number, endpoint(f"<c.{number}@a>"))
     events = sorted((call.at, ref, "arrive", None) for ref, call in enumerate(calls))
@@ -55,7 +56,7 @@ def simulate(calls, server="actor"):
         elif event == "cancel":
             pool.cancel((CLIENT, ref), now)
         else:
-            pool.finished(worker, (CLIENT, ref), now)
+            pool.finished(worker, (CLIENT, ref), now, is_error=ref not in answered)
         for worker, waiting in pool.assign(now):
             ref = waiting.envelope.ref
             started.append(ref)
@@ -121,3 +122,20 @@ def test_only_hopeless_calls_of_a_burst_are_skipped(data):
 def test_a_slow_first_call_predicts_nothing():
     calls = [Call(0, 4, 5)] * 2 + [Call(0, 0.1, 3)] + [Call(0, 0.1, 5)] * 10
     assert len(simulate(calls)[1]) == len(calls) - 1
+
+
+def test_an_answer_just_in_time_is_no_overload():
+    calls = [Call(0, 1.15, 5)] * 8 + [Call(0, 0.01, 5)] * 4
+    assert len(simulate(calls)[1]) == len(calls)
+
+
+def test_an_impatient_caller_costs_others_nothing():
+    calls = [Call(0, 1, 4.5)] * 8 + [Call(0, 0.1, 4.5)] * 4
+    assert len(simulate([*calls, Call(3.4, 0.01, 0.5, "ping")])[1]) == len(calls)
+
+
+def test_a_busy_key_costs_other_workers_nothing():
+    busy, quiet = {replica_number(key, WORKERS): key for key in "abcdefgh"}.values()
+    calls = [Call(2, 1, 4.5, data=quiet)] * 4 + [Call(2, 0.1, 4.5, data=quiet)]
+    _, answered = simulate(calls + [Call(0, 1, 4.5, data=busy)] * 20, hash_by="data")
+    assert set(range(len(calls))) <= set(answered)

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 
 import otp
 from otp.core.codec import encode, to_failure
-from otp.core.frames import CAST, ERROR, SYSTEM, Failure, OpenPool
+from otp.core.frames import BACKLOG, CAST, ERROR, SYSTEM, Failure, OpenPool
 from otp.core.messages import KILLED
 from otp.core.requests import ProcessInfo
 from otp.telemetry.health import Facts, judge
+from tests.otp.mailroom.router_room import taken
 from tests.otp.mailroom.test_meters import HOUR, SERIES, Model
 from tests.otp.mailroom.test_stream_reads import ACTOR, READ
 
@@ -40,6 +41,13 @@ class Child(Model):
 
     def cast(self, size):
         self.send(self.caller, CAST, ACTOR, body=bytes(size))
+
+    def read(self, leaving, size=0):
+        """The worker reads its socket, and has `leaving` messages in its mailbox."""
+        self.server.channel.waiting = 0
+        for envelope in taken(self.server):
+            if envelope.kind == CAST and not envelope.frm:
+                self.send(self.server, BACKLOG, "", ref=envelope.ref, hops=leaving, ttl=size)
 
     def warnings(self, **fields):
         facts = Facts(self.time, [replace(ROW, **fields)], calls=self.router.meters.stats())
@@ -152,6 +160,7 @@ def test_a_growing_queue_is_a_warning_but_a_burst_is_not(pool):
     assert not child.run(40, serve)
     assert child.run(25, lambda child: (child.ask(HOUR, times=2), serve(child)))
     assert [*child.warnings()] == ["growing_queue"]
+    assert not child.warnings(started=child.time)
     child.run(12, serve)
     assert not child.warnings()
 
@@ -161,7 +170,9 @@ def test_unread_casts_are_a_warning_until_the_worker_reads_them(burst, each_seco
     child = Child()
     child.cast(burst)
     assert child.run(21, lambda child: child.cast(each_second)) == {"growing_queue"}
-    child.server.channel.waiting = 0
+    child.read(leaving=0)
+    child.wait(1)
+    child.read(leaving=0)
     assert not child.run(1)
 
 
@@ -170,3 +181,36 @@ def test_casts_may_wait_behind_a_long_call():
     child.ask(HOUR)
     child.cast(1_000_000)
     assert not child.run(30)
+
+
+@pytest.mark.parametrize(
+    ("first", "change", "size", "warns"),
+    [(0, 5, 0, True), (30, 0, 80_000_000, True), (0, 0, 0, False), (99, -1, 80_000_000, False)],
+)
+def test_casts_in_a_mailbox_are_a_warning_if_they_pile_up(first, change, size, warns):
+    child = Child(1)
+    lengths = count(first, change)
+    rates = count(10)
+
+    def step(child):
+        child.read(next(lengths), size)
+        for _ in range(next(rates)):
+            child.cast(1)
+        child.server.channel.waiting = 0
+
+    assert bool(child.run(25, step)) == warns
+    assert not child.run(2, lambda child: child.read(leaving=0))
+
+
+def test_a_worker_without_casts_is_not_asked_for_its_backlog():
+    child = Child()
+    child.run(20, Child.answer)
+    assert all(envelope.frm for envelope in taken(child.server))
+
+
+def test_the_end_of_a_slow_start_clears_all_symptoms():
+    child = Child(1)
+    child.run(35, lambda child: (child.ask(), child.ask(HOUR), child.cast(1)))
+    assert [*child.warnings()] == ["failing_calls", "growing_queue"]
+    child.router.meters.forget_symptoms(SERIES)
+    assert not child.run(5)

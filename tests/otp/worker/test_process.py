@@ -14,6 +14,7 @@ import pytest
 import otp
 from otp.core.codec import decode_envelope, encode
 from otp.core.frames import (
+    BACKLOG,
     CALL,
     CAST,
     DEMONITOR,
@@ -404,3 +405,13 @@ def test_a_worker_exits_when_its_node_has_exited(world: World) -> None:
     world.process.report(SignalsReceived(1))
     with pytest.raises(SystemExit):
         world.process.wait()
+
+
+def test_the_backlog_is_reported_ahead_of_the_mailbox(world: World) -> None:
+    world.process.outgoing.holds_messages = True
+    world.process.mailbox.taken = 2
+    world.process.receive(Envelope(CAST, PID, "<1.2@a>"))
+    world.process.receive(Envelope(CAST, PID, "", 7, codec=SYSTEM))
+    [answer] = map(decode_envelope, world.mail.receive())
+    assert (answer.kind, answer.ref, answer.hops) == (BACKLOG, 7, 3)
+    assert answer.ttl == mailbox.ENVELOPE_BYTES
