@@ -67,7 +67,9 @@ def _paths_in(fields: dict[str, Any]) -> Paths:
 
 def applied(fields: dict[Any, Any], paths: Paths) -> dict[Any, Any]:
     """Returns fields under their aliases."""
-    given = {models.input_name(name): part for name, part in fields.items() if name not in paths}
+    given = {
+        models.input_name(name, paths): part for name, part in fields.items() if name not in paths
+    }
     for name in paths.keys() & fields.keys():
         place = given
         for step in paths[name][:-1]:

@@ -96,13 +96,16 @@ def _read(plain: Any, item: Any) -> Any:
 def _check_padding(plain: Any) -> None:
     """Raises ValueError before numpy allocates a huge array for a short message."""
     sizes = []
+    width = 1
     todo = [plain]
     for part in todo:  # grows meanwhile
         if type(part) in (list, tuple):
             todo += part
         else:
-            sizes.append(4 * len(part) if type(part) in (str, bytes) else 0)  # UTF-32
-    padding = len(sizes) * max(sizes, default=0) - sum(sizes)
+            sizes.append(len(part) if type(part) in (str, bytes) else 0)
+            if type(part) is str:
+                width = 4  # UTF-32
+    padding = width * (len(sizes) * max(sizes, default=0) - sum(sizes))
     if padding > PADDING_BYTES_MAX:
         raise ValueError(
             f"an array pads each string to the longest, which would add {padding} bytes, but the "

@@ -6,6 +6,7 @@ these objects as they are, and converts and checks everything else.
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import enum
 import typing
@@ -21,7 +22,7 @@ import msgspec
 from otp.core.hints import older_structs
 from otp.values import aliases, arrays, models, times
 from otp.values.compare import same
-from otp.values.encode import ITEMS, MAXLEN
+from otp.values.encode import ITEMS, MAXLEN, ValueEncoder
 from otp.values.errors import SerializationError, field_step, item_step, mismatch
 from otp.values.type_info import TypeInfo, added, for_msgspec, has_pydantic_dataclass, type_info_of
 
@@ -37,6 +38,8 @@ class _Scope(NamedTuple):
     """The nearest enclosing class that pydantic builds."""
     as_dicts: bool = False
     """Nested models stay dicts, and pydantic builds them with the outermost one."""
+    by_name: bool = False
+    """The fields of nested dataclasses and TypedDicts do not get their aliases."""
 
 
 def converted(plain: Any, annotation: Any, *, is_input: bool = False) -> Any:
@@ -48,6 +51,8 @@ def converted(plain: Any, annotation: Any, *, is_input: bool = False) -> Any:
         plain = older_structs.updated(plain, annotation)
     try:
         if has_pydantic_dataclass(annotation):
+            if not is_input and (whole := _without_pydantic(plain, annotation)) is not None:
+                return whole
             checked_as = for_msgspec(annotation)
         else:
             checked_as = annotation
@@ -64,6 +69,36 @@ def converted(plain: Any, annotation: Any, *, is_input: bool = False) -> Any:
     except SerializationError as error:
         place = f" - at `${error.path}`" if error.path else ""
         raise msgspec.ValidationError(error.problem + place) from None
+
+
+def _without_pydantic(plain: Any, annotation: Any) -> Any:
+    """Returns a value with pydantic dataclasses if no field is missing, or None. A fast path."""
+    info = type_info_of(annotation)
+    if not info.has_hooks and _are_complete([plain], info):
+        with suppress(msgspec.ValidationError, TypeError):  # the full decoding may still read it
+            return msgspec.convert(plain, annotation)
+    return None
+
+
+def _are_complete(encodings: list[Any], info: TypeInfo) -> bool:
+    """Whether each pydantic dataclass in these encodings is known to have all its fields."""
+    if not info.pydantic_dataclasses:
+        return True
+    encodings = [plain for plain in encodings if plain is not None]
+    classes = set(map(type, encodings))
+    if info.kind == "union":
+        return all(_are_complete(encodings, member) for member in info.arguments)
+    if info.kind == "items" and classes == {list}:
+        return _are_complete([*chain(*encodings)], info.arguments[0])
+    if info.kind == "map" and classes == {dict}:
+        return _are_complete([*chain(*map(dict.values, encodings))], info.arguments[1])
+    if info.kind == "record" and classes == {dict}:
+        names = info.fields.keys()
+        return all(plain.keys() >= names for plain in encodings) and all(
+            _are_complete([plain[name] for plain in encodings], field)
+            for name, field in info.fields.items()
+        )
+    return not encodings
 
 
 def as_serialization_error(error: Exception) -> SerializationError:
@@ -201,7 +236,8 @@ def _record(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
             return (_input_dataclass if scope.is_input else _saved_dataclass)(plain, info)
     if type(plain) is dict:
         fields = _fields(plain, info.fields, scope)
-        if scope.owner and (paths := scope.owner.record_paths.get(frozenset(info.fields))):
+        known = scope.owner.record_paths if scope.owner and not scope.by_name else {}
+        if paths := known.get(frozenset(info.fields)):
             models.drop_defaults(info.cls, fields, _without_tags(paths, info))
             return aliases.applied(fields, paths)
         return fields
@@ -243,7 +279,51 @@ def built_by_pydantic(plain: Any, info: TypeInfo) -> Any:
 
 
 def _model(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
-    """Lets pydantic build a model or a dataclass.
+    """Lets pydantic build a model or a dataclass, in the way that keeps the most values.
+
+    The aliases of nested records are a guess: a validator may expect the names, and two records may
+    have the same fields. After a wrong guess, pydantic would silently fill in defaults.
+    """
+    if scope.owner is not None or not info.has_record_aliases:
+        return _validated(plain, info, scope)
+    error = None
+    try:
+        model = _validated(deepcopy(plain), info, scope)  # a validator may change its input
+        losses = _losses(plain, model)
+    except Exception as caught:  # validators can raise anything
+        error = caught
+        losses = 1
+    if losses:
+        with suppress(Exception):
+            other = _validated(deepcopy(plain), info, scope._replace(by_name=True))
+            if _losses(plain, other) < losses:
+                return other
+    if error is not None:
+        raise error
+    return model
+
+
+def _losses(plain: Any, model: Any) -> int:
+    """Counts the values that a model has not kept. Added and removed fields do not count."""
+    try:
+        data = msgspec.msgpack.encode(ValueEncoder().encode(model))
+    except (SerializationError, TypeError, ValueError, OverflowError):  # input need not be savable
+        return 0
+    count = 0
+    todo = [(plain, msgspec.msgpack.decode(data))]
+    for given, got in todo:  # grows meanwhile
+        if type(given) is type(got) is dict:
+            todo += [(given[key], got[key]) for key in (given.keys() & got.keys()) - {models.UNSET}]
+        elif type(given) is type(got) is list and len(given) == len(got):
+            if sorted(map(repr, given)) != sorted(map(repr, got)):  # a set has no fixed order
+                todo += zip(given, got, strict=True)
+        elif not same(given, got):
+            count += 1
+    return count
+
+
+def _validated(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
+    """Runs pydantic's validation on an encoding.
 
     A validator may expect nested models as objects or as dicts. Objects come first: saved data was
     checked that way, and only they tell pydantic which member of a union is meant.
@@ -270,7 +350,7 @@ def _model(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
 
 def _input_for(plain: Any, info: TypeInfo, outer: _Scope) -> Any:
     """Turns the encoding of a model or a pydantic dataclass into input for its validation."""
-    scope = _Scope(outer.is_input, info, outer.as_dicts)
+    scope = _Scope(outer.is_input, info, outer.as_dicts, outer.by_name)
     if models.is_root(info.cls):
         return _decode(plain, info.fields["root"], scope)
     if type(plain) is not dict:
@@ -285,6 +365,9 @@ def _input_for(plain: Any, info: TypeInfo, outer: _Scope) -> Any:
     fields = _fields(plain, infos, scope)
     unset = msgspec.convert(fields.pop(models.UNSET, []), list[str])
     if info.is_pydantic_dataclass and not scope.is_input:
+        for field in dataclasses.fields(info.cls):
+            if not field.init:
+                fields.pop(field.name, None)
         unset = list(fields)  # it does not remember which fields were set
     if scope.as_dicts:
         unset = _without_tags(unset, info)

@@ -12,8 +12,8 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections import deque
-from collections.abc import Iterable
-from typing import Any
+from collections.abc import Container, Iterable
+from typing import Any, get_args
 
 import msgspec
 
@@ -73,9 +73,33 @@ def field_values(model: Any) -> dict[str, Any]:
     return declared | {_EXTRA + name if name in declared else name: part for name, part in extra}
 
 
-def input_name(name: Any) -> Any:
-    """Returns pydantic's name for a key of `field_values`."""
-    return name.removeprefix(_EXTRA) if type(name) is str else name
+def input_name(name: Any, aliased: Container[str]) -> Any:
+    """Returns pydantic's name for a key of `field_values`, given the fields that have aliases."""
+    if type(name) is str and name.removeprefix(_EXTRA) in aliased:
+        return name.removeprefix(_EXTRA)
+    return name
+
+
+def has_hooks(cls: Any) -> bool:
+    """Whether a record class has code that may change any field of a new object."""
+    if is_dataclass(cls):
+        decorators = cls.__pydantic_decorators__
+        if decorators.model_validators or decorators.root_validators:
+            return True
+    return hasattr(cls, "__post_init__") or hasattr(cls, "__attrs_post_init__")
+
+
+def has_validator(cls: Any, name: str) -> bool:
+    """Whether a function validates, and may thereby convert, a field of a pydantic dataclass."""
+    decorators = cls.__pydantic_decorators__
+    for decorator in (*decorators.field_validators.values(), *decorators.validators.values()):
+        if name in decorator.info.fields or "*" in decorator.info.fields:
+            return True
+    field = declared_fields(cls)[name]
+    parts = [field.annotation, *field.metadata]
+    for part in parts:  # grows meanwhile
+        parts += get_args(part)
+    return any(hasattr(part, "func") for part in parts)
 
 
 def unset_fields(model: Any) -> list[str]:

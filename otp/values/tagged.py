@@ -210,7 +210,7 @@ def _model(cls: Any, encodings: dict[str, Any], fields_set: list[str], title: st
     vars(model).update({name: fields.pop(name) for name in cls.model_fields})
     object.__setattr__(model, "__pydantic_fields_set__", set(fields_set))
     if not models.is_root(cls):
-        fields = {models.input_name(name): part for name, part in fields.items()}
+        fields = {models.input_name(name, cls.model_fields): part for name, part in fields.items()}
         extra = fields if cls.model_config.get("extra") == "allow" else None
         undefined = sys.modules["pydantic_core"].PydanticUndefined
         declared = cls.__private_attributes__.items()

@@ -183,6 +183,20 @@ class TypeInfo:
         return aliases.of_records(self.cls) if has_records else {}
 
     @cached_property
+    def has_record_aliases(self) -> bool:
+        """Whether this type or a type within it has `record_paths`."""
+        return any(
+            part.record_paths
+            for _, part in self.walk()
+            if part.kind == "model" or part.is_pydantic_dataclass
+        )
+
+    @cached_property
+    def has_hooks(self) -> bool:
+        """Whether a record in this type runs code of its own once it is built."""
+        return any(models.has_hooks(part.cls) for _, part in self.walk() if part.kind == "record")
+
+    @cached_property
     def is_pydantic_dataclass(self) -> bool:
         """Whether this is a record that msgspec would build without its defaults and rules."""
         return self.kind == "record" and models.is_dataclass(self.cls)

@@ -20,7 +20,7 @@ from otp.values.decode import converted
 from otp.values.encode import ValueEncoder
 from otp.values.errors import SerializationError
 from otp.values.round_trip import dump, snapshot
-from otp.values.rules import broken_rules
+from otp.values.rules import Baseline, invalid_classes
 from otp.values.type_info import has_pydantic_dataclass
 
 _decode = msgspec.msgpack.Decoder().decode
@@ -89,9 +89,14 @@ class Loaded:
         self._first_values = dict(vars(self.object))
         self._before = self._snapshots()
         self._nested: Differences | None = None
+        with_rules = []
         for name, value in self._first_values.items():
-            if type(value) not in _SIMPLE and name in self._saved and name in self._types:
-                self._compare(name, value)
+            if type(value) not in _SIMPLE and name in self._types:
+                if name in self._saved:
+                    self._compare(name, value)
+                if has_pydantic_dataclass(self._types[name]):
+                    with_rules.append(value)
+        self._baseline = Baseline(with_rules) if with_rules else None
 
     def _snapshots(self) -> dict[str, object]:
         return {n: snapshot(getattr(self.object, n), hint) for n, hint in self._types.items()}
@@ -117,10 +122,11 @@ class Loaded:
         A class is exempt while the saved state has an invalid object of it, so that methods can
         change, copy and move that object.
         """
-        if broken := list(broken_rules(value)):
+        baseline = self._baseline or Baseline(())
+        if broken := baseline.violations(value):
             saved = _object_of(self._cls, self._saved)
             values = [getattr(saved, name) for name in self._types]
-            exempt = exempt | {cls for cls, _ in broken_rules(values)}
+            exempt = exempt | invalid_classes(values)
         for cls, error in broken:
             if cls not in exempt:
                 raise error

@@ -61,3 +61,8 @@ def test_a_short_list_cannot_become_a_huge_array():
     assert converted(["a" * 20_000, ""], np.ndarray).shape == (2,)
     with pytest.raises(msgspec.ValidationError, match="pads each string"):
         converted([["a" * 20_000], *[[1]] * 1_000], np.ndarray)
+
+
+def test_padding_of_bytes_counts_one_byte_each(monkeypatch):
+    monkeypatch.setattr("otp.values.arrays.PADDING_BYTES_MAX", 3)
+    assert converted([b"abc", b""], np.ndarray).nbytes == 6

@@ -115,6 +115,43 @@ class Letter:
     attachment: Upload
 
 
+@dataclass(config={"alias_generator": to_camel})
+class Price:
+    net_cents: Annotated[int, Field(le=100), pydantic.AfterValidator(lambda euros: euros * 100)]
+
+
+@dataclass
+class Article:
+    code: str
+
+    @pydantic.field_validator("code")
+    @classmethod
+    def without_prefix(cls, code):
+        assert code.startswith("A-")
+        return code[2:]
+
+
+@dataclass(config={"extra": "forbid"})
+class Shelf:
+    articles: list[Article]
+    id: UUID = dataclasses.field(init=False, default_factory=uuid4)
+
+
+@dataclasses.dataclass
+class ForeignAddress:
+    zip_code: Annotated[str, Field(alias="postcode")] = ""
+    care_of: str = ""
+
+
+class Route(BaseModel):
+    abroad: ForeignAddress | None = None
+    stops: list[Address]
+
+
+class Parcel(BaseModel, alias_generator=to_camel):
+    stops: list[Annotated[Address, pydantic.BeforeValidator(lambda fields: Address(**fields))]]
+
+
 CARD = Card(kind=Kind.CARD)
 VALUES = [
     CARD,
@@ -127,6 +164,10 @@ VALUES = [
     Payment(Cash(), Kind.CARD, "https://example.org/a"),
     Parsed("[1]", "a b"),
     Line(1, 2),
+    Price(5),
+    Shelf([]),
+    Shelf([Article("A-1")]),
+    Document(**{"_id": 1, "otp.extra.other": 2}),
     Letter(SAMPLES["upload"][1]),
 ]
 
@@ -148,6 +189,8 @@ def test_a_new_field_gets_its_default_and_the_others_keep_their_values(count):
 
     line = converted({"count": count, "cents": 200}, Newer)
     assert dataclasses.astuple(line) == (count, 200, "", [])
+    lines = [dataclasses.asdict(line), None, {"count": count, "cents": 200}]
+    assert converted({"a": lines}, dict[str, list[Newer | None]]) == {"a": [line, None, line]}
 
 
 def test_a_key_with_an_invalid_value_can_be_changed_and_then_stays_valid():
@@ -161,6 +204,48 @@ def test_a_key_with_an_invalid_value_can_be_changed_and_then_stays_valid():
     assert read_object(Order, valid).lines == [Line(3, 2)]
     with pytest.raises(TypeError, match=r"Order.lines\[0\].count .* greater than 0"):
         with_count(valid, -1)
+
+
+@pytest.mark.parametrize("cls", [Route, Parcel])
+def test_nested_records_that_were_saved_without_aliases_keep_their_values(cls):
+    plain = {"stops": [{"zip_code": "1", "care_of": "Ann"}]}
+    assert converted(plain, cls).stops == [Address("1", "Ann")]
+
+
+def test_an_invalid_nested_field_is_not_replaced_by_its_default():
+    with pytest.raises(msgspec.ValidationError, match="valid string"):
+        converted({"home_address": {"zip_code": 1}}, Customer)
+
+
+def test_a_new_object_must_obey_the_rules_of_fields_without_validators():
+    line = Line(1, 2)
+    line.count = 0
+    with pytest.raises(TypeError, match="greater than 0"):
+        saved(with_field(Line), line)
+
+
+def test_only_changed_objects_are_validated():
+    seen = []
+
+    def positive(count):
+        seen.append(count)
+        assert count > 0
+        return count
+
+    @dataclass
+    class Stock:
+        count: Annotated[int, pydantic.AfterValidator(positive)]
+
+    cls = with_field(list[Stock])
+    state = saved(cls, [Stock(1), Stock(2)])
+    seen.clear()
+    loaded = Loaded(cls, state)
+    loaded.object.value[0].count = 3
+    loaded.changed_state()
+    assert seen == [3]
+    loaded.object.value[0].count = 0
+    with pytest.raises(TypeError, match=r"value\[0\].count"):
+        loaded.changed_state()
 
 
 def test_pending_calls_keep_invalid_values():
