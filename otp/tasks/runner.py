@@ -23,8 +23,7 @@ from otp.core.marker import new_results
 from otp.core.messages import TRUSTED_MESSAGES, Message
 from otp.core.pickled import Pickled, dump_beside
 from otp.core.system.call_timer import CallTimer
-from otp.core.system.fork_memory import ServerMemory
-from otp.core.system.linux import resident_bytes
+from otp.core.system.fork_memory import OwnMemory
 from otp.core.system.safe_paths import folder, open_file, remove_file
 from otp.worker import process_end
 from otp.worker.call import UNKNOWN_FUNCTION, ReleaseTask, RunCall, RunTask
@@ -205,7 +204,7 @@ class PoolRunner(Runner):
     ) -> None:
         super().__init__()
         self._tasks, self._tasks_max, self._memory_max = 0, tasks_max, memory_max
-        self._shared_bytes = 0
+        self._memory = OwnMemory()
         self._broken: bytes | Pickled = b""
         self._claims: dict[str, Claims] = {}
         """For programs that send a call ahead."""
@@ -250,7 +249,7 @@ class PoolRunner(Runner):
         if self._timer is not None:
             self._timer.stop()
         self._tasks += 1
-        is_large = self._memory_max and self._exceeds_memory_max()
+        is_large = self._memory_max and self._memory.exceeds(self._memory_max)
         if self._tasks == self._tasks_max or is_large:
             self._reply_and_exit(sender, reply)
         if claims is None:
@@ -258,14 +257,6 @@ class PoolRunner(Runner):
         sender.reply(reply)
         self._process.outgoing.flush_lanes()  # a crash in the next call must not lose a long reply
         return NoReply
-
-    def _exceeds_memory_max(self) -> bool:
-        """Checks the resident size first, since an exact measurement takes longer than a call."""
-        resident = resident_bytes(os.getpid())
-        if resident - self._shared_bytes > self._memory_max:
-            with suppress(OSError):
-                self._shared_bytes = resident - ServerMemory(os.getppid()).added_by([os.getpid()])
-        return resident - self._shared_bytes > self._memory_max
 
     def handle_cast(self, message: ReleaseTask | UseClaims) -> None:
         if isinstance(message, UseClaims):

@@ -7,7 +7,9 @@ its own subprocesses. Only root can see which processes share a page, so that am
 
 from __future__ import annotations
 
+import os
 import re
+import time
 from collections.abc import Sequence
 from functools import cached_property
 from typing import NamedTuple
@@ -20,6 +22,8 @@ _REGION = re.compile(
     re.MULTILINE | re.DOTALL,
 )
 _NO_FILE = b"00:00 0"
+MEASURE_SHARE = 0.02
+"""The share of its time in which a process measures itself although it seems within its limit."""
 
 
 class _Usage(NamedTuple):
@@ -89,3 +93,38 @@ class ServerMemory:
             # What exceeds all the shared pages of the server is shared within this family.
             total += max(0, max(fork.shared for fork in forks) - server.shared)
         return total
+
+
+class OwnMemory:
+    """Checks a fork of the zygote against a limit from within, fast enough for every call.
+
+    Between exact measurements, it estimates the growth. The resident size alone would miss writes
+    to shared pages, so each page fault counts too. One fault can bring in a huge page, so
+    measurements also expire.
+    """
+
+    def __init__(self) -> None:
+        self._added = 0
+        self._resident = 0
+        self._faults = 0
+        self._expires = 0.0
+
+    def exceeds(self, limit: int) -> bool:
+        """Whether this process uses more than `limit` bytes in addition to its parent."""
+        pid = os.getpid()
+        resident = linux.resident_bytes(pid)
+        if resident <= limit:
+            return False
+        faults = linux.faulted_bytes()
+        growth = max(0, resident - self._resident) + faults - self._faults
+        began = time.monotonic()
+        if self._added + growth <= limit and began < self._expires:
+            return False
+        try:
+            self._added = ServerMemory(os.getppid()).added_by([pid])
+        except OSError:  # it has probably leaked descriptors as well
+            return True
+        self._resident = resident
+        self._faults = faults
+        self._expires = began + (time.monotonic() - began) / MEASURE_SHARE
+        return self._added > limit

@@ -426,6 +426,12 @@ def private_bytes() -> int:
         return resident_bytes(os.getpid())
 
 
+def faulted_bytes() -> int:
+    """The page faults of this process so far, times the size of a page."""
+    usage = resource.getrusage(resource.RUSAGE_SELF)
+    return (usage.ru_minflt + usage.ru_majflt) * resource.getpagesize()
+
+
 def resident_bytes(pid: int) -> int:
     """The memory that a process uses, with what it shares. 0 if nobody knows it."""
     try:

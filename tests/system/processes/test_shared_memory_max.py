@@ -15,7 +15,10 @@ pytestmark = pytest.mark.long
 MEGABYTE = 2**20
 MODEL = """
 import os, signal, otp
-WEIGHTS = b"x" * 150 * 2**20 if os.getpid() != {test} else b""
+WEIGHTS = bytearray(b"x") * 150 * 2**20 if os.getpid() != {test} else b""
+def overwrite():
+    WEIGHTS[::4096] = bytes(len(WEIGHTS) // 4096)
+    return os.getpid()
 class Model(otp.Actor):
     def leak(self, size):
         self.leaked = b"x" * size
@@ -47,6 +50,9 @@ def test_only_the_memory_that_a_worker_adds_counts(otp_start, model):
     assert 30 < megabytes() < 60
     with otp.Executor(node, "pool") as executor:
         assert executor.submit(os.getpid).result() == executor.submit(os.getpid).result()
+        # This copies the shared pages, and leaves the resident size as it is.
+        overwrite = importlib.import_module("large_model").overwrite
+        assert executor.submit(overwrite).result() != executor.submit(os.getpid).result()
 
 
 def test_a_leaking_pool_is_replaced_one_worker_at_a_time(otp_start, model):
