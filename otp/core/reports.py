@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from otp.core.messages import AUTO_SHUTDOWN, NORMAL, SHUTDOWN, Reason, reduce_without_unset
+from otp.core.messages import AUTO_SHUTDOWN, NORMAL, SHUTDOWN, Reason, reduce_with_optional
 
 
 class Report(msgspec.Struct, frozen=True, tag=True):
@@ -36,7 +36,7 @@ class ChildStarted(Report, frozen=True):
     start_reason: str = ""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return reduce_without_unset(self, "start_method", "start_reason")
+        return reduce_with_optional(self, "start_method", "start_reason")
 
 
 class ChildExited(Report, frozen=True):
