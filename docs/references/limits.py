@@ -181,11 +181,13 @@ OTP: Final[Mapping[str, str]] = {
         the time to save a release | {otp.updates.code_change:LOAD_SECONDS_MAX seconds}
         attempts to save a release whose files keep changing | {otp.releases.save:SCANS_MAX}
         the time to import a release
-            | {otp.supervisor.fork_servers:IMPORT_SECONDS_MAX seconds}; an import that is
+            | {otp.supervisor.fork_servers:IMPORT_SECONDS_MAX seconds}, plus each worker's finite
+            `start_timeout` or `ready` timeout that is longer, up to
+            {otp.core.import_limit:EXTENSION_SECONDS_MAX seconds}; an import that is
             killed is retried up to {otp.supervisor.fork_servers:KILLS_MAX} times
         the time for a fork server to supply a process
             | {otp.zygote.adoption:ORDER_SECONDS_MAX seconds}
-        how long a deploy waits for a start without `ready`, or for a worker with
+        how long a deploy waits for a start without `ready` or `start_timeout`, or for a worker with
             `shutdown: infinity` to finish its messages
             | {otp.updates.policy:WAIT_SECONDS_MAX seconds}
         `per_key` processes that a deploy replaces at a time

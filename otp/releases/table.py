@@ -138,6 +138,8 @@ class Release(msgspec.Struct, eq=False):
     """The name of the release that had the same code and inputs when this one was added."""
     unforked: tuple[str, ...] = ()
     """The modules that only children with `fork: false` need."""
+    import_extension: float = 0.0
+    """How many seconds longer than usual its imports may take."""
 
     @property
     def links(self) -> dict[str, str]:

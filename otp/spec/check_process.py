@@ -7,6 +7,7 @@ be that of another virtual environment. Results must contain no object of the us
 from __future__ import annotations
 
 import atexit
+import math
 import os
 import pickle
 import signal
@@ -51,8 +52,13 @@ class Setting(NamedTuple):
     """The version of the node's Python, such as "3.11"."""
 
 
-def run(job: Callable[[], T], setting: Setting, seconds: float) -> T:
-    """Returns the result of `job`, which must be picklable. Raises NoAnswer."""
+def run(
+    job: Callable[[], T], setting: Setting, seconds: float, *, seconds_max: float = math.inf
+) -> T:
+    """Returns the result of `job`, which must be picklable. Raises NoAnswer.
+
+    The job can raise `seconds` with `extend_limit`, but never gets more than `seconds_max`.
+    """
     if os.name != "posix":
         raise NoAnswer("this system cannot import the code as a node does: check the tree on Linux")
     ours, theirs = Pipe()
@@ -60,7 +66,7 @@ def run(job: Callable[[], T], setting: Setting, seconds: float) -> T:
         with theirs:
             process = _start(setting, theirs.fileno())
         try:
-            return _exchange(ours, job, setting, seconds)
+            return _exchange(ours, job, setting, seconds, seconds_max)
         finally:
             ours.close()
             _wait_or_kill(process)
@@ -83,12 +89,19 @@ def _start(setting: Setting, fd: int) -> subprocess.Popen[bytes]:
         raise NoAnswer(f"cannot start a process to import the code: {error}") from error
 
 
-def _exchange(connection: Connection, job: Callable[[], T], setting: Setting, seconds: float) -> T:
-    deadline = time.monotonic() + seconds
+def _exchange(
+    connection: Connection,
+    job: Callable[[], T],
+    setting: Setting,
+    seconds: float,
+    seconds_max: float,
+) -> T:
+    began = time.monotonic()
+    seconds = min(seconds, seconds_max)
     module = "otp"
     has_started = False
     try:
-        while connection.poll(max(0, deadline - time.monotonic())):
+        while connection.poll(max(0, began + seconds - time.monotonic())):
             frame = connection.recv_bytes()
             if frame.startswith(interpreter_check.REFUSAL):
                 raise WrongPython(os.fsdecode(frame.removeprefix(interpreter_check.REFUSAL)))
@@ -98,6 +111,8 @@ def _exchange(connection: Connection, job: Callable[[], T], setting: Setting, se
                     connection.send((setting.path, bool(setting.python), job))
                 case "importing", name:
                     module = name
+                case "limit", wanted:
+                    seconds = min(max(seconds, wanted), seconds_max)
                 case "failed", text:
                     raise NoAnswer(
                         f"checking {format_value(module)} failed: {' '.join(text.split())}"
@@ -113,8 +128,11 @@ def _exchange(connection: Connection, job: Callable[[], T], setting: Setting, se
             raise WrongPython(f"{text}: use the `otp` command of that environment") from None
         text = f"Python crashed or exited while importing {format_value(module)}"
         raise NoAnswer(f"{text}: import it with `python -X faulthandler` to see where") from None
-    text = f"importing {format_value(module)} did not finish within {seconds:.3g} s"
-    raise NoAnswer(f"{text}: move slow or blocking code into a function")
+    text = f"importing {format_value(module)} did not finish within {seconds:g} s"
+    longer = "give the worker a longer `start_timeout`"
+    if seconds == seconds_max:
+        longer = "raise the timeout"
+    raise NoAnswer(f"{text}: move slow or blocking code into a function, or {longer}")
 
 
 def _wait_or_kill(process: subprocess.Popen[bytes]) -> None:
@@ -139,6 +157,12 @@ def announce(name: str) -> None:
     """Tells the program which "module:name" is to blame if this process crashes or hangs now."""
     if _program is not None:
         _program.send(("importing", name.partition(":")[0]))
+
+
+def extend_limit(seconds: float) -> None:
+    """Asks the program to wait this long for the whole job."""
+    if _program is not None:
+        _program.send(("limit", seconds))
 
 
 class _FreshLoader(machinery.SourceFileLoader):

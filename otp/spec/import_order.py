@@ -30,10 +30,12 @@ def ask(
     code: Code | None = None,
     *,
     preloads: bool = True,
+    extension: float = 0.0,
 ) -> Answers:
     """Imports these names in order, from `code` or else from `sys.path`. Raises NoAnswer.
 
-    Without `preloads`, it only looks for the modules of `preload`.
+    Without `preloads`, it only looks for the modules of `preload`. See `import_limit` for
+    `extension`.
     """
     environ = importer.without_python_path(os.environ if environ is None else environ)
     if code is None:
@@ -41,7 +43,7 @@ def ask(
     else:
         setting = check_process.Setting(code.path, environ, python=code.python)
     job = partial(answer, queries, preloads=preloads, is_release=code is not None)
-    return check_process.run(job, setting, IMPORT_SECONDS_MAX)
+    return check_process.run(job, setting, IMPORT_SECONDS_MAX + extension)
 
 
 def answer(queries: Sequence[Query], *, preloads: bool = True, is_release: bool = False) -> Answers:

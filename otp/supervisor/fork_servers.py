@@ -28,7 +28,7 @@ from otp.supervisor.children import RestartLog
 from otp.supervisor.spawner import ChildProcess, Spawner, preload_text
 
 IMPORT_SECONDS_MAX = 120.0
-"""How long a fork server may take to import its release."""
+"""How long a fork server may take to import its release, unless `import_limit` extends it."""
 KILLS_MAX = 10
 """After so many fork servers in a row were killed during their imports, waiting starts fail."""
 RESTARTS_MAX = 10
@@ -82,7 +82,8 @@ class ForkServer:
         )
         process.on_message = lambda frame: self._receive(process, frame)
         self._process = process
-        self._timer = self._reactor.after(IMPORT_SECONDS_MAX, lambda: self._timed_out(process))
+        seconds = IMPORT_SECONDS_MAX + release.import_extension
+        self._timer = self._reactor.after(seconds, lambda: self._timed_out(process, seconds))
         self._send_preload(process)
 
     def when_ready(self, then: Callable[[str], None]) -> None:
@@ -156,10 +157,10 @@ class ForkServer:
     def _activity(self) -> str:
         return f"importing {self._module!r}" if self._module else "starting its Python"
 
-    def _timed_out(self, process: ChildProcess) -> None:
+    def _timed_out(self, process: ChildProcess, seconds: float) -> None:
         text = (
-            f"{self._activity} did not finish within {IMPORT_SECONDS_MAX:g} s; move slow work from "
-            "the top of the module into `__init__`"
+            f"{self._activity} did not finish within {seconds:g} s; move slow work from "
+            "the top of the module into `__init__`, or give the worker a longer `start_timeout`"
         )
         self._spawner.kill_for(process, Reason("killed", text))
 

@@ -56,8 +56,9 @@ class GeneratedSources:
         else:
             self._timer.cancel()
         self._step = step
-        late = f"loading them took more than {IMPORT_SECONDS_MAX:g} s"
-        self._timer = self._reactor.after(IMPORT_SECONDS_MAX, lambda: self._end(step, late))
+        seconds = IMPORT_SECONDS_MAX + current.import_extension
+        late = f"loading them took more than {seconds:g} s"
+        self._timer = self._reactor.after(seconds, lambda: self._end(step, late))
         releases.accept_step_output(current, lambda _: self._compare(step))
 
     def _compare(self, step: ChildProcess) -> None:

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from otp.core import importer, pickling
+from otp.core import import_limit, importer, pickling
 from otp.core.frames import ImportFailed, NodeConfig
 from otp.core.reactor import Descriptor, Reactor
 from otp.core.release import NOT_COMPARED, Code, CodeError, moved
@@ -88,6 +88,7 @@ class ReleaseManager:
             Release(code.name, code, modules=modules, preload=config.preload, setup=config.setup)
         )
         self.table.first.unforked = _unforked(self.table.first, config.root)
+        self.table.first.import_extension = import_limit.extension_for(config.root)
         self.table.first.inputs = inputs.read_first(code)
         self.table.first.exempt = self._exempt(code, config.root)
         self._in_zygote = None if code.python else self.table.first
@@ -413,6 +414,8 @@ class ReleaseManager:
             then("the zygote is restarting; try again")
             return
         release.unforked = _unforked(release, tree)
+        # A rollback to a slow release needs its time, even if the tree has since dropped it.
+        release.import_extension = max(release.import_extension, import_limit.extension_for(tree))
         server = self._server(release)
         specs = list(_leaves(tree))
 

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from itertools import groupby
 from typing import Any
 
+from otp.core import import_limit
 from otp.core.frames import Failure
 from otp.core.messages import Reason
 from otp.core.requests import DeployInfo
@@ -129,13 +130,16 @@ class CodeChange:
             raise UpdateAborted(f"{problem}; {UNCHANGED}")
         if not self.summary.info.dry_run:
             self.releases.mark_deploy(release)
+        extension = max(release.import_extension, import_limit.extension_for(tree))
         problem = yield from self.await_result(
-            lambda then: self.releases.prepare(release, then, tree)
+            lambda then: self.releases.prepare(release, then, tree), extension=extension
         )
         if problem:
             raise UpdateAborted(f"cannot load release {release.name}: {problem}; {UNCHANGED}")
 
-    def await_result(self, begin: Callable[[Respond], None]) -> Steps[Any]:
+    def await_result(
+        self, begin: Callable[[Respond], None], *, extension: float = 0.0
+    ) -> Steps[Any]:
         """Returns the result of work outside the event loop. A cancellation does not wait."""
         results: list[Any] = []
 
@@ -143,16 +147,15 @@ class CodeChange:
             results.append(result)
             self._update.wake_soon()
 
+        seconds = LOAD_SECONDS_MAX + extension
         begin(done)
-        yield from self._update.until(
-            lambda: bool(results or self._update.cancelled_by), LOAD_SECONDS_MAX
-        )
+        yield from self._update.until(lambda: bool(results or self._update.cancelled_by), seconds)
         if self._update.cancelled_by:
             raise UpdateAborted(
                 f"cancelled by {self._update.cancelled_by}; {UNCHANGED}", state="cancelled"
             )
         if not results:
-            problem = f"{self.summary.info.step} the release took more than {LOAD_SECONDS_MAX:g} s"
+            problem = f"{self.summary.info.step} the release took more than {seconds:g} s"
             raise UpdateAborted(f"{problem}; {UNCHANGED}")
         return results[0]
 

@@ -433,7 +433,8 @@ class ProcessReplacer:
 
         def time_out() -> None:
             new = replacement.new
-            if new and new.starting and not (new.spec.health and new.spec.health.ready):
+            health = new.spec.health if new else None
+            if new and new.starting and not (health and (health.ready or health.start_timeout)):
                 text = f"it was still starting after {WAIT_SECONDS_MAX:g} s"
                 self._update.spawner.kill_late(new, Reason("killed", text))
 

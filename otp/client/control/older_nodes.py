@@ -11,7 +11,7 @@ import msgspec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX, STABLE_SECONDS
 from otp.client.control.selection import Selection
-from otp.client.control.updates import OnEvent, carry_out, new_update
+from otp.client.control.updates import OLDER_NODE, OnEvent, carry_out, new_update
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import Disconnected, OtpError, SupervisorError, Undecodable
 from otp.core.messages import Request
@@ -29,7 +29,7 @@ from otp.core.requests import (
     UpdateCode,
 )
 from otp.core.states import state_name
-from otp.core.tree import WireChild, WireSupervisor
+from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import digest
 
 
@@ -155,6 +155,24 @@ def _reload_at_once(control: ControlConnection, request: Reload, seconds: float)
 def has_updates(sent: msgspec.Raw) -> bool:
     """Returns whether the node that has sent this tree knows updates."""
     return "update" in msgspec.msgpack.decode(sent, type=dict[str, msgspec.Raw])
+
+
+class _RowBytes(Request[msgspec.Raw], frozen=True, tag="otp.NodeInfo"):
+    """`NodeInfo`, whose reply is not decoded."""
+
+
+def require_known_fields(
+    control: ControlConnection, tree: WireSupervisor, sent: msgspec.Raw
+) -> None:
+    """Raises OtpError if the node that has `sent` its own tree would ignore a field of this one."""
+    unknown = set(unknown_fields(tree, sent))
+    if any(isinstance(spec, WireChild) and spec.fork is not None for _, spec, _ in walk(tree)):
+        # The node's tree may have no child that shows the field. `start_method` came with it.
+        rows = msgspec.msgpack.decode(control.ask(_RowBytes(), timeout=ANSWER_SECONDS_MAX))
+        if "start_method" not in rows[0]:
+            unknown.add("fork")
+    if unknown:
+        raise OtpError(f"the node would ignore {', '.join(sorted(unknown))}: {OLDER_NODE}")
 
 
 def unknown_fields(tree: WireSupervisor, sent: msgspec.Raw) -> list[str]:

@@ -9,17 +9,18 @@ from collections.abc import Sequence
 from functools import partial
 
 from otp.client.control.node_code import is_ours, node_environ, searching
-from otp.client.control.older_nodes import declared_by
+from otp.client.control.older_nodes import declared_by, require_known_fields
 from otp.client.control.release_tree_job import OF_RELEASE, Reading, ReleaseTree, read, verify
 from otp.client.control.reload import align
 from otp.client.control.run_options import RunOptions
 from otp.client.control_connection import ControlConnection
 from otp.client.fixed_options import option_notes
 from otp.client.origin import OTP_VERSION, Origin
-from otp.core import importer
+from otp.core import import_limit, importer
 from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.release import NO_LINK, Code, CodeError, Project, moved
 from otp.core.requests import Declared
+from otp.core.tree import WireSupervisor
 from otp.releases.save import locate
 from otp.spec import check_process, encode, facts, import_order
 from otp.spec.check_process import NoAnswer, Setting
@@ -42,7 +43,7 @@ def read_release_tree(
 
     `tree` replaces the node's FILE. Raises OtpError.
     """
-    declared, _ = declared_by(control, as_started=True)
+    declared, sent = declared_by(control, as_started=True)
     origin = Origin.of(declared.fixed)
     if origin is None:
         return ReleaseTree()
@@ -53,25 +54,32 @@ def read_release_tree(
         code = locate(Project(origin.path, (), origin.release, origin.python), folder)
         environ = origin.before_imports(node_environ(control))
         setting = _setting(origin, code, environ)
-        seconds = min(seconds, import_order.IMPORT_SECONDS_MAX)
         if tree is None and origin.source:
             variables = importer.without_python_path(environ)
             reading = Reading(declared, origin, code, variables, dict(os.environ))
-            result = check_process.run(partial(read, reading), setting, seconds)
+            limit = _import_seconds(declared.tree)  # until the job has read the new tree
+            result = check_process.run(partial(read, reading), setting, limit, seconds_max=seconds)
             if isinstance(result, list):
                 raise SpecError(result)
         else:
             result = ReleaseTree() if tree is None else _given(tree, declared, code, setting)
             preload = declared.preload if result.preload is None else result.preload
             job = partial(verify, result.tree or declared.tree, preload, code)
-            if problems := check_process.run(job, setting, seconds):
+            limit = _import_seconds(result.tree or declared.tree)
+            if problems := check_process.run(job, setting, limit, seconds_max=seconds):
                 raise SpecError(problems)
         _require_reachable(declared, result)
     except SpecError as error:
         raise OtpError(f"{summary(error.problems)}; nothing was changed") from None
     except (CodeError, NoAnswer) as error:
         raise OtpError(f"{error}; nothing was changed") from None
+    if result.tree is not None:
+        require_known_fields(control, result.tree, sent)
     return result
+
+
+def _import_seconds(tree: WireSupervisor) -> float:
+    return import_order.IMPORT_SECONDS_MAX + import_limit.extension_for(tree)
 
 
 def _require_peer(control: ControlConnection, origin: Origin) -> None:

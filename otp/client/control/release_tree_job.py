@@ -25,7 +25,7 @@ from otp.core.release import Code, is_within, moved
 from otp.core.requests import Declared
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec import check_process, encode, facts, import_order, next_release
-from otp.spec.checks import check, queries_about
+from otp.spec.checks import check, import_extension, queries_about
 from otp.spec.facts import StartFacts
 from otp.spec.loader import load, look_up_tree
 from otp.spec.replicas import expanded
@@ -106,6 +106,8 @@ def _from_python(name: str) -> Supervisor:
 
 def _import_all(tree: Supervisor) -> None:
     """Imports in the order of a node. Raises OtpError for a broken `preload`."""
+    if extension := import_extension(tree):
+        check_process.extend_limit(import_order.IMPORT_SECONDS_MAX + extension)
     answers, failures = import_order.answer(queries_about(tree))
     if failures:
         raise OtpError(next(iter(failures.values())))

@@ -18,7 +18,12 @@ from otp.client.control.diff import (
 )
 from otp.client.control.limits import ANSWER_SECONDS_MAX, NAMES_MAX
 from otp.client.control.node_code import searching, usable_origin
-from otp.client.control.older_nodes import change_tree, declared_by, has_updates, unknown_fields
+from otp.client.control.older_nodes import (
+    change_tree,
+    declared_by,
+    has_updates,
+    require_known_fields,
+)
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import has_workers, notes_for_start
 from otp.client.control.selection import declared_entries
@@ -211,8 +216,7 @@ def compare(
             raise SpecError([Problem(f"{text}; restart the node to add this folder")])
     notes = variables.notes(os.environ)
     new = spelled_like(old, new, declared.folder)
-    if unknown := unknown_fields(new, sent):
-        raise OtpError(f"the node would ignore {', '.join(unknown)}: {OLDER_NODE}")
+    require_known_fields(control, new, sent)
     try:
         changes = plan(old, new)
     except ValueError as error:

@@ -39,7 +39,11 @@ def node(on_shared_node, tmp_path, monkeypatch):
         if isinstance(request, NEWER):
             raise otp.Undecodable(what="call", to="node", problem="Invalid value")
         reply = ask(self, request, **options)
-        return sent_by_older(reply, "on_give_up") if isinstance(reply, msgspec.Raw) else reply
+        return (
+            sent_by_older(reply, "on_give_up", "start_method")
+            if isinstance(reply, msgspec.Raw)
+            else reply
+        )
 
     script = f"test ! -e {tmp_path}/broken && touch {tmp_path}/runs && exec sleep 1000"
     web = otp.ChildSpec("web", command=["sh", "-c", script], restart="never")
@@ -75,6 +79,13 @@ def test_a_reload_refuses_what_the_node_would_ignore(otp_main, node, project):
     child = "{id: web, command: [sleep, '9'], socket: '127.0.0.1:1'}"
     write(project, new_yaml=f"{{id: {root}, children: [{child}]}}")
     is_one_line(otp_main("reload", "new.yaml"), 1, "the node would ignore socket: this node is")
+
+
+def test_a_reload_refuses_fork_even_if_the_tree_does_not_show_the_version(otp_main, node, project):
+    root = node.control.ask(requests.GetDeclared()).tree.id
+    child = "{id: a, start: 'tests.otp.client.test_start_limit:job', fork: false}"
+    write(project, new_yaml=f"{{id: {root}, children: [{child}]}}")
+    is_one_line(otp_main("reload", "new.yaml"), 1, "the node would ignore fork: this node is")
 
 
 def test_a_reload_refuses_a_durable_child(otp_main, node, project):

@@ -6,13 +6,14 @@ import json
 import os
 import subprocess
 import sys
+from multiprocessing import Pipe
 from pathlib import Path
 
 import pytest
 
 import otp
 from otp.core.system.linux import running_name
-from otp.spec import encode, facts, import_order
+from otp.spec import check_process, encode, facts, import_order
 from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX, environ, otp_command, run_otp
 
@@ -199,3 +200,12 @@ def test_nothing_outlives_a_check_that_is_killed():
         finally:
             command.kill()
     eventually(lambda: not survivors(), within=SECONDS_MAX)
+
+
+def test_a_job_extends_its_limit_but_not_beyond_the_timeout_of_the_caller():
+    ours, theirs = Pipe()
+    with ours, theirs, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(check_process, "_program", theirs)
+        check_process.extend_limit(600)
+        with pytest.raises(check_process.NoAnswer, match=r"within 0\.01 s.*raise the timeout"):
+            check_process._exchange(ours, int, check_process.Setting(()), 0, 0.01)

@@ -69,6 +69,22 @@ def test_an_import_that_hangs(project):
     shop.refuses(project.deploy(project.release(2, "time.sleep(600)")), "within 0.3 s")
 
 
+def test_a_long_start_timeout_extends_the_limits_of_a_deploy(project):
+    startup_file(project).write_text(
+        "from otp.spec import import_order\n"
+        "from otp.supervisor import fork_servers\n"
+        "from otp.updates import replace\n"
+        "import_order.IMPORT_SECONDS_MAX = fork_servers.IMPORT_SECONDS_MAX = 0\n"
+        "replace.WAIT_SECONDS_MAX = 0\n"
+    )
+    project.release(1)
+    project.run({"id": "m", "start": "shop:Model", "start_timeout": 900, "shutdown": "brutal_kill"})
+    slow = "Model.__init__ = lambda self: time.sleep(0.5)"
+    done = project.otp("deploy", str(project.release(2, slow)))
+    assert done.returncode == 0, done.stderr
+    assert project.versions("m") == [2]
+
+
 def test_another_version_of_otp_or_python_and_a_full_disk(project):
     startup = startup_file(project)
     shop = Shop(project)
