@@ -15,7 +15,7 @@ import otp
 BATCH_WAIT_SECONDS = 0.005
 Call: TypeAlias = tuple[str, asyncio.Future[numpy.ndarray]]
 
-# This runs once, and the workers are forked afterwards. Threads do not survive a fork.
+# The workers are forked after this import, so they share the model. Threads do not survive a fork.
 torch.set_num_threads(1)
 transformers.logging.disable_progress_bar()  # a progress bar starts a thread
 MODEL = SentenceTransformer(str(Path(__file__).parent / "weights"), device="cpu")
