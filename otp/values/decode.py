@@ -294,10 +294,13 @@ def _model(plain: Any, info: TypeInfo, scope: _Scope) -> Any:
         error = caught
         losses = 1
     if losses:
-        with suppress(Exception):
+        try:
             other = _validated(deepcopy(plain), info, scope._replace(by_name=True))
-            if _losses(plain, other) < losses:
-                return other
+            is_better = _losses(plain, other) < losses
+        except Exception:  # the outcome of the first attempt stands
+            is_better = False
+        if is_better:
+            return other
     if error is not None:
         raise error
     return model
