@@ -5,6 +5,8 @@ BIN := .venv/bin
 VENV := .venv/.created
 READY := .venv/.installed
 LOWEST := .venv-lowest
+# The environment of `make test-libraries`. If you name another one, it is used as it is.
+LIBRARIES_VENV ?= .venv-libraries
 # Installs the versions of the lock file; pyproject.toml has minimum versions only.
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c requirements.lock
 # More options for the demo, such as ARGS=--play or ARGS="--ballots 1000 --kills writer"; for bench,
@@ -43,7 +45,7 @@ SOAK_CLASSES ?= 2000
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint \
-	test-otp-only test-python lint-to-log upgrade docs pictures references texts bench simulate chaos clean
+	test-otp-only test-python test-libraries lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
 help:
 	@echo 'Try it'
@@ -61,6 +63,7 @@ help:
 	@echo '  make test-python    run the version-sensitive tests on another Python (VERSION=$(VERSION))'
 	@echo '  make test-next      run the quick tests on Debian testing (needs root and debootstrap)'
 	@echo '  make test-lowest    run the unit tests with the oldest supported dependencies'
+	@echo '  make test-libraries compare workers with plain Python for torch and other libraries'
 	@echo '  make test-otp-only  install otp without ballot, and run the README examples'
 	@echo '  make test-portable  run the demo and the tests on a minimal system (needs root)'
 	@echo
@@ -144,6 +147,16 @@ test-lowest:
 		-o $(LOWEST)/lowest.txt pyproject.toml
 	$(LOWEST)/bin/python -m pip install --quiet --disable-pip-version-check -r $(LOWEST)/lowest.txt
 	$(LOWEST)/bin/python -m pytest -n $(JOBS) --dist loadgroup -m 'not long' tests/otp tests/ballot
+
+# One test at a time, since each may load torch. The model's test downloads its weights.
+test-libraries:
+ifeq ($(origin LIBRARIES_VENV),file)
+	$(PYTHON) -m venv $(LIBRARIES_VENV)
+	$(LIBRARIES_VENV)/bin/python -m pip install --quiet --disable-pip-version-check --upgrade \
+		--no-compile -e '.[test,examples]' -r tests/libraries/requirements.txt
+endif
+	HF_HUB_DISABLE_TELEMETRY=1 $(LIBRARIES_VENV)/bin/python -m pytest -o faulthandler_timeout=900 \
+		tests/libraries $(ARGS)
 
 test-otp-only: $(READY)
 	$(BIN)/python -m pytest -n 2 tests/install_otp_only.py $(ARGS)
@@ -233,5 +246,5 @@ chaos: $(READY)
 	$(BIN)/python -m tests.chaos.durable --minutes 10 $(DURABLE_ARGS)
 
 clean:
-	rm -rf .venv $(LOWEST) .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache build dist docs/_build
+	rm -rf .venv .venv-libraries $(LOWEST) .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache build dist docs/_build
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

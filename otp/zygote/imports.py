@@ -20,7 +20,8 @@ from otp.core.frames import ImportFailed, PreloadFailed
 from otp.core.importer import import_failure
 from otp.core.system import stacks
 from otp.core.system.linux import create_memory_file, kill_all_below
-from otp.zygote import debugger, libraries, variables, worker_setup
+from otp.worker import process_end, shared_buffers
+from otp.zygote import debugger, leftovers, libraries, variables, worker_setup
 from otp.zygote.child import own_environ
 from otp.zygote.descriptors import Baseline, LeftOpen, open_files, release_pid_file
 
@@ -28,6 +29,7 @@ CLEANUP_SECONDS_MAX = 10.0
 """The longest time for killing all descendants, before a restart or after the node exited."""
 EXCLUDED_VARIABLE = "OTP_ZYGOTE_EXCLUDED"
 """The environment variable with the descriptor from which a restarted zygote reads `Exclusions`."""
+_STARTS_THREADS = "it starts threads when it is imported"
 
 
 class Exclusions(msgspec.Struct):
@@ -36,14 +38,14 @@ class Exclusions(msgspec.Struct):
     `modules` has the reason for each excluded module. Those in `reopened` start no threads, but
     leave something open or follow a `preload` that does, and may read `variables`. `libraries` are
     the installed modules that the excluded ones use; those in `unsafe_packages` cannot be shared
-    either.
+    either, for the given reason.
     """
 
     modules: dict[str, str] = {}
     reopened: set[str] = set()
     variables: set[str] = set()
     libraries: list[str] = []
-    unsafe_packages: set[str] = set()
+    unsafe_packages: dict[str, str] = {}
 
     @classmethod
     def inherited(cls) -> Exclusions:
@@ -95,7 +97,12 @@ class Attempt:
 
     def prepare_exec(self) -> None:
         """After a failed pass: ends the processes and files of its imports, for the next one."""
+        leftovers.remove_semaphores()
         kill_all_below(CLEANUP_SECONDS_MAX)
+        # The environment survives the `exec`, so workers may use a path that an import put there.
+        leftovers.TemporaryFiles().remove(
+            is_needed=lambda path: any(path in value for value in os.environ.values())
+        )
         files = open_files()
         for fd in files.keys() - self._inherited:
             with contextlib.suppress(OSError):  # a thread has closed it
@@ -115,6 +122,8 @@ class Attempt:
             debugger.find_terminal(),
             reasons={report.module: report.text for report in self.reports},
         )
+        shared_buffers.collect()
+        process_end.flush_standard_streams()
         stacks.install()  # after the imports, whose own handlers stay
 
     def _import_module(self, name: str) -> bool:
@@ -130,9 +139,22 @@ class Attempt:
         self._announce(name)
         failure = _try_import(name, self.failures)
         if libraries.threads_remain():
-            self._exclude(name, "it starts threads when it is imported", known, reopened=False)
+            self._exclude(name, _STARTS_THREADS, known, reopened=False)
             return False
         is_marked = _is_marked(name)
+        if unshared := _unshared_since(known):
+            held = ""
+            if name not in unshared:
+                held = "`__otp_shared__ = True`" if is_marked else baseline.intended()
+            reason = _unshared_reason(name, unshared)
+            if not held:
+                self._exclude(name, reason, known, reopened=True)
+                return False
+            text = (
+                f"{reason}, but it also holds {held}. Move what workers must share to a module of "
+                "its own, and list that first in `preload`"
+            )
+            self._report(name, text, is_shared=True)
         left = LeftOpen() if is_marked else baseline.left_open()
         if left.unsafe and not left.intended:
             reason = f"it leaves {left.unsafe} open when it is imported"
@@ -203,12 +225,24 @@ class Attempt:
             if name in sys.modules or _package(name) in self._excluded.unsafe_packages:
                 continue
             baseline = baseline or Baseline()
+            known = set(sys.modules)
             _try_import(name, [])  # some need the excluded module first, as Django's models do
-            if libraries.threads_remain() or baseline.left_open().unsafe:
-                self._excluded.unsafe_packages.add(_package(name))
+            libraries.stop_threads()
+            reason = ""
+            if libraries.threads_remain():
+                reason = _STARTS_THREADS
+            elif unshared := _unshared_since(known):
+                reason = _unshared_reason(name, unshared)
+            elif unsafe := baseline.left_open().unsafe:
+                reason = f"it leaves {unsafe} open when it is imported"
+            if reason:
+                self._excluded.unsafe_packages[_package(name)] = _encodable(reason)
                 return False
             if baseline.has_changed():
                 baseline = None
+        for package, reason in self._excluded.unsafe_packages.items():
+            if package not in self._excluded.modules:
+                self._report(package, f"{reason}, so this library cannot be preloaded")
         return True
 
 
@@ -225,6 +259,20 @@ def _try_import(name: str, failures: list[ImportFailed]) -> str:
 
 def _is_marked(name: str) -> bool:
     return bool(inspect.getattr_static(sys.modules.get(name), "__otp_shared__", False))
+
+
+def _unshared_since(known: set[str]) -> list[str]:
+    """Returns the new modules that turn sharing off. To share their importer would share them."""
+    return sorted(
+        name
+        for name in sys.modules.keys() - known
+        if inspect.getattr_static(sys.modules.get(name), "__otp_shared__", None) is False
+    )
+
+
+def _unshared_reason(name: str, unshared: list[str]) -> str:
+    subject = "it" if name in unshared else f"it imports {unshared[0]}, which"
+    return f"{subject} sets `__otp_shared__ = False`"
 
 
 def _is_library(module: object) -> bool:

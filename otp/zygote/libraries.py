@@ -7,6 +7,8 @@ must not be shared:
   its import. But it ends them before a fork, and starts them again when a worker needs them.
 - Random generators: all workers would draw the same numbers. So each worker seeds those again that
   were created without a seed. Python does this only for the functions of the module `random`.
+
+This module applies the table in `known_libraries`.
 """
 
 from __future__ import annotations
@@ -16,51 +18,137 @@ import gc
 import os
 import select
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from functools import partial
+from collections.abc import Iterator, Mapping
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
-from typing import Any
+from typing import Any, NamedTuple
 
 from otp.core.system.linux import kill_quietly, open_pidfd, thread_count
+from otp.zygote.known_libraries import LIBRARIES, ForkHooks, Library, requested_threads
 
 FORK_SECONDS_MAX = 1.0
 """The longest time that libraries may take to end their threads before a fork."""
 THREADS_VARIABLES = "_NUM_THREADS"
 """The end of the names of variables that limit threads, such as OPENBLAS_NUM_THREADS."""
-_NO_THREADS = {"JE_ARROW_MALLOC_CONF": "background_thread:false"}
-"""Without it, the memory allocator of pyarrow, which pandas imports, starts a thread that stays."""
+_OTHER_VERSION = contextlib.suppress(AttributeError, TypeError, OSError)
+"""Skips an entry of the table that does not fit this version, or a user's module of that name."""
 
-_seed: list[Callable[[], None]] = []
-"""The functions that seed the random generators which the imported modules have created."""
+_hooks = ForkHooks()
+
+
+def _imported() -> Iterator[tuple[Any, Library]]:
+    for name, library in LIBRARIES.items():
+        if (module := sys.modules.get(name)) is not None:
+            yield module, library
 
 
 @contextlib.contextmanager
 def prepare_imports() -> Iterator[None]:
     """Modules that are imported in this context are prepared for forks."""
-    settings = {name: value for name, value in _NO_THREADS.items() if name not in os.environ}
-    os.environ.update(settings)
-    watcher = _ImportWatcher()
-    for name, change in watcher.changes.items():
-        if name in sys.modules:  # a `sitecustomize` has imported it
-            change(sys.modules[name])
-    sys.meta_path.insert(0, watcher)
-    try:
+    with contextlib.ExitStack() as stack:
+        for library in LIBRARIES.values():
+            for name, value in library.environ.items():
+                if name not in os.environ:
+                    os.environ[name] = value
+                    stack.callback(os.environ.pop, name, None)
+        watcher = _ImportWatcher(stack)
+        for module, library in _imported():  # by a `sitecustomize`
+            watcher.watch(module, library)
+        sys.meta_path.insert(0, watcher)
+        stack.callback(lambda: sys.meta_path.remove(watcher))
         yield
-    finally:
-        sys.meta_path.remove(watcher)
-        for name in settings:
-            del os.environ[name]
-        for owner, name, value in watcher.replaced:
-            setattr(owner, name, value)
-        _seed.extend(partial(watcher.seed, generator) for generator in watcher.unseeded)
-        _seed.extend(generator.__init__ for generator in _numpy_generators())
+    for module, library in _imported():
+        if library.reseeders is not None:
+            with _OTHER_VERSION:
+                _hooks.after_fork.extend(library.reseeders(module))
 
 
-def lazy_modules() -> Iterator[str]:
+class _ImportWatcher:
+    """An import hook that watches a library from its import on, until `stack` is closed."""
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        self._stack = stack
+
+    def watch(self, module: ModuleType, library: Library) -> None:
+        if library.watch is not None:
+            with _OTHER_VERSION:
+                self._stack.enter_context(library.watch(module, _hooks))
+
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        library = LIBRARIES.get(name)
+        if library is None or library.watch is None:
+            return None
+        spec = PathFinder.find_spec(name)
+        if spec is None or spec.loader is None:
+            return None
+        execute = spec.loader.exec_module
+
+        def execute_and_watch(module: ModuleType) -> None:
+            execute(module)
+            self.watch(module, library)
+
+        spec.loader.exec_module = execute_and_watch  # type: ignore[method-assign]
+        return spec
+
+
+def lazy_modules() -> list[str]:
     """Modules that imported libraries would import at their first use, in each worker."""
-    if "numpy" in sys.modules:
-        yield "numpy.random"
+    return [library.lazy_module for _, library in _imported() if library.lazy_module]
+
+
+def instances_of(*classes: type) -> list[Any]:
+    """Returns the instances of classes that are written in Python, except frozen ones."""
+    kinds = list(classes)
+    for kind in kinds:
+        kinds.extend(type.__subclasses__(kind))
+    wanted = set(map(id, kinds))
+    # Each instance refers to its class. This search runs in C, and calls no code of the objects.
+    return [value for value in gc.get_referrers(*kinds) if id(type(value)) in wanted]
+
+
+class PrivateObject(NamedTuple):
+    """An object that works only in the process that has created it."""
+
+    description: str
+    value: object
+
+
+def private_objects() -> dict[int, PrivateObject]:
+    """Returns the objects of known libraries that a fork cannot use, by their `id`."""
+    found = {}
+    classes: dict[type, Library] = {}
+    for module, library in _imported():
+        with _OTHER_VERSION:
+            if library.private_state is not None and (state := library.private_state(module)):
+                found[id(module)] = PrivateObject(state, None)
+            if library.private_class:
+                kind = getattr(module, library.private_class)
+                if isinstance(kind, type):
+                    classes[kind] = library
+    for value in instances_of(*classes) if classes else ():
+        library = next(classes[kind] for kind in type(value).__mro__ if kind in classes)
+        with _OTHER_VERSION:
+            if library.is_private(value):
+                found[id(value)] = PrivateObject(f"a {type(value).__name__}", value)
+    return found
+
+
+def internal_locks() -> list[object]:
+    """Returns the `multiprocessing` locks that libraries have created for their own use."""
+    locks = []
+    for module, library in _imported():
+        if library.internal_lock is not None:
+            with _OTHER_VERSION:
+                locks.append(library.internal_lock(module))
+    return locks
+
+
+def stop_threads() -> None:
+    """Ends the threads of libraries that can start them again in each fork."""
+    for module, library in _imported():
+        if library.stop_threads is not None:
+            with _OTHER_VERSION:
+                library.stop_threads(module, _hooks)
 
 
 def threads_remain() -> bool:
@@ -83,87 +171,19 @@ def threads_remain() -> bool:
 # ---------------------------------------------------------------- in the child
 
 
-def seed_generators() -> None:
-    """Gives this process its own random numbers."""
-    for seed in _seed:
-        seed()
+def after_fork() -> None:
+    """Gives this process its own random numbers, and restarts what `stop_threads` has ended."""
+    for hook in _hooks.after_fork:
+        hook()
 
 
 def set_thread_counts(environment: Mapping[str, str]) -> None:
     """Applies variables such as OPENBLAS_NUM_THREADS to libraries that are imported already."""
-    if "numpy" not in sys.modules or not any(n.endswith(THREADS_VARIABLES) for n in environment):
-        return
-    from threadpoolctl import ThreadpoolController
+    if "numpy" in sys.modules and any(name.endswith(THREADS_VARIABLES) for name in environment):
+        from threadpoolctl import ThreadpoolController
 
-    for library in ThreadpoolController().lib_controllers:
-        variable = library.internal_api.upper() + THREADS_VARIABLES
-        count = environment.get(variable) or environment.get("OMP" + THREADS_VARIABLES) or ""
-        if count.isdecimal() and int(count) > 0:
-            library.set_num_threads(int(count))
-
-
-# ---------------------------------------------------------------- random generators
-
-
-class _SystemNumber(int):
-    """Marks a seed as coming from the operating system. A numpy generator keeps its seed."""
-
-
-class _ImportWatcher:
-    """An import hook that tracks which random generators are created without a seed.
-
-    Python asks it for each new module. It changes `random` and `secrets` right after their import,
-    since most workers need neither.
-    """
-
-    def __init__(self) -> None:
-        self.unseeded: list[Any] = []
-        self.replaced: list[tuple[Any, str, Any]] = []
-        self.seed: Callable[[Any], None]  # of `random.Random`, since subclasses may have another
-        self.changes = {"random": self._change_random, "secrets": self._change_secrets}
-
-    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        spec = PathFinder.find_spec(name) if name in self.changes else None
-        if spec is None or spec.loader is None:
-            return None
-        execute = spec.loader.exec_module
-        change = self.changes[name]
-
-        def execute_and_change(module: ModuleType) -> None:
-            execute(module)
-            change(module)
-
-        spec.loader.exec_module = execute_and_change  # type: ignore[method-assign]
-        return spec
-
-    def _change_random(self, module: Any) -> None:
-        seed = self.seed = module.Random.seed
-
-        def seed_and_note(generator: Any, a: Any = None, version: int = 2) -> None:
-            seed(generator, a, version)
-            self.unseeded = [other for other in self.unseeded if other is not generator]
-            if a is None:
-                self.unseeded.append(generator)
-
-        self.replaced.append((module.Random, "seed", seed))
-        module.Random.seed = seed_and_note
-
-    def _change_secrets(self, module: Any) -> None:
-        randbits = module.randbits
-        self.replaced.append((module, "randbits", randbits))
-        module.randbits = lambda k: _SystemNumber(randbits(k))  # numpy takes its seeds from here
-
-
-def _numpy_generators() -> list[Any]:
-    """The generator behind the functions of `numpy.random`, and those created without a seed."""
-    module: Any = sys.modules.get("numpy.random")
-    if module is None:
-        return []
-    kinds = (module.MT19937, module.PCG64, module.PCG64DXSM, module.Philox, module.SFC64)
-    shared = module.mtrand._rand._bit_generator
-    return [
-        value
-        for value in gc.get_objects()
-        if type(value) in kinds
-        and (value is shared or isinstance(getattr(value._seed_seq, "entropy", 0), _SystemNumber))
-    ]
+        for library in ThreadpoolController().lib_controllers:
+            if count := requested_threads(environment, library.internal_api.upper()):
+                library.set_num_threads(count)
+    for hook in _hooks.with_env:
+        hook(environment)

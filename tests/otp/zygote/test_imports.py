@@ -10,6 +10,7 @@ import pytest
 import otp
 from otp.core.reports import NodeFault
 from otp.core.requests import RecentReports
+from otp.testing import eventually
 from tests.otp.programs import SECONDS_MAX
 
 WORKER = """
@@ -74,6 +75,7 @@ def test_a_library_that_opens_a_file_is_not_shared_either(write, otp_start):
     write(inn_desk="import inn_library\n" + WORKER)
     node = otp_start(tree(a={}, b={}))
     assert [ask(node, path, "os.read(inn_library.fd, 1)") for path in "ab"] == [b"a", b"a"]
+    assert any("module inn_library" in notice for notice in notices(node))
 
 
 @pytest.mark.long
@@ -216,3 +218,66 @@ def test_a_check_leaves_preload_to_the_node_if_no_module_needs_it(write):
 def test_a_setup_that_is_no_text_is_refused():
     with pytest.raises(otp.SpecError, match="setup"):
         otp.start(otp.Supervisor("root", []), setup=["inn_boot:setup"])
+
+
+UNSHARED = "__otp_shared__ = False\n"
+POOL = "import concurrent.futures\npool = concurrent.futures.ProcessPoolExecutor(1)\n"
+LOCK = "import multiprocessing\nlock = multiprocessing.Lock()\n"
+IN_NODE = f"import os\nif os.getpid() != {os.getpid()}:\n"  # the check imports in this process
+
+
+def test_a_module_can_turn_sharing_off_for_itself_and_its_importers(write, otp_start):
+    write("site-packages", inn_library=WORKER)
+    write(inn_own=UNSHARED + "import inn_library" + WORKER, inn_desk="import inn_own" + WORKER)
+    node = otp_start(tree(a={}))
+    assert ask(node, "a", "inn_own.PID == os.getpid()")
+    assert ask(node, "a", "inn_own.inn_library.PID == os.getppid()")
+    (notice,) = notices(node)
+    assert "inn_own" in notice
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("source", "is_shared"), [(POOL, True), ("import inn_own\n", True), (UNSHARED, False)]
+)
+def test_a_lock_keeps_a_module_shared_unless_it_says_otherwise(write, otp_start, source, is_shared):
+    write(inn_own=UNSHARED, inn_desk=source + LOCK + WORKER)
+    node = otp_start(tree(a={}))
+    assert ask(node, "a", "PID != os.getpid()") == is_shared
+    (notice,) = notices(node)
+    assert ("stays shared" in notice) == is_shared
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("source", "env", "text"),
+    [
+        ("", {}, "head row row "),
+        (UNSHARED, {}, "head row head row "),
+        ("import os; os.getenv('INN')\n", {"INN": "1"}, "head head row head row "),
+    ],
+    ids=["shared", "own import", "new interpreter"],
+)
+def test_files_are_written_and_temporary_folders_removed(
+    write, otp_start, tmp_path, source, env, text
+):
+    opens = "    file = open('out', 'a'); file.write('head ')\n"
+    creates = "    import tempfile; folder = tempfile.TemporaryDirectory('.tmp', dir=os.getcwd())\n"
+    write(inn_desk=source + IN_NODE + opens + creates + WORKER)
+    node = otp_start(tree(a={"env": env}))
+    ask(node, "a", "file.write('row ')")
+    node.restart("a")
+    assert ask(node, "a", "file.write('row ') and os.path.isdir(folder.name)")
+    node.stop()
+    assert (tmp_path / "out").read_text() == text
+    assert not list(tmp_path.glob("*.tmp"))
+
+
+@pytest.mark.long
+def test_the_shared_memory_of_a_killed_worker_is_freed(write, otp_start):
+    write(inn_desk="from multiprocessing.shared_memory import SharedMemory" + WORKER)
+    node = otp_start(tree(a={}))
+    path = "/dev/shm/" + ask(node, "a", "SharedMemory(create=True, size=1).name")
+    assert os.path.exists(path)
+    node.kill("a")
+    eventually(lambda: not os.path.exists(path))
