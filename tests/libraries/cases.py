@@ -183,7 +183,7 @@ CASES = {
     ),
     "duckdb": Case(
         "import duckdb; duckdb.sql('select random()').fetchall()",
-        "duckdb.sql('select 6 * 7, random()').fetchone()",
+        "duckdb.sql('select 6 * 7, random()').fetchall()[0]",
         is_shared=None,
         needs="duckdb",
     ),
