@@ -138,6 +138,8 @@ OTP: Final[Mapping[str, str]] = {
             | {otp.core.large:SHARED_FILES_MAX}
         numpy arrays in a cast to a key on another node, or that `otp call` prints for a local actor
             | {otp.values.round_trip:SPARE_ARRAY_BYTES_MAX bytes} per argument or result
+        a batch of a stream with `prefetch`
+            | {otp.actor.prefetch:BATCH_BYTES_MAX bytes}, plus one item
         the headers that hooks add to a call | {otp.worker.hooks.headers:HEADERS_BYTES_MAX bytes}
         the mailbox of a process | {otp.worker.mailbox:MAILBOX_BYTES_MAX bytes}, plus
             {otp.core.large:LARGE_QUEUE_BYTES_MAX bytes} of long messages

@@ -2,17 +2,17 @@
 
 Any step of a generator may block the main thread, which then sees no new read. So items are only
 collected for a read that already waits, and a thread answers that read if a step takes too long.
-The item of that step is held for the next read. No further step begins until then.
+The item of that step is held for the next read. No further step begins until then, unless the
+generator awaits: the event loop then answers reads during its steps.
 """
 
 from __future__ import annotations
 
-import threading
+import _thread
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from queue import SimpleQueue
 
 from otp.core.errors import OtpError
 from otp.core.frames import MSGPACK, REPLY
@@ -40,12 +40,15 @@ class Prefetch:
         self._limit = limit
         self._asked_as = asked_as
         self._send_later = send_later
-        self._lock = threading.RLock()
+        self._lock = _thread.RLock()
         self._items: list[Encoded] = []
         self._bytes = 0
         self._due_at = inf
         self._step_began_at = 0.0
         self._is_slow = False
+        self._sent_count = 0
+        self.may_hold = False
+        """Whether steps may begin although items are unsent and no read waits."""
         self.read: tuple[str, int] | None = None
         """The read that has no answer yet."""
         self.separate: Encoded | Exception | None = None
@@ -76,8 +79,10 @@ class Prefetch:
             self._items.append(item)
             self._bytes += len(item[1])
             if self.read is None:
-                return False
-            if self._is_slow:
+                # The reader has taken at least one item of the last batch.
+                ahead = self._sent_count - 1 + len(self._items)
+                return self.may_hold and ahead < self._limit and not self._is_full()
+            if self._is_slow or (self.may_hold and now >= self._due_at):
                 self.send()  # the next step overlaps with the reader's work
                 return True
             if self._is_full() or now >= self._due_at:
@@ -99,6 +104,7 @@ class Prefetch:
             encoding, body = dump_batch(self._items, self._asked_as)
             self._process.post(REPLY, *self.read, body, codec=encoding)
             self.read = None
+            self._sent_count = len(self._items)
             self._items = []
             self._bytes = 0
             self._due_at = inf
@@ -137,6 +143,10 @@ class Sender:
     """The thread that sends an actor's batches while its generators are busy."""
 
     def __init__(self) -> None:
+        # Most actors need neither module, and `threading` makes every fork slower.
+        import threading
+        from queue import SimpleQueue
+
         self._sends: SimpleQueue[Callable[[], None]] = SimpleQueue()
         threading.Thread(target=self._run, name="otp-prefetch", daemon=True).start()
 

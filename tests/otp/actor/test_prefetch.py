@@ -7,11 +7,13 @@ import time
 import pytest
 
 import otp
-from otp.actor.prefetch import BATCH_BYTES_MAX
+from otp.actor.prefetch import BATCH_BYTES_MAX, LINGER_SECONDS
 from otp.core import codec
-from otp.core.frames import MSGPACK, PICKLE
+from otp.core.frames import CALL, MSGPACK, PICKLE, Envelope
+from otp.core.messages import NEXT
+from otp.mailroom.stream_reads import is_read
 from otp.testing import eventually
-from otp.worker.streams import load_batch
+from otp.worker.streams import load_batch, step_body
 
 
 class Rows(otp.Actor):
@@ -57,6 +59,22 @@ class AsyncRows(Rows):
         finally:
             self.closed = True
 
+    @otp.method(prefetch=5)
+    async def slow(self, count, gate, then=""):
+        for number in range(count):
+            await asyncio.sleep(2 * LINGER_SECONDS)  # noqa: TID251 - a slow step
+            self.made += 1
+            gate.report()
+            yield number
+        if then == "wait":
+            await asyncio.Event().wait()
+        if then == "raise":
+            raise KeyError("late")
+        if then == "stop":
+            raise otp.Stop
+        if then == "exit":
+            raise SystemExit
+
 
 kinds = pytest.mark.parametrize("cls", [Rows, AsyncRows])
 
@@ -101,6 +119,42 @@ def test_closing_ends_a_step_that_runs_ahead(one, cls):
     next(stream)
     stream.close()
     eventually(lambda: node.ref(cls, "shop", timeout=20).state()[1])
+
+
+def test_a_slow_generator_that_awaits_runs_ahead_to_its_limit(one, gate):
+    _, actor = one(AsyncRows)
+    stream = actor.slow(30, gate)
+    assert next(stream) == 0
+    gate.arrived(6)
+    assert actor.state()[0] == 6
+    assert list(stream) == list(range(1, 30))
+
+
+@pytest.mark.parametrize(
+    ("settings", "then", "made", "error"),
+    [
+        ({}, "", 4, StopIteration),
+        ({}, "raise", 4, KeyError),
+        ({}, "stop", 4, otp.ServerDown),
+        ({}, "exit", 4, otp.ServerDown),
+        ({"refuses": ()}, "raise", 2, otp.ServerDown),
+        pytest.param({"call_timeout": 2}, "wait", 4, otp.CallTimeout, marks=pytest.mark.long),
+    ],
+)
+def test_held_items_arrive_before_the_end(one, gate, settings, then, made, error):
+    _, actor = one(AsyncRows, **settings)
+    stream = actor.slow(4, gate, then)
+    assert next(stream) == 0
+    gate.arrived(made)
+    assert actor.state()[0] == made
+    assert [next(stream) for _ in range(3)] == [1, 2, 3]
+    with pytest.raises(error):
+        next(stream)
+
+
+@pytest.mark.parametrize("stream", [-1, -200, -(2**40)])
+def test_the_mailroom_recognizes_the_read_of_a_batch(stream):
+    assert is_read(Envelope(CALL, "actor", "reader", 1, body=step_body(NEXT, stream)))
 
 
 @pytest.mark.long
