@@ -65,12 +65,23 @@ def _exec(arguments: argparse.Namespace) -> int:
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these; the command must not
         signal.signal(number, signal.SIG_DFL)
     try:
-        os.execvpe(words[0], words, variables)
-    except (OSError, ValueError) as error:
-        code = getattr(error, "errno", errno.ENOENT)
+        encoded = {_encoded(name): _encoded(value) for name, value in variables.items()}
+        os.execvpe(words[0], words, encoded)
+    except ValueError as error:
+        return complain(EXIT_NOT_EXECUTED, f"otp exec: cannot run {words[0]!r}: {error}")
+    except OSError as error:
+        code = error.errno or errno.ENOENT
         why = executables.problem_with(words[0], variables.get("PATH", os.defpath), error=code)
         text = f"otp exec: cannot run {words[0]!r}: {why or os.strerror(code)}"
         return complain(EXIT_NOT_EXECUTED if code == errno.ENOENT else EXIT_NOT_EXECUTABLE, text)
+
+
+def _encoded(text: str) -> bytes:
+    """Encodes a variable. If the locale lacks a character, it stays UTF-8, as in its file."""
+    try:
+        return os.fsencode(text)
+    except UnicodeEncodeError:
+        return text.encode(errors="surrogateescape")
 
 
 def _running_node(arguments: argparse.Namespace) -> str:

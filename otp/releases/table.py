@@ -56,6 +56,7 @@ class ReleaseTable:
 
     def supersede(self, old: Release, new: Release) -> None:
         """Puts a fresh import of the same code in the place of `old`, without a step in history."""
+        new.variables = old.variables
         if self.current is old:
             self.current = new
         self.history = [new if release is old else release for release in self.history]
@@ -129,6 +130,8 @@ class Release(msgspec.Struct, eq=False):
     """Tree files and env files. They replace only the children that they change."""
     is_stale: bool = False
     """Its processes may have read other inputs than the recorded ones, so nothing may reuse it."""
+    variables: dict[bytes, dict[str, str]] = {}
+    """The values of the env files when it was deployed, by their encoded `EnvFile`."""
     may_be_stale: bool = False
     """An input was rewritten, but no comparison has seen a change. A deploy imports afresh. New
     code for single children does not, since that would mix releases and divert a rollback."""

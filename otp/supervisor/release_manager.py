@@ -44,6 +44,7 @@ class OnDisk(NamedTuple):
     name: str = ""
     not_compared: str = ""
     note: str = ""
+    changed: tuple[str, ...] = ()
 
 
 class _Saved(NamedTuple):
@@ -334,17 +335,19 @@ class ReleaseManager:
         def work() -> OnDisk:
             name = save.name_on_disk(current.code)
             same = [release for release in active if release.code.name == name]
+            changed: list[str] = []
             for release in same:
                 if not release.modules:  # a plain restart gives programs their new files
                     return OnDisk(release.name)
                 difference = self._compare(release, tree)
                 if difference.names:
+                    changed = changed or difference.names
                     continue
                 if release.inputs is not None and release.inputs.git_problem:
                     # Some machines never have a usable git, which is no reason for an alert.
                     return OnDisk(release.name, note=difference.skipped)
                 return OnDisk(release.name, not_compared=difference.skipped)
-            return OnDisk(f"{name}+" if same else name)
+            return OnDisk(f"{name}+" if same else name, changed=tuple(changed))
 
         def found(result: OnDisk | str) -> None:
             if isinstance(result, str):

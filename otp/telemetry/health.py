@@ -248,6 +248,8 @@ def _undeployed_code(facts: Facts) -> Findings:
         remedy = "restore the link"
     elif releases.on_disk not in ("", releases.running):
         cause = "the files have changed"
+        if releases.changed:
+            cause += f" ({releases.changed})"
         remedy = "restore them"
     else:
         return

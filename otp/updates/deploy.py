@@ -40,6 +40,7 @@ from otp.spec.diff import (
     Template,
     apply,
     is_awaited,
+    is_job,
     plan,
     spec_at,
 )
@@ -53,6 +54,7 @@ from otp.updates.deploy_plan import (
     is_migration,
     is_one_child,
     is_within,
+    leaves,
     path_of,
     plan_deploy,
 )
@@ -121,6 +123,8 @@ class Deployer:
             if new is table.current and not plan(before, tree):
                 table.pins = {}
             else:
+                if new is not table.current:
+                    self._code.inputs.record_variables(new, tree)
                 table.commit(new)
                 history.deployed(before, tree, length=len(table.history))
 
@@ -145,7 +149,8 @@ class Deployer:
             history.rolled_back(length=len(table.history))
 
         # Unlike an undo, this reads the env files: it must not bring back a revoked password.
-        changes = self._plan(now, tree)
+        # With `migrate`, changed migrations get their specs at the commit. A reload would run them.
+        changes = self._plan(now, tree, migrate=True)
         yield from self._switch(new, tree, replace(changes, migrations={}), record)
 
     def _switch(
@@ -170,6 +175,9 @@ class Deployer:
         )
         yield from self._check_shards(rollout, changes, upgrading)
         if self._summary.info.dry_run:
+            self._note_programs(changes)
+            for change in changes.later:
+                self._note_migration(change, "would run")
             return
         self._supervisors.tree = before
         with self._code.watching(rollout):
@@ -185,6 +193,7 @@ class Deployer:
             rollout.hold_back()
             self._durable.commit_upgrades(upgrading, new)
             self._summary.report(committed=True, step="reloading")
+            self._note_programs(changes)
             switched = [switch.change for switch in changes.specs.values()]
             yield from self._adopt(reduce(apply, switched, self._supervisors.tree), switched)
         try:
@@ -192,6 +201,7 @@ class Deployer:
             self._summary.report(step="reloading")
             yield from self._reload_rest(tree, new)
         except UpdateAborted as error:
+            self._note_unapplied(tree)
             rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
             raise UpdateAborted(f"{error}; {rest}", state=error.state) from None
 
@@ -413,6 +423,41 @@ class Deployer:
             if isinstance(change, Remove | Replace | Template):
                 self._releases.table.pin(address_of(change), new)  # its old code is gone
             self._count_change(change)
+            self._note_migration(change, "ran")
+
+    # ------------------------------------------------------------ children outside the release
+
+    def _note_migration(self, change: AnyChange, verb: str) -> None:
+        """Says so if a change after the commit runs a migration, as it does in a reload."""
+        if not (isinstance(change, Replace) and isinstance(change.spec, WireChild)):
+            return
+        above = self._supervisors.supervisor_at(change.supervisor)
+        if above and is_migration(change.spec, above.spec) and change.spec.id not in above.kept:
+            self._code.inputs.note(
+                f"{self._rows([change])} {verb} after the switch to the new code, because its "
+                "fields or variables have changed; with --migrate, it runs first"
+            )
+
+    def _note_programs(self, changes: DeployPlan) -> None:
+        """Names the programs that a rollback in place starts, since they get the newest files."""
+        if self._update.kind != "rollback" or self._releases.link:
+            return
+        started = [
+            change
+            for change in (*changes.added, *changes.rebuilt, *changes.later)
+            if isinstance(change, Add | Replace)
+            and any(spec.kind == "program" and not is_job(spec) for spec in leaves(change.spec))
+        ]
+        if started:
+            self._code.inputs.note(
+                "programs cannot be rolled back without release folders, so these start from the "
+                f"files on disk: {self._rows(started)}; restore the files, then use `otp restart`"
+            )
+
+    def _note_unapplied(self, tree: WireSupervisor) -> None:
+        remaining = plan(self._supervisors.tree, tree)
+        if rows := self._rows(change for change in remaining if isinstance(change, Replace)):
+            self._code.inputs.note(f"the changed fields or variables were not applied to {rows}")
 
     # ------------------------------------------------------------ the plan, as it is shown
 
@@ -463,6 +508,10 @@ class Deployer:
     def _count_change(self, change: AnyChange) -> None:
         if action := _ACTIONS.get(type(change)):
             self._summary.count(self._row(path_of(address_of(change))), action)
+
+    def _rows(self, changes: Iterable[AnyChange]) -> str:
+        rows = (self._row(path_of(address_of(change))) for change in changes)
+        return ", ".join(dict.fromkeys(rows))
 
     def _row(self, path: Path) -> str:
         above = self._supervisors.supervisor_at(path[:-1])

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+import msgspec
+
 from otp.core.tree import WireChild, WireSupervisor
 from otp.releases.comparison import Difference, is_saved
 from otp.releases.git import GIT_SECONDS_MAX
@@ -68,13 +72,22 @@ class InputChecks:
             advice = "if your modules read it during their import, use `otp deploy --force`"
             self._notes.append(f"a migration changed .env after the code was imported; {advice}")
 
+    def record_variables(self, release: Release, tree: WireSupervisor) -> None:
+        """Remembers the env files of a new release. A deploy without a tree declares old values."""
+        release.variables = {
+            _declaration(spec): self._variables_on_disk(spec, release)
+            for spec in leaves(tree)
+            if spec.env_file is not None and self._releases.includes(spec)
+        }
+
     def before_rollback(self, release: Release, tree: WireSupervisor) -> Steps[None]:
         """Finds what has changed since this release. Aborts if that includes its own code."""
         difference = yield from self._compare(release, tree)
         specs = [spec for spec in leaves(tree) if self._releases.includes(spec)]
         for spec in specs:
             placed = self._releases.with_env_files(spec, release).env_file
-            if placed is not None and self._variables_on_disk(spec, release) != placed.values:
+            deployed = release.variables.get(_declaration(spec), _variables(spec))
+            if placed is not None and self._variables_on_disk(spec, release) != deployed:
                 self._not_restored += [file.path for file in placed.files]
         if release.inputs is None or not difference.packages:
             return
@@ -87,7 +100,7 @@ class InputChecks:
             if installed == modules or module.partition(".")[0].lower() in difference.packages:
                 raise UpdateAborted(
                     f"cannot go back to {release.name}: {module} is part of an installed package, "
-                    f"and packages have changed ({_listed(difference.packages)}); install the old "
+                    f"and packages have changed ({listed(difference.packages)}); install the old "
                     "versions, and use `otp deploy`; nothing was changed"
                 )
 
@@ -102,13 +115,17 @@ class InputChecks:
         for release in used or [table.current]:
             yield from self._compare(release, self._supervisors.tree)
 
+    def note(self, text: str) -> None:
+        """Adds a note to the report."""
+        self._notes.append(text)
+
     def report(self) -> None:
         """Publishes the findings. The limit of warnings must not drop these notes."""
         names = list(dict.fromkeys(self._not_restored))
         notes = list(dict.fromkeys(self._notes))
         if names:
-            advice = "put the earlier versions back, then use `otp deploy`"
-            notes.append(f"not restored: {_listed(names)}; if the old code needs them, {advice}")
+            advice = "revert those changes, then use `otp deploy`"
+            notes.append(f"not restored: {listed(names)}; if that affects the old code, {advice}")
         if notes:
             self._summary.report(
                 not_restored=tuple(names[:NOT_RESTORED_MAX]),
@@ -144,7 +161,12 @@ def _variables(spec: WireChild) -> dict[str, str]:
     return spec.env_file.values if spec.env_file else {}
 
 
-def _listed(names: list[str]) -> str:
+def _declaration(spec: WireChild) -> bytes:
+    return msgspec.msgpack.encode(spec.env_file, order="deterministic")
+
+
+def listed(names: Sequence[str]) -> str:
+    """Joins the first names for a message, and counts the rest."""
     text = ", ".join(names[:NAMES_SHOWN_MAX])
     if rest := names[NAMES_SHOWN_MAX:]:
         text += f" and {len(rest)} more"

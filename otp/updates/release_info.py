@@ -12,6 +12,7 @@ from otp.core.tree import WireSupervisor
 from otp.supervisor.release_manager import OnDisk, ReleaseManager
 from otp.supervisor.supervisor import Respond, RunningSupervisor
 from otp.updates.deploy_plan import is_dynamic, leaves, runs_once
+from otp.updates.input_checks import listed
 from otp.updates.members import members
 
 
@@ -57,7 +58,15 @@ def describe_releases(
 
     def compared(found: OnDisk) -> None:
         not_compared = found.not_compared if has_workers else ""
-        respond(replace(info, on_disk=found.name, not_compared=not_compared, note=found.note))
+        respond(
+            replace(
+                info,
+                on_disk=found.name,
+                not_compared=not_compared,
+                note=found.note,
+                changed=listed(found.changed),
+            )
+        )
 
     if compare and has_code:
         releases.find_on_disk(tree, compared)

@@ -195,6 +195,9 @@ def notes_of(end: UpdateInfo, node_options: Sequence[str]) -> list[str]:
     command = shlex.join(["otp", "restart", *paths, "--rolling", *node_options])
     first = "restore the files and " if deploy.kind == "rollback" else ""
     why = "programs cannot be rolled back without release folders, so they are left alone"
+    if deploy.kind == "deploy" and deploy.committed and deploy.release != deploy.previous:
+        verb = "runs" if len(paths) == 1 else "run"
+        why = f"{', '.join(paths)} still {verb} the old code: {why}"
     return [*notes, f"{why}; to replace them, {first}run `{command}`"]
 
 
