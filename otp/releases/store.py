@@ -132,6 +132,8 @@ def is_pinned(code: Code) -> bool:
 
 def mark_deploy(code: Code) -> None:
     """Records that the unsaved sources now in this release's folders belong to another release."""
+    if not code.file:  # the mark would land in the working directory
+        return
     with contextlib.suppress(OSError):
         write(code.file + _DEPLOYED, ())
 
