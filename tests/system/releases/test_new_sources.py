@@ -82,3 +82,9 @@ def test_a_worker_with_undeployed_files_is_shown_and_replaced(project: Project) 
     assert f"{releases.current}+disk" in [row.release for row in node.processes()]
     assert not project.deploy().problem
     assert project.versions("forked", "fresh") == [1, 1]
+
+
+def test_the_node_sees_what_the_check_of_the_tree_has_written(project: Project) -> None:
+    project.code(1, "LOG = open('log.csv', 'a')\nif not LOG.tell(): LOG.write('head')")
+    project.run(plain("a"))
+    assert (project.folder / "log.csv").read_text() == "head"
