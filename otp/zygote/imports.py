@@ -20,7 +20,7 @@ from otp.core.frames import ImportFailed, PreloadFailed
 from otp.core.importer import import_failure
 from otp.core.system import stacks
 from otp.core.system.linux import create_memory_file, kill_all_below
-from otp.worker import process_end, shared_buffers
+from otp.worker import process_end, shared_buffers, shared_memory
 from otp.zygote import debugger, leftovers, libraries, variables, worker_setup
 from otp.zygote.child import own_environ
 from otp.zygote.descriptors import Baseline, LeftOpen, open_files, release_pid_file
@@ -39,6 +39,9 @@ class Exclusions(msgspec.Struct):
     leave something open or follow a `preload` that does, and may read `variables`. `libraries` are
     the installed modules that the excluded ones use; those in `unsafe_packages` cannot be shared
     either, for the given reason.
+
+    Those in `private` are excluded only for their state in memory. The variables in `readers`,
+    which they read, still need a new interpreter: preloaded C code may depend on them.
     """
 
     modules: dict[str, str] = {}
@@ -46,6 +49,8 @@ class Exclusions(msgspec.Struct):
     variables: set[str] = set()
     libraries: list[str] = []
     unsafe_packages: dict[str, str] = {}
+    private: set[str] = set()
+    readers: dict[str, str] = {}
 
     @classmethod
     def inherited(cls) -> Exclusions:
@@ -88,6 +93,8 @@ class Attempt:
 
     def run(self, modules: Sequence[str]) -> bool:
         """Returns whether this process can be forked. If not, there is a new exclusion."""
+        shared_memory.install()
+        variables.restore_reads(self._excluded.readers)
         with libraries.prepare_imports(), variables.note_reads():
             return (
                 all(map(self._import_module, modules))
@@ -99,9 +106,10 @@ class Attempt:
         """After a failed pass: ends the processes and files of its imports, for the next one."""
         leftovers.remove_semaphores()
         kill_all_below(CLEANUP_SECONDS_MAX)
-        # The environment survives the `exec`, so workers may use a path that an import put there.
+        # These survive the `exec`, so workers may use a path that an import put there.
+        inherited = [*os.environ.values(), os.readlink("/proc/self/cwd")]
         leftovers.TemporaryFiles().remove(
-            is_needed=lambda path: any(path in value for value in os.environ.values())
+            is_needed=lambda path: any(path in value for value in inherited)
         )
         files = open_files()
         for fd in files.keys() - self._inherited:
@@ -149,6 +157,7 @@ class Attempt:
             reason = _unshared_reason(name, unshared)
             if not held:
                 self._exclude(name, reason, known, reopened=True)
+                self._keep_reads(name)
                 return False
             text = (
                 f"{reason}, but it also holds {held}. Move what workers must share to a module of "
@@ -159,6 +168,8 @@ class Attempt:
         if left.unsafe and not left.intended:
             reason = f"it leaves {left.unsafe} open when it is imported"
             self._exclude(name, reason, known, reopened=True)
+            if left.is_in_memory:
+                self._keep_reads(name)
             return False
         if failure and self._skipped:
             # It may work after those modules, but not on top of what half an import has registered.
@@ -173,6 +184,8 @@ class Attempt:
             held = f"the shared module {marked[0]}" if marked else baseline.unrepeatable()
             if not held:
                 self._exclude(name, f"it must be imported after {awaited}", known, reopened=True)
+                if self._excluded.private.issuperset(self._awaited_by(name)):
+                    self._keep_reads(name)
                 return False
             text = (
                 f"it holds {held}, so it is imported before {awaited} of `preload`, and may miss "
@@ -218,6 +231,11 @@ class Attempt:
         for other, module in list(sys.modules.items()):
             if other not in known and _package(other) != _package(name) and _is_library(module):
                 excluded.libraries.append(other)
+
+    def _keep_reads(self, name: str) -> None:
+        self._excluded.private.add(name)
+        for variable, reader in variables.read_so_far().items():
+            self._excluded.readers[_encodable(variable)] = _encodable(reader)
 
     def _import_libraries(self) -> bool:
         baseline = None

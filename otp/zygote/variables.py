@@ -14,7 +14,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from collections.abc import Iterator, Set
+from collections.abc import Iterator, Mapping, Set
 from types import FrameType
 from typing import Any
 
@@ -64,9 +64,14 @@ def _note(name: str) -> None:
     _read[name] = str(frame.f_globals.get("__name__", "a module"))
 
 
-def read_so_far() -> Set[str]:
-    """Returns the variables that `note_reads` has noted."""
-    return _read.keys()
+def read_so_far() -> Mapping[str, str]:
+    """Returns the variables that `note_reads` has noted, each with its first reader."""
+    return _read
+
+
+def restore_reads(readers: Mapping[str, str]) -> None:
+    """Notes the reads of an earlier import attempt."""
+    _read.update(readers)
 
 
 def without_login(child: WireChild) -> dict[str, str]:

@@ -137,6 +137,13 @@ CASES = {
         check="torch.get_num_threads() == 1",
         env={"MKL_NUM_THREADS": "1"},
     ),
+    "torch_with_openmp": Case(
+        "import torch",
+        "[torch.ones(99, 99).sum()]",
+        needs="torch",
+        check="torch.get_num_threads() == 1",
+        env={"OMP_NUM_THREADS": "1"},
+    ),
     "torch_with_settings": Case(
         "import torch; torch.manual_seed(1); torch.set_num_threads(1)",
         "[torch.randn(3).tolist(), torch.get_num_threads()]",

@@ -52,7 +52,7 @@ for code in sys.argv[2:]:
     if os.fork() == 0:
         baseline = Baseline()
         exec(code)
-        print(json.dumps([code, *map(bool, baseline.left_open())]), flush=True)
+        print(json.dumps([code, *map(bool, baseline.left_open()[:2])]), flush=True)
         os._exit(0)
     os.wait()
 """

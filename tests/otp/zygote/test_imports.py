@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -281,3 +282,66 @@ def test_the_shared_memory_of_a_killed_worker_is_freed(write, otp_start):
     assert os.path.exists(path)
     node.kill("a")
     eventually(lambda: not os.path.exists(path))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("top", "call", "fields", "end"),
+    [
+        ("", "attach()", {}, "kill"),
+        ("", "attach()", {"fork": False}, "kill"),
+        ("attach()", "0", {}, "kill"),
+        ("create()", "0", {}, "kill"),
+        ("", "create()", {}, "restart"),
+    ],
+)
+def test_shared_memory_that_others_may_use_stays(write, otp_start, top, call, fields, end):
+    path = Path(f"/dev/shm/inn-{os.getpid()}")
+    source = f"""
+def attach(**options):
+    from multiprocessing.shared_memory import SharedMemory
+    return SharedMemory({path.name!r}, **options).size
+def create():
+    return attach(create=True, size=1)
+"""
+    write(inn_desk=source + IN_NODE + f"    {top or 'pass'}" + WORKER)
+    try:
+        if "attach()" in (top, call):
+            path.write_bytes(b"x")
+        node = otp_start(tree(a=fields))
+        ask(node, "a", call)
+        getattr(node, end)("a")
+        node.stop()
+        assert path.exists()
+    finally:
+        path.unlink(missing_ok=True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("source", "is_fork"),
+    [(POOL, False), (UNSHARED, False), (OPENS, True)],
+    ids=["pool", "switch", "file"],
+)
+def test_a_module_that_reads_its_env_keeps_its_start_method(write, otp_start, source, is_fork):
+    write("site-packages", inn_library=WORKER)
+    write(inn_desk=source + "import inn_library, os; os.getenv('INN')" + WORKER)
+    node = otp_start(tree(a={"env": {"INN": "1"}}))
+    assert ask(node, "a", "inn_library.PID != os.getpid()") == is_fork
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", [POOL, "import inn_own\n"], ids=["pool", "switch"])
+def test_an_anonymous_mapping_keeps_a_module_shared(write, otp_start, source):
+    write(inn_own=UNSHARED, inn_desk=source + "import mmap; memory = mmap.mmap(-1, 1)" + WORKER)
+    node = otp_start(tree(a={}, b={}))
+    ask(node, "a", "memory.write(b'x')")
+    assert ask(node, "b", "memory[:]") == b"x"
+
+
+@pytest.mark.long
+def test_a_temporary_folder_stays_if_an_import_has_entered_it(write, otp_start, tmp_path):
+    creates = f"    import tempfile; folder = tempfile.TemporaryDirectory(dir={str(tmp_path)!r})\n"
+    enters = "    before = os.getcwd(); os.chdir(folder.name)\n"
+    write(inn_desk=UNSHARED + IN_NODE + creates + enters + WORKER)
+    assert ask(otp_start(tree(a={})), "a", "os.path.isdir(before)")
