@@ -196,6 +196,7 @@ ENVIRONMENT = re.compile(r"env|environ|environment|getenv|putenv|unsetenv|own_en
 MAY_USE_VARIABLES = re.compile(r"""["'][A-Z][A-Z0-9_]+["']|[( ][A-Z][A-Z0-9_]+=""")
 """Parsing only the files that match saves most of the time."""
 NOT_VARIABLES = {
+    "MKL",
     *("OTP_CHILD", "SYSLOG_IDENTIFIER", "PRIORITY"),  # fields of the systemd journal
     *("SC_CLK_TCK", "SC_OPEN_MAX", "SC_PAGE_SIZE"),  # for sysconf
     *("DELETE_GLOBAL", "IMPORT_NAME", "LOAD_CONST", "LOAD_FROM_DICT_OR_GLOBALS"),  # opcodes
