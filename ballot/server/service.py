@@ -11,17 +11,21 @@ from msgspec.structs import replace
 from ballot.cluster.node import NodeFile, node_tree
 from ballot.cluster.topology import parse_node
 from ballot.server.start import site_tree
-from otp.client.systemd_unit import SYSTEM_PATH, Unit
+from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
+from otp.client.volumes import used_paths
 
 
 def server_unit(folder: Path, file: NodeFile, *, system: bool) -> Unit:
     """Returns a unit of this user, or one of the `system` that runs as the folder's owner."""
-    tree, code = node_tree(file), parse_node(file.name).data_centre.lower()
+    code = parse_node(file.name).data_centre.lower()
+    tree = node_tree(file)
+    tree = replace(tree, children=[*tree.children, *site_tree(folder, file).children])
     return Unit(
         name=f"ballot-{code}",
         description=f"Ballot: {file.web.name or code}",
         command=[sys.executable, "-P", "-m", "ballot", "serve", "--dir", str(folder)],
-        tree=replace(tree, children=[*tree.children, *site_tree(folder, file).children]),
+        stop_seconds=stop_seconds(tree),
+        used_paths=tuple(used_paths(file)),
         folder=str(folder),
         path=f"{os.path.dirname(sys.executable)}:{SYSTEM_PATH}",
         system_user=folder.owner() if system else "",

@@ -37,6 +37,7 @@ from otp.client.control.node_code import as_node_names
 from otp.client.control.reload import Diff, code_notes, compare, reload, scale
 from otp.client.control.view import Paint, one_line, plain
 from otp.client.control_connection import ControlConnection
+from otp.client.finding import run_dir_of_process
 from otp.client.fixed_options import option_notes
 from otp.core.importer import restore_python_path
 from otp.spec.diff import parse_count
@@ -87,6 +88,10 @@ def _diff(arguments: argparse.Namespace) -> int:
 
 def _reload(arguments: argparse.Namespace) -> int:
     restore_python_path()  # after SIGHUP, the node runs this command
+    if arguments.pid is not None:
+        if arguments.name or arguments.run_dir:
+            raise UsageError("use only one of --pid, --name and --run-dir")
+        arguments.run_dir = run_dir_of_process(arguments.pid)
     with closing(connect(arguments)) as control:
         diff = _compare(arguments, control)
         notes: list[str] = []
@@ -144,6 +149,11 @@ def _as_json(diff: Diff) -> dict[str, object]:
     return {"changes": diff.changes, "unchanged": unchanged, "notes": diff.notes}
 
 
+def _pid_argument(parser: argparse.ArgumentParser) -> None:
+    text = "select the node by its process id, such as systemd's $MAINPID"
+    parser.add_argument("--pid", type=int, help=text)
+
+
 def _scale_arguments(parser: argparse.ArgumentParser) -> None:
     text = (
         "path of a child with `replicas` or `pool`, such as thumbs, or root/thumbs as "
@@ -169,7 +179,13 @@ run time are not shown, and `otp reload` keeps them.
 exit codes: 0 no changes; 3 changes; 1 failure; 2 invalid arguments or an error in the file""",
 )
 RELOAD = Command(
-    arguments=(project_arguments, new_code_argument, timeout_argument, node_arguments),
+    arguments=(
+        project_arguments,
+        new_code_argument,
+        timeout_argument,
+        node_arguments,
+        _pid_argument,
+    ),
     run=_reload,
     json="print one JSON object: changes, unchanged, notes, done, problem",
     examples="""\

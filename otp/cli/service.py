@@ -4,21 +4,29 @@ from __future__ import annotations
 
 import argparse
 import os
+import pwd
 import re
+import shlex
 import shutil
 import sys
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
+
+import msgspec
 
 from otp.cli.command import OK, Command, UsageError, complain, print_answer, print_lines
 from otp.cli.run import file_arguments, file_words, node_name, tree_of
+from otp.cli.service_conflicts import nodes_to_stop, services_with_node_name
 from otp.client.control.variables import Variables
-from otp.client.systemd_unit import SYSTEM_PATH, Unit
-from otp.core.errors import OtpError
+from otp.client.other_user import call_as, find_account, login_variables
+from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
+from otp.client.volumes import used_paths
+from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.system.typed_paths import absolute
 from otp.core.text import format_value
 from otp.spec import environment
-from otp.spec.tree import ChildSpec, Supervisor, paths
+from otp.spec.tree import ChildSpec, NodeOptions, Supervisor, paths
 
 GIVEN = frozenset(["HOME", "LANG", "LOGNAME", "PATH", "SHELL", "USER"])
 """Environment variables that systemd sets itself."""
@@ -34,27 +42,121 @@ SHELL_WORDS = frozenset(
 """What is no program in a line of a shell."""
 _NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,246}")
 """Names that systemd accepts, and that `systemctl` does not take for an option."""
+RELOAD_SECONDS_MAX = 86_400
+"""How long `systemctl reload` waits. A reload includes the `shutdown` times of the children."""
 
 
-def unit(arguments: argparse.Namespace, tree: Supervisor, name: str, path: str) -> Unit:
+class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """What a unit needs to know of a tree. Unlike the tree, it refers to no code of the app."""
+
+    id: str
+    node_name: str | None
+    run_dir: str
+    programs: list[str]
+    used_paths: tuple[str, ...]
+    stop_seconds: float
+
+    @classmethod
+    def of(cls, tree: Supervisor) -> TreeSummary:
+        """Summarizes a checked tree."""
+        return cls(
+            id=tree.id,
+            node_name=node_name(tree),
+            run_dir=os.path.abspath(tree.node.run_dir) if tree.node and tree.node.run_dir else "",
+            programs=list(dict.fromkeys(programs(tree))),
+            used_paths=tuple(used_paths(tree)),
+            stop_seconds=stop_seconds(tree),
+        )
+
+
+class _Import(msgspec.Struct, frozen=True):
+    """The result of loading a tree as another user."""
+
+    tree: TreeSummary | None = None
+    problems: list[Problem] = []
+
+
+def _load(arguments: argparse.Namespace, variables: Variables, user: str) -> TreeSummary:
+    """Loads the tree. Imports can create files, so they run as `user`, that of a system unit."""
+    account = find_account(user)
+    is_yaml = os.path.exists(arguments.file) or ":" not in arguments.file
+    is_root = os.geteuid() == 0
+    if not user or (account and account.pw_uid in (0, os.geteuid())) or not (is_root or is_yaml):
+        return TreeSummary.of(tree_of(arguments, variables))
+    tree = None
+    if is_yaml:
+        tree = TreeSummary.of(tree_of(arguments, variables, imports=False))
+    else:  # there is no tree without an import, even if the user is created later
+        account = account or find_account("nobody")
+
+    def import_tree() -> _Import:
+        for path in (os.__file__, __file__, absolute(arguments.file if is_yaml else os.curdir)):
+            if not os.access(path, os.R_OK):
+                raise OtpError(f"this user cannot read {path}")
+        try:
+            return _Import(TreeSummary.of(tree_of(arguments, variables)))
+        except SpecError as error:
+            if "Permission denied" in str(error):  # a later chown can put that right
+                raise
+            return _Import(problems=error.problems)
+
+    try:
+        if account is None or not is_root:
+            raise OtpError("only root can switch users" if account else "there is no such user")
+        imported = call_as(account, import_tree, _Import)
+    except OtpError as error:
+        if tree is None:
+            text = f"cannot import {arguments.file} as {user}: {error}"
+            raise OtpError(f"{text}; give that user access, or choose another --run-as") from None
+        advice = f"run `otp check` as {user} before you start the service"
+        complain(OK, f"otp: skipped importing the application as {user}: {error}; {advice}")
+        return tree
+    if imported.tree is None:
+        raise SpecError(imported.problems)
+    return tree or imported.tree
+
+
+def unit(
+    arguments: argparse.Namespace, tree: TreeSummary, *, name: str, path: str, user: str
+) -> Unit:
     """Returns the unit that runs the file, with `path` as its PATH."""
     # Without -P, an otp.py in the working directory would run instead.
-    command = [sys.executable, "-P", "-m", "otp", "run", *file_words(arguments)]
-    if arguments.name is not None and node_name(tree) is None:
+    otp = (sys.executable, "-P", "-m", "otp")
+    file = file_words(arguments)
+    command = [*otp, "run", *file]
+    if arguments.name is not None and tree.node_name is None:
         command += ["--name", arguments.name]  # so that it runs next to other nodes
-    # Without `User=`, a unit of the system has no HOME, USER and SHELL.
-    user = arguments.run_as or os.environ.get("SUDO_USER") or "root"
+    found = filter(None, (shutil.which(program, path=path) for program in tree.programs))
     return Unit(
         name=name,
         description=f"otp: {tree.id}",
         command=command,
-        tree=tree,
+        stop_seconds=tree.stop_seconds,
         folder=absolute(),
         path=path,
-        system_user=user if arguments.system else "",
+        system_user=user,
         env_file=arguments.env_file or "",
-        reloads=True,
+        node_name=tree.node_name or arguments.name or NodeOptions().name,
+        used_paths=(*tree.used_paths, *(absolute(os.path.dirname(each)) for each in found)),
+        # The pid stays right if the node's name or `run_dir` changes in the file.
+        reload_command=(*otp, "reload", *file, "--timeout", str(RELOAD_SECONDS_MAX), "--pid"),
     )
+
+
+def _conflicts(
+    service: Unit, tree: TreeSummary, account: pwd.struct_passwd, file: str
+) -> Iterator[str]:
+    """Yields a warning for each service or running node that is in the way of this one."""
+    advice = "install this one with another --name"
+    if tree.node_name:
+        advice = "change `node.name` in the tree, or remove it and use --name"
+    for other in services_with_node_name(service, account):
+        text = f"{other} also names its node {service.node_name!r}, so only one of them can run"
+        yield f"otp: {text}: {advice}"
+    for folder in nodes_to_stop(service, account, file=file, run_dir=tree.run_dir):
+        text = "a node with this tree or name is already running; before you start the service,"
+        stop = f"otp stop --run-dir {shlex.quote(folder)}"
+        yield f"otp: {text} stop it as {account.pw_name} with `{stop}`"
 
 
 _ASSIGNMENT = re.compile(
@@ -154,22 +256,34 @@ def _install(arguments: argparse.Namespace) -> None:
     if arguments.run_as is not None and not arguments.system:
         raise UsageError("--run-as requires --system: a user unit always runs as its owner")
     variables = Variables(os.environ)
-    tree = tree_of(arguments, variables)
+    user = ""
+    if arguments.system:  # without `User=`, it would have no HOME, USER and SHELL
+        user = arguments.run_as or os.environ.get("SUDO_USER") or "root"
+    account = find_account(user or str(os.geteuid()))
+    tree = _load(arguments, variables, user)
     given_path = _check_variables(arguments, variables.used)
     if arguments.name is not None:
         arguments.name = arguments.name.removesuffix(".service")
-    name = arguments.name or node_name(tree) or tree.id
+    name = arguments.name or tree.node_name or tree.id
     if not _NAME.fullmatch(name):
         text = "use --name with letters from a to z, digits, _ and -"
         raise OtpError(f"{format_value(name)} cannot be used as a unit name: {text}")
-    names = list(dict.fromkeys(programs(tree)))
+    if os.path.isfile(arguments.file):
+        # A path such as ${HOME}/data depends on the variables of the service, not of this shell.
+        environ = dict(os.environ) | (login_variables(account) if user and account else {})
+        environ |= environment.read(arguments.env_file) if arguments.env_file else {}
+        with suppress(SpecError):
+            tree = TreeSummary.of(tree_of(arguments, environ, imports=False))
+    names = tree.programs
     own, shell = os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)
     path = given_path or service_path(names, own, shell)
     if lost := [program for program in names if not shutil.which(program, path=path)]:
         advice = f"put a PATH=... line that includes its folder in {arguments.env_file or 'a file'}"
         advice += "" if arguments.env_file else ", and add --env-file FILE"
         complain(OK, f"otp: the service will not find {', '.join(lost)}: {advice}")
-    service = unit(arguments, tree, name, path)
+    service = unit(arguments, tree, name=name, path=path, user=user)
+    if account is not None:
+        complain(OK, *_conflicts(service, tree, account, absolute(arguments.file)))
     if arguments.print:
         print_lines(service.text().rstrip())
         return

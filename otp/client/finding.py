@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import glob
 import os
+from contextlib import suppress
 
 import msgspec
 
@@ -23,6 +25,20 @@ def find_run_dir(name: str | None, file: str = "") -> str:
     if (inherited := os.environ.get("OTP_NODE")) is not None:
         return own_run_dir(inherited) or choose(inherited).run_dir
     return project.choose_unnamed(file).run_dir
+
+
+def run_dir_of_process(pid: int) -> str:
+    """Returns the run directory of the node with this OS pid. Raises OtpError."""
+    for folder, _, creator in run_dirs():
+        if creator == str(pid) and is_running(folder):
+            return folder
+    # A node with its own `run_dir` is not listed, but every node holds a lock on its directory.
+    for descriptor in glob.glob(f"/proc/{pid}/fd/*"):
+        with suppress(OSError):
+            folder = os.readlink(descriptor)
+            if os.path.isdir(descriptor) and marker.read(folder) and is_running(folder):
+                return folder
+    raise OtpError(f"process {pid} is not a running node of this user; use --name or --run-dir")
 
 
 def own_run_dir(name: str | None) -> str:

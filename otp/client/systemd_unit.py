@@ -8,10 +8,15 @@ import math
 import os
 import re
 import shlex
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
+from otp.client.other_user import find_account
+from otp.client.volumes import mount_points, required_paths
 from otp.core.errors import OtpError
 from otp.spec.tree import ChildSpec, Supervisor
 
@@ -23,44 +28,54 @@ RESTART_SECONDS = 2
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The PATH that systemd sets. The programs of the virtual environment come first."""
 SYSTEM_FOLDER = Path("/etc/systemd/system")
+SYSTEM_UID_MAX = 999
+"""logind deletes the shared memory of users with a higher id when they log out."""
+NODE_NAME_KEY = "X-OtpNodeName"
+"""Records the node's name for later installations. systemd ignores keys that begin with X-."""
 _START = re.compile(r'^ExecStart=.* -m \w+ \w+(?: --\w+)? ("(?:\\.|[^"\\])*"|\S+)', re.MULTILINE)
 """Finds what a unit runs: the file or folder that is the first argument of its command."""
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 
 class Unit(msgspec.Struct, frozen=True, kw_only=True):
-    """A service whose `command` runs `tree`.
+    """A service whose `command` runs a tree.
 
     - folder, path: its working directory, and its PATH
     - system_user: the user of a unit of the system. Without one, the unit belongs to this user
-    - reloads: whether SIGHUP applies a changed file
+    - stop_seconds: how long the tree may take to stop
+    - used_paths: the files and folders whose volumes it waits for
+    - reload_command: applies a changed file. The node's pid is appended to it
     """
 
     name: str
     description: str
     command: list[str]
-    tree: Supervisor
+    stop_seconds: float
     folder: str
     path: str
     system_user: str = ""
     env_file: str = ""
-    reloads: bool = False
+    node_name: str = ""
+    used_paths: tuple[str, ...] = ()
+    reload_command: tuple[str, ...] = ()
 
     def text(self) -> str:
         """Returns the content of its file. Raises OtpError for a value that it cannot hold."""
-        seconds, system = stop_seconds(self.tree) + STOP_MARGIN_SECONDS, bool(self.system_user)
-        reload = (
-            "# systemctl reload applies a changed file, as `otp reload` does.",
-            "ExecReload=/bin/kill -HUP $MAINPID",
-        )
+        seconds = self.stop_seconds + STOP_MARGIN_SECONDS
+        system = bool(self.system_user)
+        own_paths = filter(os.path.isabs, (self.folder, self.env_file, *self.command))
+        required = required_paths([*own_paths, *self.used_paths])
+        reload = f"ExecReload={' '.join(map(_quote, self.reload_command))} $MAINPID"
         lines = [
             MARK,
             "[Unit]",
             f"Description={_description(self.description)}",
             # The manager of a user does not know this target.
             *(f"{key}=network-online.target" for key in ("After", "Wants") if system),
+            *(f"RequiresMountsFor={_quote_path(path)}" for path in required),
             # Else five quick failures, such as of a full disk, are the last.
             "StartLimitIntervalSec=0",
+            *([f"{NODE_NAME_KEY}={_verbatim(self.node_name)}"] if self.node_name else []),
             "",
             "[Service]",
             "# The unit counts as started when the whole tree is ready.",
@@ -74,13 +89,16 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
                 if self.env_file
                 else []
             ),
+            *([] if system else _mount_checks(required)),
             f"ExecStart={' '.join(_quote(word) for word in self.command)}",
-            *(reload if self.reloads else ()),
+            *([reload] if self.reload_command else []),
+            f"SyslogIdentifier={self.name}",
             "Restart=on-failure",
             f"RestartSec={RESTART_SECONDS}",
             "# Only the node receives SIGTERM. It stops its children in order, each "
             "within its `shutdown`.",
             "KillMode=mixed",
+            "# The node extends this time for as long as its children need.",
             f"TimeoutStopSec={'infinity' if math.isinf(seconds) else math.ceil(seconds)}",
             "# If the kernel's OOM killer kills a child, the node restarts it and the "
             "others keep running.",
@@ -92,15 +110,19 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
         ]
         return "\n".join(lines) + "\n"
 
+    def file(self) -> Path:
+        """Returns the path at which systemd looks for it."""
+        return (SYSTEM_FOLDER if self.system_user else user_folder()) / f"{self.name}.service"
+
     def write(self, *, advice: str, force: bool = False, force_advice: str = "") -> Path:
         """Writes the file where systemd looks for it, and returns its path.
 
         Raises OtpError with `advice` if another program has written this file, or if it runs
         something else. `force` replaces the latter, and `force_advice` says how to ask for that.
         """
-        config = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
-        folder = SYSTEM_FOLDER if self.system_user else Path(config, "systemd", "user")
-        file, text = folder / f"{self.name}.service", self.text()
+        file = self.file()
+        folder = file.parent
+        text = self.text()
         old = file.read_text(errors="replace") if file.exists() else text
         if not old.startswith(MARK):
             raise OtpError(f"{file} already exists and was not written by otp: {advice}")
@@ -116,11 +138,41 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
 
     def next_commands(self) -> list[str]:
         """Returns the commands that start it, now and at each boot."""
-        systemctl = "systemctl" if self.system_user else "systemctl --user"
+        sudo = "sudo " if "SUDO_USER" in os.environ else ""
+        systemctl = f"{sudo}systemctl" if self.system_user else "systemctl --user"
         commands = [f"{systemctl} daemon-reload", f"{systemctl} enable --now {self.name}.service"]
         if not self.system_user:
             commands.append("loginctl enable-linger    # keeps it running after you log out")
+        elif (account := find_account(self.system_user)) and account.pw_uid > SYSTEM_UID_MAX:
+            linger = f"{sudo}loginctl enable-linger {shlex.quote(account.pw_name)}"
+            commands.append(f"{linger}    # keeps its shared memory after a logout")
         return commands
+
+
+def user_folder() -> Path:
+    """Returns the folder with the units of the current user."""
+    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config", "systemd", "user")
+
+
+def installed_units(folder: Path) -> Iterator[tuple[Path, dict[str, str]]]:
+    """Yields the file and the settings of each readable service in a folder."""
+    for name in sorted(glob.glob("*.service", root_dir=folder)):
+        file = folder / name
+        with suppress(OSError):
+            if file.is_file():
+                text = file.read_text(errors="replace")
+                yield file, dict(re.findall(r"^([\w-]+)=(.*)$", text, re.MULTILINE))
+
+
+def _mount_checks(paths: list[str]) -> list[str]:
+    """Returns the lines that make a user unit fail, and so retry, until its volumes are mounted.
+
+    A user's systemd does not read /etc/fstab, so `RequiresMountsFor=` ignores a missing volume.
+    """
+    program = shutil.which("mountpoint", path=SYSTEM_PATH)
+    if program is None:
+        return []
+    return [f"ExecStartPre={program} {_quote(folder)}" for folder in mount_points(paths)]
 
 
 def stop_seconds(spec: Supervisor | ChildSpec) -> float:
@@ -165,7 +217,11 @@ def _in_quotes(text: str) -> str:
     return _CONTROL.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
 
 
+def _quote_path(path: str) -> str:
+    """Quotes an item of a list of paths, in which `$` has no meaning."""
+    return _escape(path) if shlex.quote(path) == path else f'"{_in_quotes(path)}"'
+
+
 def _quote(word: str) -> str:
     """Quotes a word of a command line for systemd."""
-    word = word.replace("$", "$$")
-    return _escape(word) if shlex.quote(word) == word else f'"{_in_quotes(word)}"'
+    return _quote_path(word.replace("$", "$$"))

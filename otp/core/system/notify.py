@@ -116,8 +116,13 @@ def notify_status(address: str, text: str) -> None:
     _notify(address, f"STATUS={' '.join(text.split())}".encode())
 
 
-def _notify(address: str, message: bytes) -> None:
+def extend_timeout(address: str, seconds: float) -> None:
+    """Asks systemd to wait at least this long from now. Never blocks, so callers repeat it."""
+    _notify(address, b"EXTEND_TIMEOUT_USEC=%d" % (seconds * 1e6), socket.MSG_DONTWAIT)
+
+
+def _notify(address: str, message: bytes, flags: int = 0) -> None:
     if not address:
         return
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock, contextlib.suppress(OSError):
-        sock.sendto(message, _bindable(address))
+    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+        sock.sendto(message, flags, _bindable(address))

@@ -287,7 +287,7 @@ def test_no_value_spills_into_another_line() -> None:
             name="x",
             description=odd,
             command=[odd],
-            tree=otp.Supervisor("x"),
+            stop_seconds=0,
             folder=folder,
             path=odd,
         )

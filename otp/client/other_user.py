@@ -1,0 +1,61 @@
+"""Lets a command that runs as root do a part of its work as another user."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import sys
+from collections.abc import Callable
+from typing import TypeVar
+
+import msgspec
+
+from otp.core.errors import OtpError
+
+T = TypeVar("T")
+
+
+def find_account(user: str) -> pwd.struct_passwd | None:
+    """Returns the account with this name or number, if there is one."""
+    try:
+        return pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
+    except KeyError:
+        return None
+
+
+def login_variables(account: pwd.struct_passwd) -> dict[str, str]:
+    """Returns the environment variables that describe a user."""
+    return {"HOME": account.pw_dir, "USER": account.pw_name, "LOGNAME": account.pw_name}
+
+
+def call_as(account: pwd.struct_passwd, function: Callable[[], T], kind: type[T]) -> T:
+    """Calls a function as this user, in a fork unless it is the current one.
+
+    Raises OtpError if the fork fails in any way. The result is not pickled, since root must not
+    unpickle what another user has written.
+    """
+    if account.pw_uid == os.geteuid():
+        return function()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    # A pipe would stay open in any process that an import leaves running.
+    with open(os.memfd_create("otp-result"), "w+b", buffering=0) as result:
+        pid = os.fork()
+        if pid == 0:
+            try:
+                os.initgroups(account.pw_name, account.pw_gid)
+                os.setgid(account.pw_gid)
+                os.setuid(account.pw_uid)
+                os.environ.update(login_variables(account))
+                result.write(msgspec.msgpack.encode(function()))
+                os._exit(0)
+            except Exception as error:
+                result.write(str(error).encode(errors="replace"))
+            finally:
+                os._exit(1)
+        _, status = os.waitpid(pid, 0)
+        result.seek(0)
+        data = result.read()
+    if status or not data:
+        raise OtpError(data.decode(errors="replace") or "the process exited without a result")
+    return msgspec.msgpack.decode(data, type=kind)
