@@ -137,7 +137,7 @@ def test_systemd_never_gives_up(file: Path) -> None:
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
-@pytest.mark.parametrize("name", ["ballot-node.service", "ballot-web.service"])
+@pytest.mark.parametrize("name", sorted(file.name for file in DEPLOY.glob("*.service")))
 def test_the_unit_is_valid(tmp_path: Path, name: str) -> None:
     text = (DEPLOY / name).read_text()
     unit = tmp_path / name

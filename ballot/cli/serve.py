@@ -8,7 +8,7 @@ import os
 import sqlite3
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from shlex import quote
 
@@ -21,7 +21,7 @@ from ballot.office.database import OfficeError, OfficeStore
 from ballot.server.backup_source import officers_file
 from ballot.server.folder import MAIL_FILE, announce, is_set_up, open_folder
 from ballot.server.options import ServerOptions, caddy_lines, public_address
-from ballot.server.service import server_unit
+from ballot.server.service import as_service_user, server_unit
 from ballot.server.start import check_no_twin, check_ports, mail_settings, run_server
 
 EXAMPLES = """examples:
@@ -81,12 +81,14 @@ def _run(arguments: argparse.Namespace) -> int:
 def _serve(folder: Path, arguments: argparse.Namespace) -> None:
     options = ServerOptions(**{f: getattr(arguments, f) for f in ServerOptions.__struct_fields__})
     if arguments.restore is not None:
-        _restore(arguments.restore, folder, options)
+        with as_service_user(folder) if arguments.install else nullcontext():
+            _restore(arguments.restore, folder, options)
     elif arguments.install and is_set_up(folder) and options == ServerOptions():
         _install(folder, load_node(folder / SERVER_FILE))  # also while it runs, and with sudo
         return
     before = load_node(folder / SERVER_FILE) if is_set_up(folder) else None
-    file, lock = open_folder(folder, options)
+    with as_service_user(folder) if arguments.install else nullcontext():
+        file, lock = open_folder(folder, options)
     try:
         if before is None or arguments.restore or _proxy_lines(before) != _proxy_lines(file):
             print(*_proxy_lines(file), sep="", end="")

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import os
+import pwd
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -13,6 +16,26 @@ from ballot.cluster.topology import parse_node
 from ballot.server.start import site_tree
 from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
 from otp.client.volumes import used_paths
+
+
+@contextmanager
+def as_service_user(folder: Path) -> Iterator[None]:
+    """Lets root act as the folder's owner, so that the service can read the files it creates."""
+    if os.getuid() != 0 or not folder.exists() or folder.stat().st_uid == 0:
+        yield
+        return
+    owner = pwd.getpwuid(folder.stat().st_uid)
+    group = os.getegid()
+    groups = os.getgroups()
+    try:
+        os.initgroups(owner.pw_name, owner.pw_gid)
+        os.setegid(owner.pw_gid)
+        os.setresuid(owner.pw_uid, owner.pw_uid, 0)
+        yield
+    finally:
+        os.setresuid(0, 0, 0)
+        os.setegid(group)
+        os.setgroups(groups)
 
 
 def server_unit(folder: Path, file: NodeFile, *, system: bool) -> Unit:

@@ -90,13 +90,14 @@ def _load(arguments: argparse.Namespace, variables: Variables, user: str) -> Tre
         account = account or find_account("nobody")
 
     def import_tree() -> _Import:
-        for path in (os.__file__, __file__, absolute(arguments.file if is_yaml else os.curdir)):
-            if not os.access(path, os.R_OK):
-                raise OtpError(f"this user cannot read {path}")
         try:
             return _Import(TreeSummary.of(tree_of(arguments, variables)))
         except SpecError as error:
-            if "Permission denied" in str(error):  # a later chown can put that right
+            # Missing access is no mistake in the tree, and may be granted after the installation.
+            for path in (os.__file__, __file__, absolute()):
+                if not os.access(path, os.R_OK):
+                    raise OtpError(f"this user cannot read {path}") from None
+            if "Permission denied" in str(error):
                 raise
             return _Import(problems=error.problems)
 
@@ -105,10 +106,13 @@ def _load(arguments: argparse.Namespace, variables: Variables, user: str) -> Tre
             raise OtpError("only root can switch users" if account else "there is no such user")
         imported = call_as(account, import_tree, _Import)
     except OtpError as error:
-        if tree is None:
-            text = f"cannot import {arguments.file} as {user}: {error}"
-            raise OtpError(f"{text}; give that user access, or choose another --run-as") from None
         advice = f"run `otp check` as {user} before you start the service"
+        if tree is None:
+            if not (arguments.name or arguments.print):  # only the tree knows the unit's name
+                text = f"cannot import {arguments.file} as {user}: {error}"
+                raise OtpError(f"{text}; give that user access, or add --name") from None
+            tree = TreeSummary.of(Supervisor(arguments.file.partition(":")[0]))
+            advice = "fix that and install again, so that the unit waits for the tree's volumes"
         complain(OK, f"otp: skipped importing the application as {user}: {error}; {advice}")
         return tree
     if imported.tree is None:
@@ -273,7 +277,9 @@ def _install(arguments: argparse.Namespace) -> None:
         environ = dict(os.environ) | (login_variables(account) if user and account else {})
         environ |= environment.read(arguments.env_file) if arguments.env_file else {}
         with suppress(SpecError):
-            tree = TreeSummary.of(tree_of(arguments, environ, imports=False))
+            as_service = TreeSummary.of(tree_of(arguments, environ, imports=False))
+            node = tree.node_name and as_service.node_name
+            tree = msgspec.structs.replace(as_service, node_name=node)
     names = tree.programs
     own, shell = os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)
     path = given_path or service_path(names, own, shell)

@@ -65,7 +65,7 @@ def required_paths(paths: Iterable[str]) -> list[str]:
 def mount_points(paths: Iterable[str]) -> list[str]:
     """Returns the mount points above these paths, except for / and file systems in RAM."""
     folders = {str(folder) for path in map(Path, paths) for folder in (path, *path.parents)}
-    found = set()
+    found: set[str] = set()
     for table in MOUNT_TABLES:
         with suppress(OSError):
             found.update(_volumes_in(os.fsdecode(Path(table).read_bytes())))

@@ -7,8 +7,10 @@ import math
 import os
 import shlex
 import shutil
+import socket
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -16,7 +18,7 @@ import pytest
 import otp
 from otp.cli.service import systemd_variables
 from otp.client.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
-from tests.otp.programs import Command
+from tests.otp.programs import SECONDS_MAX, Command
 
 TREE = "id: shop\nchildren:\n  - {id: web, command: [sleep, '60'], shutdown: 20s}\n"
 ODD_NAME = '50% $HOME "tree".yaml'
@@ -298,3 +300,91 @@ def test_no_value_spills_into_another_line() -> None:
     }
     with pytest.raises(otp.OtpError, match="line break"):
         lines("/a\nb")
+
+
+def values(unit: str, key: str) -> list[str]:
+    return [line.partition("=")[2] for line in unit.splitlines() if line.startswith(f"{key}=")]
+
+
+def test_a_unit_waits_for_its_volumes(
+    otp_main: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "fstab").write_text("a /mnt/my\\040disk nfs nofail\nb /mnt/unused ext4 rw\n")
+    monkeypatch.setattr("otp.client.volumes.MOUNT_TABLES", [tmp_path / "fstab"])
+    monkeypatch.setenv("LOGS", "/of/shell")
+    (tmp_path / "env").write_text("LOGS=/of/service\n")
+    (tmp_path / "link").symlink_to("/mnt/my disk/5%")
+    child = f"{{id: a, command: [/opt/a/run], cwd: {tmp_path}/link, stdin: /dev/null}}"
+    file = tmp_path / "tree.yaml"
+    file.write_text(f"id: shop\nchildren: [{child}]\nnode: {{logs: {{dir: '${{LOGS}}'}}}}\n")
+    text = otp_main("install-service", "--print", str(file), f"--env-file={tmp_path}/env").stdout
+    wanted = {'"/mnt/my disk/5%%"', f"{tmp_path}/link", "/opt/a/run", "/of/service", str(file)}
+    assert wanted <= {*values(text, "RequiresMountsFor")} and "/dev/null" not in text
+    assert [shlex.split(line)[1] for line in values(text, "ExecStartPre")] == ["/mnt/my disk"]
+    (tmp_path / "shop.service").write_text(text)
+    verify(tmp_path / "shop.service", user=True, runtime_dir=tmp_path / "run")
+
+
+def test_two_services_need_two_node_names(config: Path, otp_main: Command, tmp_path: Path) -> None:
+    for _ in range(2):
+        assert otp_main("install-service", str(tmp_path / ODD_NAME)).stderr == ""
+    unit = config / "systemd/user/shop.service"
+    unit.write_text(unit.read_text().replace("X-OtpNodeName=local\n", ""))  # as written by 0.3.0
+    (tmp_path / "blog.yaml").write_text(TREE.replace("shop", "blog"))
+    words = ("install-service", str(tmp_path / "blog.yaml"))
+    done = otp_main(*words)
+    assert done.returncode == 0 and f"{unit} also names its node 'local'" in done.stderr
+    assert otp_main(*words, "--name", "blog").stderr == ""
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="needs root")
+@pytest.mark.parametrize("file", ["tree.yaml", "sudo_shop:tree"])
+def test_sudo_imports_as_the_user_of_the_service(
+    otp_main: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str
+) -> None:
+    monkeypatch.setattr("otp.client.systemd_unit.SYSTEM_FOLDER", tmp_path)
+    monkeypatch.setenv("SUDO_USER", "nobody")
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        shutil.chown(folder, "nobody")
+        monkeypatch.chdir(folder)
+        Path("tree.yaml").write_text("{id: shop, children: [{id: a, start: 'sudo_shop:work'}]}")
+        Path("sudo_shop.py").write_text(
+            "import otp\nopen('log', 'w').close()\ndef work(): ...\n"
+            "tree = otp.Supervisor('shop', [otp.ChildSpec('a', work)])\n"
+        )
+        done = otp_main("install-service", "--system", file)
+        assert Path("log").owner() == "nobody"
+    assert "  sudo systemctl enable --now shop.service\n" in done.stdout
+    assert "  sudo loginctl enable-linger nobody " in done.stdout
+
+
+@pytest.mark.long
+def test_the_commands_of_a_unit_follow_the_running_tree(otp_main: Command, tmp_path: Path) -> None:
+    file = tmp_path / "tree.yaml"
+    file.write_text(TREE)
+    install = ("install-service", "--print", str(file), "--name", "unit-test")
+    unit = otp_main(*install).stdout
+    with (
+        tempfile.TemporaryDirectory() as short,
+        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd,
+    ):
+        systemd.bind(f"{short}/notify")
+        systemd.settimeout(SECONDS_MAX)
+        tree = f"node: {{run_dir: {short}/run}}\n{TREE}"
+        file.write_text(tree)
+        environ = {**os.environ, "NOTIFY_SOCKET": f"{short}/notify"}
+        node = subprocess.Popen(shlex.split(values(unit, "ExecStart")[0]), env=environ)
+        reload = shlex.split(values(unit, "ExecReload")[0].replace("$MAINPID", str(node.pid)))
+        try:
+            assert systemd.recv(100) == b"READY=1"
+            assert f"`otp stop --run-dir {short}/run`" in otp_main(*install).stderr
+            file.write_text(tree + "  - {id: slow}\n")
+            assert subprocess.call(reload) == 2
+            slow = "{id: slow, command: [sleep, '60'], stop_signal: SIGWINCH, shutdown: 10m}"
+            file.write_text(f"{tree}  - {slow}\n")
+            assert subprocess.call(reload) == 0
+            node.terminate()
+            assert systemd.recv(100) == systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=60000000"
+        finally:
+            node.terminate()
+            node.wait(SECONDS_MAX)

@@ -10,6 +10,7 @@ import pytest
 
 from otp.core.messages import Reason
 from otp.core.reactor import Reactor
+from otp.core.system.oom import OomKills
 from otp.core.transport import FrameSocket
 from otp.core.tree import WireChild
 from otp.supervisor import spawner as spawners
@@ -74,3 +75,40 @@ def test_a_program_that_exits_at_once_has_started(spawner: Spawner) -> None:
         process.control, process.os_pid = FrameSocket(ours), 7
         spawner._reaped(process, 5 << 8)
     assert owner.seen == ["started", "exited: crash: exit code 5"]
+
+
+@pytest.mark.parametrize(
+    ("membership", "name"),
+    [
+        ("0::/shop.service\n", "shop.service/memory.events"),
+        ("4:memory:/shop\n0::/\n", "memory/shop/memory.oom_control"),
+        ("4:memory:/docker/1\n", "memory/memory.oom_control"),
+    ],
+)
+def test_each_recent_oom_kill_explains_one_exit(
+    spawner: Spawner, tmp_path: Path, membership: str, name: str
+) -> None:
+    def exit_at(kills: object, *, by_node: bool = False) -> str:
+        counter.write_text(f"oom_kill_disable 0\noom_kill {kills}\n")
+        owner = Recorder()
+        process = ChildProcess(1, "<c.1@a>", "x", WireChild("x", "server"), owner)
+        process.is_killed = by_node
+        ours, theirs = socket.socketpair()
+        with theirs:
+            process.control = FrameSocket(ours)
+            spawner._reaped(process, 9)
+        return owner.seen[-1].removeprefix("exited: ")
+
+    counter = tmp_path / name
+    counter.parent.mkdir(parents=True)
+    counter.write_text("oom_kill 3\n")
+    (tmp_path / "cgroup").write_text(membership)
+    spawner._oom_kills = OomKills(str(tmp_path / "cgroup"), str(tmp_path))
+    oom = "killed: out of memory (the kernel's OOM killer)"
+    assert exit_at(3) == exit_at("?") == exit_at(5, by_node=True) == "killed"
+    spawner.expire_oom_kills()
+    assert [exit_at(5) for _ in range(3)] == [oom, oom, "killed"]
+    counter.write_text("oom_kill 6\n")
+    spawner.expire_oom_kills()
+    spawner.expire_oom_kills()
+    assert exit_at(6) == "killed"

@@ -9,6 +9,7 @@ import re
 import shutil
 import socket
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -25,6 +26,7 @@ from ballot.server.folder import clear_sockets, open_folder
 from ballot.server.options import ServerOptions, code_of
 from ballot.server.service import server_unit
 from otp.client import systemd_unit
+from tests.otp.cli.test_service import verify
 from tests.ports import ports_in_a_row
 from tests.system.elections.clusters import Done, ballot
 from tests.system.server.servers import two_ports
@@ -280,6 +282,26 @@ def test_a_start_deletes_what_a_power_failure_has_left_beside_the_sockets(
 def test_the_guide_stays_short() -> None:
     guide = Path(__file__).parents[3] / "docs" / "elections" / "one-server.md"
     assert len(guide.read_text("utf-8").split()) <= 800
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("system", [False, True])
+def test_systemd_accepts_the_unit(run: Serve, folder, tmp_path, system: bool) -> None:
+    run(*FIRST)
+    unit = tmp_path / "ballot.service"
+    unit.write_text(server_unit(folder, load_node(folder / "node.yaml"), system=system).text())
+    assert f"\nRequiresMountsFor={folder}/" in unit.read_text()
+    verify(unit, user=not system, runtime_dir=tmp_path / "verify")
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="needs root")
+def test_install_with_sudo_leaves_no_files_of_root(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("otp.client.systemd_unit.SYSTEM_FOLDER", tmp_path)
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
+        shutil.chown(folder, "nobody")
+        assert ballot("serve", "--dir", folder, *FIRST, "--install").returncode == 0
+        assert {file.owner() for file in Path(folder).rglob("*")} == {"nobody"}
+    assert (tmp_path / "ballot-lindenho.service").owner() == "root"
 
 
 def test_install_writes_a_unit_and_starts_nothing(run: Serve, folder, started, tmp_path) -> None:
