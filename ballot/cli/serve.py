@@ -81,8 +81,7 @@ def _run(arguments: argparse.Namespace) -> int:
 def _serve(folder: Path, arguments: argparse.Namespace) -> None:
     options = ServerOptions(**{f: getattr(arguments, f) for f in ServerOptions.__struct_fields__})
     if arguments.restore is not None:
-        with as_service_user(folder) if arguments.install else nullcontext():
-            _restore(arguments.restore, folder, options)
+        _restore(arguments.restore, folder, options, as_owner=arguments.install)
     elif arguments.install and is_set_up(folder) and options == ServerOptions():
         _install(folder, load_node(folder / SERVER_FILE))  # also while it runs, and with sudo
         return
@@ -105,12 +104,12 @@ def _serve(folder: Path, arguments: argparse.Namespace) -> None:
         os.close(lock)
 
 
-def _restore(backup: Path, folder: Path, options: ServerOptions) -> None:
+def _restore(backup: Path, folder: Path, options: ServerOptions, *, as_owner: bool) -> None:
     from ballot.server.backup import restore
 
     if options.url is not None:
         public_address(options.url)  # a mistake must not leave a used folder behind
-    restore(backup, folder)
+    restore(backup, folder, as_owner=as_owner)
 
 
 def _proxy_lines(file: NodeFile) -> list[str]:

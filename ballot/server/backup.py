@@ -11,7 +11,7 @@ import sqlite3
 import sys
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from shlex import quote
 from typing import BinaryIO, Final
@@ -26,6 +26,7 @@ from ballot.server.backup_file import BEGINNING, BackupHead, read_lock, read_par
 from ballot.server.backup_source import parts_of
 from ballot.server.backup_target import Restored, build
 from ballot.server.folder import check_place
+from ballot.server.service import as_service_user
 from otp.copies.disks import make_folder, sync
 from otp.copies.records import CoordinationError
 from otp.copies.store import StoreError, StoreFull
@@ -181,15 +182,16 @@ def check(file: Path) -> int:
 # ------------------------------------------------------------ restore
 
 
-def restore(file: Path, folder: Path) -> None:
+def restore(file: Path, folder: Path, *, as_owner: bool = False) -> None:
     """Fills an unused folder from a backup, and prints what people must know.
 
     Asks for the passphrase. `node.yaml` arrives last, when all else is on the disk. Raises
-    ClusterError, and then leaves the folder unused.
+    ClusterError, and then leaves the folder unused. With `as_owner`, root opens the backup, but
+    writes as the folder's owner.
     """
     was_there = folder.exists()
     try:
-        with _opened(file) as source:
+        with _opened(file) as source, as_service_user(folder) if as_owner else nullcontext():
             lock = read_lock(source)
             check_place(folder)
             make_folder(folder)

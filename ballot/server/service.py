@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pwd
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 from ballot.cluster.node import NodeFile, node_tree
 from ballot.cluster.topology import parse_node
 from ballot.server.start import site_tree
+from otp.client.other_user import find_account
 from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
 from otp.client.volumes import used_paths
 
@@ -21,10 +21,12 @@ from otp.client.volumes import used_paths
 @contextmanager
 def as_service_user(folder: Path) -> Iterator[None]:
     """Lets root act as the folder's owner, so that the service can read the files it creates."""
-    if os.getuid() != 0 or not folder.exists() or folder.stat().st_uid == 0:
+    owner = None
+    if os.getuid() == 0 and folder.exists():
+        owner = find_account(str(folder.stat().st_uid))
+    if owner is None or owner.pw_uid == 0:
         yield
         return
-    owner = pwd.getpwuid(folder.stat().st_uid)
     group = os.getegid()
     groups = os.getgroups()
     try:

@@ -9,6 +9,7 @@ import io
 import os
 import shutil
 import sys
+import tempfile
 import tracemalloc
 from contextlib import closing
 from pathlib import Path
@@ -457,3 +458,16 @@ def test_a_restored_server_does_not_start_beside_the_old_one(server, monkeypatch
     for name in SMALL_FILES:
         (new.folder / name).write_text("of another club")
     start.check_no_twin(new.folder, new.node)
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="needs root")
+def test_root_restores_its_private_backup_for_the_owner_of_the_folder(file):
+    file.chmod(0o600)
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as name:
+        folder = Path(name)
+        os.chown(folder, 54_321, -1)  # no account has this id
+        with pytest.raises(ClusterError, match="a directory that you own"):
+            restore(file, folder, as_owner=True)
+        shutil.chown(folder, "nobody")
+        restore(file, folder, as_owner=True)
+        assert {path.owner() for path in folder.rglob("*")} == {"nobody"}
