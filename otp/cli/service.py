@@ -17,9 +17,9 @@ import msgspec
 
 from otp.cli.command import OK, Command, UsageError, complain, print_answer, print_lines
 from otp.cli.run import file_arguments, file_words, node_name, tree_of
-from otp.cli.service_conflicts import nodes_to_stop, services_with_node_name
+from otp.cli.service_conflicts import nodes_to_stop, services_with_node_name, system_service_of
 from otp.client.control.variables import Variables
-from otp.client.other_user import call_as, find_account, login_variables
+from otp.client.other_user import access_problem, call_as, find_account, login_variables
 from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
 from otp.client.volumes import used_paths
 from otp.core.errors import OtpError, Problem, SpecError
@@ -94,11 +94,8 @@ def _load(arguments: argparse.Namespace, variables: Variables, user: str) -> Tre
             return _Import(TreeSummary.of(tree_of(arguments, variables)))
         except SpecError as error:
             # Missing access is no mistake in the tree, and may be granted after the installation.
-            for path in (os.__file__, __file__, absolute()):
-                if not os.access(path, os.R_OK):
-                    raise OtpError(f"this user cannot read {path}") from None
-            if "Permission denied" in str(error):
-                raise
+            if problem := access_problem(str(error)):
+                raise OtpError(problem) from None
             return _Import(problems=error.problems)
 
     try:
@@ -108,11 +105,9 @@ def _load(arguments: argparse.Namespace, variables: Variables, user: str) -> Tre
     except OtpError as error:
         advice = f"run `otp check` as {user} before you start the service"
         if tree is None:
-            if not (arguments.name or arguments.print):  # only the tree knows the unit's name
-                text = f"cannot import {arguments.file} as {user}: {error}"
-                raise OtpError(f"{text}; give that user access, or add --name") from None
-            tree = TreeSummary.of(Supervisor(arguments.file.partition(":")[0]))
-            advice = "fix that and install again, so that the unit waits for the tree's volumes"
+            name = system_service_of(arguments.file) or arguments.file.partition(":")[0]
+            tree = TreeSummary.of(Supervisor(name))
+            advice = "fix that and install again, so that the unit gets the tree's name and paths"
         complain(OK, f"otp: skipped importing the application as {user}: {error}; {advice}")
         return tree
     if imported.tree is None:

@@ -18,6 +18,7 @@ from otp.client.run_dir import CONNECT_SECONDS_MAX, is_running, running, socket_
 from otp.client.systemd_unit import Unit
 from otp.core import marker
 from otp.core.errors import OtpError
+from otp.core.system.typed_paths import absolute
 from otp.spec.loader import load
 from otp.spec.tree import NodeOptions
 
@@ -32,6 +33,15 @@ def services_with_node_name(unit: Unit, account: pwd.struct_passwd) -> Iterator[
             is_same_user = find_account(settings.get("User", owner)) == account
             if file != unit.file() and is_same_user and _node_name(settings) == unit.node_name:
                 yield file
+
+
+def system_service_of(tree: str) -> str | None:
+    """Returns the name of the system unit that runs MODULE:ATTRIBUTE here, without `--name`."""
+    for file, settings in systemd_unit.installed_units(systemd_unit.SYSTEM_FOLDER):
+        is_here = settings.get("WorkingDirectory", "").replace("%%", "%") == absolute()
+        if is_here and settings.get("ExecStart", "").endswith(f" -m otp run {tree}"):
+            return file.stem
+    return None
 
 
 def _node_name(settings: dict[str, str]) -> str | None:

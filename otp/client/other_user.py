@@ -6,13 +6,22 @@ import os
 import pwd
 import sys
 from collections.abc import Callable
+from types import ModuleType
 from typing import TypeVar
 
 import msgspec
 
 from otp.core.errors import OtpError
+from otp.core.system.linux import create_memory_file
 
 T = TypeVar("T")
+_ACCESS_ERRORS = (
+    "Permission denied",
+    "PermissionError",
+    # SQLite does not pass on the errno.
+    "unable to open database file",
+    "readonly database",
+)
 
 
 def find_account(user: str) -> pwd.struct_passwd | None:
@@ -28,6 +37,24 @@ def login_variables(account: pwd.struct_passwd) -> dict[str, str]:
     return {"HOME": account.pw_dir, "USER": account.pw_name, "LOGNAME": account.pw_name}
 
 
+def access_problem(import_error: str) -> str | None:
+    """Describes the missing permission that may have caused a failed import in this process."""
+    if any(text in import_error for text in _ACCESS_ERRORS):
+        return import_error
+    # Python takes an unreadable folder for an empty one, and reports a missing module or name.
+    folders = list(sys.path)
+    for module in list(sys.modules.values()):
+        if type(module) is ModuleType:  # a lazy module would load on access
+            folders.extend(vars(module).get("__path__") or ())
+    for folder in folders:
+        try:
+            os.scandir(os.path.join(folder, os.curdir)).close()
+        except OSError as error:
+            if isinstance(error, PermissionError):
+                return f"this user cannot read {folder} ({import_error})"
+    return None
+
+
 def call_as(account: pwd.struct_passwd, function: Callable[[], T], kind: type[T]) -> T:
     """Calls a function as this user, in a fork unless it is the current one.
 
@@ -39,7 +66,7 @@ def call_as(account: pwd.struct_passwd, function: Callable[[], T], kind: type[T]
     sys.stdout.flush()
     sys.stderr.flush()
     # A pipe would stay open in any process that an import leaves running.
-    with open(os.memfd_create("otp-result"), "w+b", buffering=0) as result:
+    with open(create_memory_file("otp-result"), "w+b", buffering=0) as result:
         pid = os.fork()
         if pid == 0:
             try:

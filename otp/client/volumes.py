@@ -17,6 +17,8 @@ PATH_FIELDS = frozenset(
     {"ca", "cert", "cwd", "dir", "file", "key", "python", "release", "stdin", "textfile"}
 )
 """The fields that hold a path, besides those whose names end with `_dir` or `_file`."""
+_APPLICATION_FIELDS = ("start", "call")
+"""These hold the application's own objects, in which a `key` may be a secret."""
 MOUNT_TABLES = ("/etc/fstab", "/proc/self/mounts")
 _KERNEL_FOLDERS = ("/dev/", "/proc/", "/sys/")
 
@@ -29,7 +31,7 @@ def used_paths(spec: object) -> Iterator[str]:
     if not isinstance(spec, msgspec.Struct):
         return
     for name, value in msgspec.structs.asdict(spec).items():
-        if not value:
+        if name in _APPLICATION_FIELDS or not value:
             continue
         if name == "env_file":
             yield from (source.path for source in environment.sources(value))

@@ -20,6 +20,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 from otp.core.system import linux
+from otp.core.system.linux import create_memory_file
 from otp.durable.checks.checking import ClassCheck
 from otp.durable.checks.inherited import Inherited
 from otp.durable.fit_record import Baseline, Scan
@@ -108,7 +109,7 @@ class BackgroundCheck:
 
 
 def _memory_file() -> BinaryIO:
-    return open(os.memfd_create("otp-check"), "w+b")
+    return open(create_memory_file("otp-check"), "w+b")
 
 
 def _write_rows(table: Table, file: BinaryIO) -> None:

@@ -11,13 +11,16 @@ import socket
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import otp
 from otp.cli.service import systemd_variables
 from otp.client.systemd_unit import MARK, SYSTEM_PATH, Unit, stop_seconds
+from otp.client.volumes import used_paths
 from tests.otp.programs import SECONDS_MAX, Command
 
 TREE = "id: shop\nchildren:\n  - {id: web, command: [sleep, '60'], shutdown: 20s}\n"
@@ -360,7 +363,7 @@ def test_sudo_imports_as_the_user_of_the_service(
 
 @pytest.mark.long
 def test_the_commands_of_a_unit_follow_the_running_tree(otp_main: Command, tmp_path: Path) -> None:
-    file = tmp_path / "tree.yaml"
+    file = tmp_path / "my tree.yaml"
     file.write_text(TREE)
     install = ("install-service", "--print", str(file), "--name", "unit-test")
     unit = otp_main(*install).stdout
@@ -388,3 +391,54 @@ def test_the_commands_of_a_unit_follow_the_running_tree(otp_main: Command, tmp_p
         finally:
             node.terminate()
             node.wait(SECONDS_MAX)
+
+
+def test_the_request_of_a_probe_stays_out_of_the_unit() -> None:
+    class Request(msgspec.Struct):
+        key: str = "secret"
+        command: int = 1
+
+    child = otp.ChildSpec("a", print, ready=otp.Ready(call=Request()), cwd="/srv/a")
+    assert list(used_paths(otp.Supervisor("shop", [child]))) == ["/srv/a"]
+
+
+@pytest.fixture
+def package_of_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """A package in the working directory, which is installed with sudo for the user nobody."""
+    if os.getuid() != 0:
+        pytest.skip("needs root")
+    monkeypatch.setattr("otp.client.systemd_unit.SYSTEM_FOLDER", tmp_path)
+    monkeypatch.setenv("SUDO_USER", "nobody")
+    monkeypatch.delattr(os, "memfd_create", raising=False)  # as in conda's Python
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        os.chmod(folder, 0o755)
+        monkeypatch.chdir(folder)
+        Path("tree.yaml").write_text("{id: shop, children: [{id: a, start: 'root_app:work'}]}")
+        package = Path("root_app")
+        package.mkdir()
+        (package / "__init__.py").write_text(
+            "import otp, sqlite3\nsqlite3.connect('db')\ndef work(): ...\n"
+            "tree = otp.Supervisor('shop', [otp.ChildSpec('a', work)])\n"
+        )
+        yield package
+
+
+@pytest.mark.parametrize("mode", [0o700, 0o755])
+def test_access_may_be_granted_after_the_installation(
+    otp_main: Command, package_of_root: Path, tmp_path: Path, mode: int
+) -> None:
+    package_of_root.chmod(mode)
+    assert "skipped importing" in otp_main("install-service", "--system", "tree.yaml").stderr
+    assert (tmp_path / "shop.service").exists()
+    assert not Path("db").exists()
+
+
+def test_an_unreadable_python_tree_keeps_its_unit(
+    otp_main: Command, package_of_root: Path, tmp_path: Path
+) -> None:
+    package_of_root.chmod(0o700)
+    install = ("install-service", "--system", "root_app:tree")
+    assert "skipped importing" in otp_main(*install).stderr
+    unit = (tmp_path / "root_app.service").rename(tmp_path / "shop.service")
+    assert f"wrote {unit};" in otp_main(*install).stdout
+    assert "--name" not in unit.read_text()
