@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import pwd
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -13,7 +14,6 @@ from msgspec.structs import replace
 from ballot.cluster.node import NodeFile, node_tree
 from ballot.cluster.topology import parse_node
 from ballot.server.start import site_tree
-from otp.client.other_user import find_account
 from otp.client.systemd_unit import SYSTEM_PATH, Unit, stop_seconds
 from otp.client.volumes import used_paths
 
@@ -23,7 +23,8 @@ def as_service_user(folder: Path) -> Iterator[None]:
     """Lets root act as the folder's owner, so that the service can read the files it creates."""
     owner = None
     if os.getuid() == 0 and folder.exists():
-        owner = find_account(str(folder.stat().st_uid))
+        with suppress(KeyError):  # `check_owner` refuses the folder of an unknown user
+            owner = pwd.getpwuid(folder.stat().st_uid)
     if owner is None or owner.pw_uid == 0:
         yield
         return

@@ -410,6 +410,7 @@ def package_of_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
     monkeypatch.setattr("otp.client.systemd_unit.SYSTEM_FOLDER", tmp_path)
     monkeypatch.setenv("SUDO_USER", "nobody")
     monkeypatch.delattr(os, "memfd_create", raising=False)  # as in conda's Python
+    pytest.importorskip("sqlite3")  # now, since nobody may be unable to read this Python
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         os.chmod(folder, 0o755)
         monkeypatch.chdir(folder)
@@ -423,12 +424,13 @@ def package_of_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
         yield package
 
 
-@pytest.mark.parametrize("mode", [0o700, 0o755])
+@pytest.mark.parametrize(("mode", "cause"), [(0o700, "root_app"), (0o755, "database file")])
 def test_access_may_be_granted_after_the_installation(
-    otp_main: Command, package_of_root: Path, tmp_path: Path, mode: int
+    otp_main: Command, package_of_root: Path, tmp_path: Path, mode: int, cause: str
 ) -> None:
     package_of_root.chmod(mode)
-    assert "skipped importing" in otp_main("install-service", "--system", "tree.yaml").stderr
+    note = otp_main("install-service", "--system", "tree.yaml").stderr
+    assert "skipped importing" in note and cause in note
     assert (tmp_path / "shop.service").exists()
     assert not Path("db").exists()
 
