@@ -11,7 +11,7 @@ import secrets
 from hashlib import sha256
 from pathlib import Path
 
-from otp.copies.disks import write_file
+from otp.core.system.files import write_file
 
 TOKEN_NAME = "officer.token"
 TOKEN_BYTES = 24

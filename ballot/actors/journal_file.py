@@ -18,6 +18,7 @@ from typing import Final
 
 import msgspec
 
+from otp.core.system.files import make_folder
 from otp.replication.messages import START, Entry, EntryId, follows, intact
 
 SCHEMA: Final = 1  # increase it when the tables change
@@ -56,7 +57,8 @@ class JournalFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         with self._convert_errors():
-            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            if not path.parent.is_dir():
+                make_folder(path.parent, parents_mode=0o777)
             self._db = sqlite3.connect(path, timeout=LOCK_WAIT_S, isolation_level=None)
             try:
                 self._prepare()

@@ -51,7 +51,7 @@ from ballot.office.members.duplicates import rows_listed_twice
 from ballot.office.members.language_column import spoken, unknown
 from ballot.office.sealing import CODES_IN_COMMAND, random_code
 from ballot.report.names import printable
-from otp.copies.disks import sync
+from otp.core.system.files import replacing
 
 LINKS = "-links.csv"
 """How the name of a links file ends."""
@@ -357,12 +357,8 @@ def _write_links(path: Path, text: str) -> None:
         return
     new = path.with_name(f".{path.name}.new")
     new.unlink(missing_ok=True)
-    with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    with replacing(path, temporary=str(new), exclusive=True) as file:
         file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    new.rename(path)
-    sync(path.parent)
 
 
 # ------------------------------------------------------------ addresses

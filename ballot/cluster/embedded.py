@@ -48,6 +48,7 @@ from ballot.cluster.sites import Sites
 from ballot.cluster.topology import DATA_CENTRES, EMBEDDED_MIN, embedded_members, parse_node
 from ballot.requests import HOST
 from otp.copies.disks import RAM_FILE_SYSTEMS, file_system_of
+from otp.core.system.files import PUBLIC, make_folder, write_file
 
 BASE_PORT = 7400
 """Port of the host; the nodes have the following ports, in the order of their names."""
@@ -351,7 +352,7 @@ class Cluster:
         try:
             self.run_dir = self._lock_kept(kept)
             if (kept / ID).exists():
-                self.id = (kept / ID).read_text()
+                self.id = (kept / ID).read_text() or self.id  # older versions did not sync it
             before = {path.stem for path in (kept / JOURNALS).glob("*.sqlite")}
             if missing := sorted(before - {*self.nodes}):
                 raise ClusterError(
@@ -359,7 +360,7 @@ class Cluster:
                     f"with --nodes {len(before)}"
                 )
             self.data_dir = self._lock_kept(self._ram / self.id)
-            (kept / ID).write_text(self.id)
+            write_file(kept / ID, self.id, mode=PUBLIC)
             try:
                 load_copies(kept / COPIES, self.data_dir)
             except OSError as error:
@@ -378,7 +379,7 @@ class Cluster:
 
     def _lock_kept(self, path: Path) -> Path:
         check_owner(path)
-        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(path, parents_mode=0o777)
         if not (path / LOCK).exists() and any(path.iterdir()):
             raise ClusterError(f"{path} already contains other files; choose a new or empty folder")
         lock = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
@@ -392,6 +393,7 @@ class Cluster:
         if os.pread(lock, len(KEPT_LOCK_TEXT) + 1, 0) not in (b"", KEPT_LOCK_TEXT):
             raise ClusterError(f"{path} already contains other files; choose a new or empty folder")
         os.pwrite(lock, KEPT_LOCK_TEXT, 0)
+        os.fsync(lock)
         return path
 
     def _save_copies(self, kept: Path) -> None:

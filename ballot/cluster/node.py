@@ -37,8 +37,9 @@ from ballot.cluster.topology import COPIES, TopologyError, parse_node
 from ballot.installation import Installation
 from ballot.requests import COORDINATION
 from otp.copies.copy_requests import ClusterNodes
-from otp.copies.disks import is_on_disk, make_folder, write_file
+from otp.copies.disks import is_on_disk
 from otp.copies.records import CoordinationError, Records
+from otp.core.system.files import make_folder, write_file
 from otp.telemetry.certificates import expiry_text
 
 CONFIG: Final = "BALLOT_CONFIG"

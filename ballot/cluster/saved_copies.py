@@ -14,8 +14,8 @@ import shutil
 from pathlib import Path
 
 from otp.copies.copy_requests import COPY_FILE
-from otp.copies.disks import sync
 from otp.copies.sleeping_files import MARK_FILE
+from otp.core.system.files import sync
 
 SYNCS_MAX = 32
 """Files that wait for the disk at the same time. The file system commits them together."""

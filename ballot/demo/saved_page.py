@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import re
 from pathlib import Path
 
 from ballot.cluster.embedded import default_run_dir
 from ballot.report.html import PackageMissing
 from ballot.report.result_page import ResultPage, render
+from otp.core.system.files import PUBLIC, make_folder, replacing, write_output
 
 PAGES_MAX = 20
 """Pages of earlier demos that stay in the folder, one for each election."""
@@ -25,7 +25,7 @@ def save_page(page: ResultPage, name: str, file: Path | None = None) -> Path:
     try:
         html = render(page)
         if file is None:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_folder(folder, parents_mode=0o777)
         _write(target, html)
         if file is None:
             pages = sorted(folder.glob("*.html"), key=lambda path: path.stat().st_mtime)
@@ -46,11 +46,7 @@ def file_name(name: str) -> str:
 def _write(target: Path, html: str) -> None:
     """Replaces the file at once, so that a full disk leaves the old page as it is."""
     if target.exists() and not target.is_file():  # such as /dev/stdout
-        target.write_text(html, encoding="utf-8")
+        write_output(target, html)
         return
-    unfinished = target.with_name(f".{target.name}.{os.getpid()}.new")  # two demos can end at once
-    try:
-        unfinished.write_text(html, encoding="utf-8")
-        unfinished.replace(target)
-    finally:
-        unfinished.unlink(missing_ok=True)
+    with replacing(target, mode=PUBLIC, exclusive=True) as file:  # two demos can end at once
+        file.write(html.encode())

@@ -20,6 +20,7 @@ from ballot.report.result_page import ResultPage, render
 from ballot.report.sentences import result_status
 from ballot.report.shares import has_public_totals
 from ballot.web.base.api_types import ElectionDetails, ElectionHistory, ElectionResult
+from otp.core.system.files import make_folder
 
 RESULTS = ("result", *(f"result-{number}" for number in range(1, QUESTIONS_MAX + 1)))
 """The names of the files with a result, of one question or of several."""
@@ -31,7 +32,7 @@ def write_folder(folder: Path, sites: SiteClient) -> str:
     If there are several questions, the last two have a number: result-1.csv. Returns nothing, as
     `following.Act` needs it. Raises Unavailable and OSError.
     """
-    folder.mkdir(parents=True, exist_ok=True)
+    make_folder(folder, mode=0o777, parents_mode=0o777)
     history = sites.history()
     details = _questions(sites, history)
     names = {

@@ -18,6 +18,7 @@ import msgspec
 from ballot.follow.site_client import OVER, SiteClient, Unavailable
 from ballot.report.names import printable
 from ballot.web.base.api_types import HistoryChange
+from otp.core.system.files import PUBLIC, replacing
 
 RETRY_SECONDS_FIRST, RETRY_SECONDS_MAX = 1.0, 600.0
 FORMAT = 1
@@ -85,11 +86,8 @@ class StateFile:
 def replace_file(path: Path, content: bytes) -> None:
     """Writes a file beside the old one, and renames it: nobody reads half a file."""
     new = path.with_name(f".{path.name}.new")
-    with open(new, "wb") as file:
+    with replacing(path, mode=PUBLIC, temporary=str(new)) as file:
         file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    new.replace(path)
 
 
 @contextmanager

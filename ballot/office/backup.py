@@ -34,6 +34,7 @@ from ballot.office.database import (
 )
 from ballot.office.mail.mail_texts import TEMPLATES
 from ballot.report.stages import ABOUT_BALLOTS
+from otp.core.system.files import PUBLIC, write_file
 
 MAGIC = b"ballot backup 1\n"
 PASSPHRASE_CHARS_MIN = 10
@@ -234,9 +235,7 @@ def key_of_passphrase(passphrase: str, salt: bytes) -> bytes:
 
 def note_server_backup(folder: Path, at: int) -> None:
     """Notes when the backup of a single server was made. Raises OSError."""
-    new = folder / f"{SERVER_BACKUP_NOTE}.new"
-    new.write_text(f"{at}\n")
-    new.replace(folder / SERVER_BACKUP_NOTE)
+    write_file(folder / SERVER_BACKUP_NOTE, f"{at}\n", mode=PUBLIC)
 
 
 def server_backup_at(folder: Path) -> int:

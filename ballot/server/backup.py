@@ -27,9 +27,9 @@ from ballot.server.backup_source import parts_of
 from ballot.server.backup_target import Restored, build
 from ballot.server.folder import check_place
 from ballot.server.service import as_service_user
-from otp.copies.disks import make_folder, sync
 from otp.copies.records import CoordinationError
 from otp.copies.store import StoreError, StoreFull
+from otp.core.system.files import make_folder, replacing, sync
 
 PASSPHRASE_BYTES_MAX: Final = 4_096
 UNFINISHED: Final = "unfinished-restore"
@@ -93,14 +93,10 @@ def back_up(config: Path, file: Path) -> int:
     new = target.with_name(f".{target.name}.new")
     try:
         _check_replaceable(target)
-        with _new_file(new) as out:
+        with _locked(new) as lock, replacing(target, temporary=str(new), descriptor=lock) as out:
             passphrase = ask_passphrase(is_new=True)
             at = now_ms()
             write_parts(out, passphrase, parts_of(config, node, at))
-            out.flush()
-            os.fsync(out.fileno())
-            new.replace(target)
-        sync(target.parent)
     except OSError as error:
         where = file if error.filename in (None, str(new)) else error.filename
         remedy = "free some space" if _is_full(error) else "check the path and its permissions"
@@ -135,8 +131,8 @@ def _check_replaceable(file: Path) -> None:
 
 
 @contextmanager
-def _new_file(path: Path) -> Iterator[BinaryIO]:
-    """Opens a private file for this process alone. Deletes it, unless it has got another name.
+def _locked(path: Path) -> Iterator[int]:
+    """Opens an empty private file for this process alone.
 
     The file of a backup that was killed is used again.
     """
@@ -148,12 +144,8 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
                 raise BlockingIOError
         except (BlockingIOError, FileNotFoundError):
             raise ClusterError(f"another backup is writing {path}; wait for it to finish") from None
-        try:
-            out.truncate()
-            yield out
-        except BaseException:
-            path.unlink(missing_ok=True)
-            raise
+        out.truncate()
+        yield file
 
 
 @contextmanager

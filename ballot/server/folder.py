@@ -28,7 +28,8 @@ from ballot.cluster.node import (
     load_node,
 )
 from ballot.server.options import Fields, ServerOptions, changed_fields, first_fields
-from otp.copies.disks import is_on_disk, make_folder, write_file
+from otp.copies.disks import is_on_disk
+from otp.core.system.files import make_folder, write_file
 
 MAIL_FILE: Final = "mail.env"
 SOCKETS: Final = "s"
@@ -159,15 +160,11 @@ def _socket_dir(folder: Path, fields: Fields) -> str:
     return SOCKETS if len(bytes(longest)) <= SOCKET_PATH_BYTES_MAX else prefix + _short_name(folder)
 
 
-def clear_sockets(file: NodeFile) -> None:
-    """Deletes what the last run has left beside its sockets: a power failure may have cut it off.
-
-    The folder must be locked. Raises ClusterError and OSError.
-    """
+def make_socket_dir(file: NodeFile) -> None:
+    """Creates the private folder for the sockets. Raises ClusterError and OSError."""
     sockets = Path(file.socket_dir)
     sockets.mkdir(mode=0o700, parents=True, exist_ok=True)
     check_owner(sockets)
-    shutil.rmtree(sockets / file.name, ignore_errors=True)
 
 
 def announce(folder: Path) -> bool:

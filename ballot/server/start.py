@@ -25,7 +25,7 @@ from ballot.cluster.node import (
     tree_file,
 )
 from ballot.server.backup_source import small_files
-from ballot.server.folder import MAIL_FILE, clear_sockets
+from ballot.server.folder import MAIL_FILE, make_socket_dir
 from ballot.web.base.site_node import SERVER_NODE, job_supervisors
 from otp.spec import environment
 
@@ -107,7 +107,7 @@ def site_tree(folder: Path, file: NodeFile) -> otp.Supervisor:
 
 def run_server(folder: Path, file: NodeFile, lock: int, mail: dict[str, str]) -> NoReturn:
     """Makes this process the server. It keeps the lock of the folder. Raises as `run_node` does."""
-    clear_sockets(file)
+    make_socket_dir(file)
     os.set_inheritable(lock, True)
     os.environ.update(mail)
     os.environ[SERVER_NODE] = file.options()["run_dir"]

@@ -9,7 +9,6 @@ from __future__ import annotations
 import datetime
 import ipaddress
 import os
-import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
@@ -21,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from otp.core.errors import OtpError
+from otp.core.system.files import make_folder, replacing
 from otp.core.tls import uri_of
 
 AUTHORITY = "ca"
@@ -45,7 +45,7 @@ def make(folder: Path, nodes: Sequence[str], *, days: int, hosts: Sequence[str])
     if taken := [str(file) for file in files if file.exists()]:
         remedy = "remove it first, or extend it with --renew"
         raise OtpError(f"nothing was created: {', '.join(taken)} already exists; {remedy}")
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(folder, parents_mode=0o777)
     if AUTHORITY in names:
         limits = x509.BasicConstraints(ca=True, path_length=0)
         extensions = [(limits, True), (_usage(signs_certificates=True), True)]
@@ -121,17 +121,10 @@ def _issued_by(authority: x509.Certificate, file: Path) -> x509.Certificate:
 def _replace(path: Path, data: bytes) -> None:
     """Replaces a file at once, and keeps its owner and mode: a running node may read it."""
     old = path.stat()
-    fd, temporary = tempfile.mkstemp(dir=path.parent, prefix=".renewed-")
-    try:
-        with open(fd, "wb") as file:
-            os.fchown(fd, old.st_uid, old.st_gid)
-            os.fchmod(fd, old.st_mode & 0o777)
-            file.write(data)
-            file.flush()
-            os.fsync(fd)
-        os.replace(temporary, path)
-    finally:
-        Path(temporary).unlink(missing_ok=True)
+    with replacing(path, exclusive=True) as file:
+        os.fchown(file.fileno(), old.st_uid, old.st_gid)
+        os.fchmod(file.fileno(), old.st_mode & 0o777)
+        file.write(data)
 
 
 def _valid_for(days: int) -> x509.CertificateBuilder:
@@ -211,7 +204,6 @@ def _write(
         ("pem", certificate.public_bytes(pem)),
         ("key", key.private_bytes(pem, key_format, plain)),
     ):
-        # O_EXCL: never overwrite a file that another process has just created.
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
-        with open(os.open(folder / f"{name}.{kind}", flags, 0o600), "wb") as file:
+        # Never overwrite a file that another process has just created.
+        with replacing(folder / f"{name}.{kind}", exclusive=True, replace=False) as file:
             file.write(data)

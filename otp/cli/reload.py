@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import argparse
+import errno
+import os
 import sys
 from collections import Counter
 from collections.abc import Sequence
@@ -40,6 +42,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.finding import run_dir_of_process
 from otp.client.fixed_options import option_notes
 from otp.core.importer import restore_python_path
+from otp.core.system.files import sync, sync_name
 from otp.spec.diff import parse_count
 
 _CHANGE_STYLES: dict[Kind, tuple[str, str, str]] = {
@@ -104,6 +107,8 @@ def _reload(arguments: argparse.Namespace) -> int:
             skip_data_check=arguments.skip_data_check,
             on_note=notes.append,
         )
+    if not result.problem:
+        notes += _sync_tree_file(arguments.file)
     complain(OK, *(f"otp reload: {note}" for note in notes))
     diff.notes += notes
     if arguments.json:
@@ -114,6 +119,18 @@ def _reload(arguments: argparse.Namespace) -> int:
         rest = f"; {result.done} of {result.changes} changes applied; `otp diff` shows the rest"
         return complain(FAILURE, f"otp reload: {result.problem}{rest if result.changes else ''}")
     return OK
+
+
+def _sync_tree_file(file: str) -> list[str]:
+    """Puts the edited file on the disk, since the next start reads it. Returns notes."""
+    try:
+        if os.path.isfile(file):
+            sync(file)
+            sync_name(os.path.realpath(file))
+    except OSError as error:
+        if error.errno in (errno.EIO, errno.ENOSPC, errno.EDQUOT):  # not a read-only image
+            return [f"a power cut may damage {file}, since syncing it failed: {error.strerror}"]
+    return []
 
 
 def _scale(arguments: argparse.Namespace) -> int:

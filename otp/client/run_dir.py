@@ -148,7 +148,7 @@ def make_run_dir(
         marker.remove_code(path)
         mark = _new_marker(options, path, previous)
         mark = msgspec.structs.replace(mark, dashboard=dashboard, file=file, is_project=is_project)
-        marker.write(path, mark)
+        marker.write(path, mark, durable=options.run_dir is not None)
     except OSError as error:
         raise StartError(who=path, reason=error.strerror) from error
     if unique_name and (other := _earlier_with_name(options.name, path)):

@@ -18,6 +18,7 @@ import msgspec
 from otp.client.other_user import find_account
 from otp.client.volumes import mount_points, required_paths
 from otp.core.errors import OtpError
+from otp.core.system.files import PUBLIC, make_folder, write_file
 from otp.spec.tree import ChildSpec, Supervisor
 
 MARK = "# Written by `otp install-service`, which may overwrite this file."
@@ -130,10 +131,8 @@ class Unit(msgspec.Struct, frozen=True, kw_only=True):
         if before and after and before[1] != after[1] and not force:
             advice += f", or {force_advice}" if force_advice else ""
             raise OtpError(f"{file} already exists and runs {before[1]}: {advice}")
-        folder.mkdir(parents=True, exist_ok=True)
-        written = file.with_suffix(".new")
-        written.write_text(text)
-        written.replace(file)
+        make_folder(folder, mode=0o777, parents_mode=0o777)
+        write_file(file, text, mode=PUBLIC)
         return file
 
     def next_commands(self) -> list[str]:

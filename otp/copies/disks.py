@@ -1,11 +1,9 @@
-"""Detects file systems that do not survive a reboot, and syncs files to disk."""
+"""Detects file systems that do not survive a reboot."""
 
 from __future__ import annotations
 
-import errno
 import os
 import re
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +13,6 @@ OVERLAY_FILE_SYSTEMS: Final = frozenset({"overlay", "fuse.fuse-overlayfs", "aufs
 TEST_FOLDER_VARIABLE: Final = "OTP_TEST_FOLDER"
 """The environment variable in which `otp_start` names pytest's temporary folder if that is in RAM.
 It is no general switch, so a node that inherits it by mistake still protects real data."""
-UNFINISHED_SUFFIX: Final = ".new"
 
 
 def file_system_of(path: str, mounts: str | None = None) -> str:
@@ -48,48 +45,6 @@ def refused_file_system(path: str) -> str:
     return kind if kind in RAM_FILE_SYSTEMS else ""
 
 
-def sync(path: Path) -> None:
-    """Returns when a file or the names in a folder are on the disk. Raises OSError."""
-    file = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(file)
-    finally:
-        os.close(file)
-
-
 def is_on_disk(path: str | os.PathLike[str]) -> bool:
     """Returns whether a file at this path would survive a reboot. It need not exist."""
     return file_system_of(os.fspath(path)) not in RAM_FILE_SYSTEMS
-
-
-def make_folder(path: Path) -> None:
-    """Creates a private folder and those above it, and puts their names on the disk.
-
-    Raises OSError.
-    """
-    if not path.parent.is_dir():
-        make_folder(path.parent)
-    if not path.is_dir():
-        path.mkdir(mode=0o700, exist_ok=True)
-    with suppress(PermissionError):  # somebody else has made it there
-        sync(path.parent)
-
-
-def write_file(path: Path, text: str, *, replace: bool = True) -> None:
-    """Writes a private file to the disk: after a power failure it is whole, or as it was before.
-
-    Raises OSError; without `replace` also FileExistsError.
-    """
-    unfinished = path.with_name(f"{path.name}{UNFINISHED_SUFFIX}")
-    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
-    if not replace and os.path.lexists(path):
-        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
-    try:
-        with open(os.open(unfinished, flags, 0o600), "w", encoding="utf-8") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        unfinished.replace(path)
-    finally:
-        unfinished.unlink(missing_ok=True)
-    sync(path.parent)

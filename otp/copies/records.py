@@ -29,8 +29,9 @@ from typing import Final, Protocol
 import msgspec
 
 from otp.copies.copy_requests import Changes, ClusterNodes
-from otp.copies.disks import refused_file_system, sync
+from otp.copies.disks import refused_file_system
 from otp.copies.log_user import PLAIN, ErrorMessages
+from otp.core.system.files import sync
 from otp.replication.messages import COPY_COUNTS, RECOVERY_EPOCHS, Record
 
 KEY_BYTES_MAX: Final = 512  # each index contains the key

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from otp.copies.copy_requests import COPY_FILE
+from otp.core.system.files import PUBLIC, replacing
 
 MARK_FILE: Final = "asleep"
 CHECKS_MAX: Final = 8
@@ -157,18 +158,16 @@ class HeldFiles:
             self.forget(folder)
             return False
         os.makedirs(folder, mode=0o700, exist_ok=True)
-        unfinished = f"{data}.new"
-        try:
-            with open(held.file, "rb", closefd=False) as old, open(unfinished, "wb") as new:
-                old.seek(0)
-                shutil.copyfileobj(old, new)
-                new.flush()
-                os.fsync(new.fileno())  # on a disk, the mark must not be there before it
-            write_mark(folder, held.hash)
-            os.link(unfinished, data)
-        finally:
-            with suppress(FileNotFoundError):
-                os.unlink(unfinished)
+
+        def mark(_: object) -> None:
+            write_mark(folder, held.hash)  # after the data is on the disk, before it has its name
+
+        with (
+            open(held.file, "rb", closefd=False) as old,
+            replacing(data, mode=PUBLIC, check=mark, replace=False) as new,
+        ):
+            old.seek(0)
+            shutil.copyfileobj(old, new)
         file = os.open(data, os.O_RDONLY | os.O_CLOEXEC)
         os.close(held.file)
         self._held[folder] = _Held(file, os.fstat(file).st_ino, held.hash)

@@ -21,7 +21,6 @@ from typing import Final, NoReturn
 import lmdb
 import msgspec
 
-from otp.copies import disks
 from otp.copies.copy_requests import COPY_FILE
 from otp.copies.log_user import PLAIN, ErrorMessages
 from otp.copies.store_files import (
@@ -48,6 +47,7 @@ from otp.copies.store_format import (
     position_key,
     unpack,
 )
+from otp.core.system import files
 from otp.replication.events import Save
 from otp.replication.local_copy import CopyState
 from otp.replication.messages import START, Entry, EntryId, follows, intact
@@ -147,8 +147,8 @@ class Store:
     def _sync_names(self) -> None:
         """Without its name in the folder, a power failure loses a new file."""
         if self._sync:
-            disks.sync(Path(self.path))
-            disks.sync(Path(self.path).parent)
+            files.sync(Path(self.path))
+            files.sync(Path(self.path).parent)
 
     @property
     def _data(self) -> str:
@@ -353,7 +353,7 @@ class Store:
         try:
             write(restored)
             if self._sync:
-                disks.sync(Path(restored, COPY_FILE))
+                files.sync(Path(restored, COPY_FILE))
             os.replace(os.path.join(restored, COPY_FILE), self._data)
         except lmdb.Error as error:
             raise self._full(error) from error

@@ -22,9 +22,10 @@ from typing import NoReturn
 
 import msgspec
 
-from otp.copies.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system, sync
+from otp.copies.disks import OVERLAY_FILE_SYSTEMS, file_system_of, refused_file_system
 from otp.copies.log_user import ErrorMessages
 from otp.core.errors import Stop
+from otp.core.system.files import PUBLIC, sync, write_file
 from otp.core.tree import DurableConfig
 
 FORMAT = 1
@@ -172,12 +173,8 @@ def open_folder(config: DurableConfig, pause: Callable[[float], object]) -> Layo
 def save_layout(config: DurableConfig, layout: Layout) -> None:
     """Replaces `durable.json`, after all other new files are on the disk. Raises OSError."""
     folder = Path(config.dir)
-    new = folder / f"{LAYOUT_FILE}.new"
-    new.write_bytes(msgspec.json.encode(layout) + b"\n")
-    sync(new)
     sync(folder)
-    new.rename(folder / LAYOUT_FILE)
-    sync(folder)
+    write_file(folder / LAYOUT_FILE, msgspec.json.encode(layout) + b"\n", mode=PUBLIC)
 
 
 def _check_file_system(config: DurableConfig) -> None:

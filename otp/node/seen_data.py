@@ -11,6 +11,7 @@ from collections.abc import Callable
 from otp.core.frames import NodeConfig
 from otp.core.requests import SeeData
 from otp.supervisor.state_file import StateFile
+from otp.supervisor.state_writer import StateWriter
 
 CHILDREN_MAX = 10_000
 """Children can be added at run time, under ever new names. The oldest is forgotten first."""
@@ -23,8 +24,10 @@ class SeenData:
     Its file maps "ID CHILD" to the time in milliseconds since which the child has that data.
     """
 
-    def __init__(self, config: NodeConfig, report_problem: Callable[[str], None]) -> None:
-        self._file = StateFile.of("data", config) if config.remembers_data else None
+    def __init__(
+        self, config: NodeConfig, writer: StateWriter, report_problem: Callable[[str], None]
+    ) -> None:
+        self._file = StateFile.of("data", config, writer) if config.remembers_data else None
         self._seen = self._file.read(dict[str, int]) if self._file else {}
         self._report_problem = report_problem
 
@@ -46,11 +49,12 @@ class SeenData:
             del self._seen[min(self._seen, key=self._seen.__getitem__)]
         # No time may repeat, or an old acceptance would count again.
         self._seen[entry] = max(time.time_ns() // 1_000_000, since + 1)
-        try:
-            self._file.write(self._seen)
-        except OSError as error:
+        self._file.save(self._seen, lambda error: self._saved(child, error))
+        return 0
+
+    def _saved(self, child: str, error: OSError | None) -> None:
+        if error is not None:
             self._report_problem(
                 f"the node cannot remember that {child} has data ({error}), so it may not notice "
                 "a missing volume; set XDG_STATE_HOME to a writable folder, or use `protect`"
             )
-        return 0

@@ -14,6 +14,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from otp.core.release import is_within
+from otp.core.system.files import sync
 from otp.core.system.linux import libc
 from otp.core.tree import EnvFile, WireChild, WireProbe
 
@@ -142,11 +143,7 @@ def move_link(link: str, folder: str) -> str:
             os.remove(temporary)
         raise
     try:
-        descriptor = os.open(parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync(parent)
     except OSError as error:
         return f"a power cut may move {link} back, since syncing it failed: {error.strerror}"
     return ""

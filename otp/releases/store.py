@@ -20,6 +20,7 @@ import msgspec
 from otp.core.marker import CODE
 from otp.core.release import Code
 from otp.core.system import safe_paths
+from otp.core.system.files import replacing
 from otp.releases.permissions import Barrier
 
 SOURCES = ".sources"
@@ -157,16 +158,14 @@ def write(file: str, parts: Iterable[bytes]) -> None:
     """Writes a file of the store atomically. Raises OSError."""
     directory, name = os.path.split(file)
     temporary = f"{name}.{os.urandom(8).hex()}"
-    with _own_folder(directory) as folder:
-        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder)
-        try:
-            with open(fd, "wb") as stored:
-                stored.writelines(parts)
-            os.rename(temporary, name, src_dir_fd=folder, dst_dir_fd=folder)
-        except BaseException:
-            with contextlib.suppress(OSError):
-                os.unlink(temporary, dir_fd=folder)
-            raise
+    with (
+        _own_folder(directory) as folder,
+        # Workers write bytecode here while they start, and the next node deletes all of it.
+        replacing(
+            name, temporary=temporary, exclusive=True, dir_fd=folder, durable=False
+        ) as stored,
+    ):
+        stored.writelines(parts)
 
 
 @contextlib.contextmanager

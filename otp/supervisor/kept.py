@@ -8,12 +8,16 @@ again.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 
 from msgspec.structs import replace
 
 from otp.core.tree import WireSupervisor
 from otp.supervisor.state_file import StateFile
+from otp.supervisor.state_writer import Saved
+
+
+def _ignore(error: OSError | None) -> None:
+    pass
 
 
 class KeptStopped:
@@ -22,6 +26,7 @@ class KeptStopped:
     def __init__(self, file: StateFile) -> None:
         self._file = file
         self._addresses = {*file.read(list[str])}
+        self._adding: list[str] = []  # these count only once they are on the disk
 
     def below(self, supervisor: str) -> set[str]:
         """Returns the ids of the children of a supervisor. The address of the root is empty."""
@@ -48,19 +53,33 @@ class KeptStopped:
         )
         return replace(spec, children=tuple(children))
 
-    def add(self, address: str) -> None:
-        """Keeps a child stopped. Raises OSError if no file can say so to the next node."""
-        self._file.write(sorted(self._addresses | {address}))
-        self._addresses.add(address)
+    def __contains__(self, address: str) -> bool:
+        return address in self._addresses
 
-    def discard(self, address: str) -> bool:
-        """Forgets a child. Returns whether it was kept stopped."""
+    def add(self, address: str, then: Saved = _ignore) -> None:
+        """Keeps a child stopped, as soon as the file says so to the next node."""
+
+        def saved(error: OSError | None) -> None:
+            self._adding.remove(address)
+            if error is None:
+                self._addresses.add(address)
+            else:
+                self._save(_ignore)  # a slow write, or a later one, may still have the address
+            then(error)
+
+        self._adding.append(address)
+        self._save(saved)
+
+    def discard(self, address: str, then: Saved = _ignore) -> bool:
+        """Forgets a child at once. Returns whether it was kept stopped; if so, calls `then`."""
         if address not in self._addresses:
             return False
         self._addresses.remove(address)
-        with suppress(OSError):  # it runs now, and the next node may still stop it
-            self._file.write(sorted(self._addresses))
+        self._save(then)
         return True
+
+    def _save(self, then: Saved) -> None:
+        self._file.save(sorted({*self._addresses, *self._adding}), then)
 
 
 def _addresses(spec: WireSupervisor, prefix: str = "") -> Iterator[str]:

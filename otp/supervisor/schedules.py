@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from functools import partial
 
 from otp.core.frames import Failure
 from otp.core.reactor import Reactor
@@ -35,19 +35,19 @@ class LastRuns:
         """Returns whether a job has missed a time since its last one, or is due now."""
         key = _key(address, child)
         if key not in self._minutes:
-            self._save(key, now - 1)
+            self._save(key, now - 1, lambda: None)
         return next_run(child.schedule, child.timezone, self._minutes[key]) <= now
 
-    def add(self, address: str, child: WireChild, now: int) -> None:
-        """Notes that a job has had its time."""
-        self._save(_key(address, child), now)
+    def add(self, address: str, child: WireChild, now: int, then: Callable[[], None]) -> None:
+        """Notes that a job has had its time. `then` follows the write, so no crash repeats it."""
+        self._save(_key(address, child), now, then)
 
-    def _save(self, key: str, minute: int) -> None:
+    def _save(self, key: str, minute: int, then: Callable[[], None]) -> None:
         address = key.partition(" ")[0]
         others = {k: m for k, m in self._minutes.items() if k.partition(" ")[0] != address}
         self._minutes = {**others, key: minute}
-        with suppress(OSError):  # then the next node does not know, as without `missed: run`
-            self._file.write(self._minutes)
+        # After an error, the next node does not know, as without `missed: run`.
+        self._file.save(self._minutes, lambda error: then())
 
 
 class Schedules:
@@ -85,8 +85,8 @@ class Schedules:
                 if child.missed == "run":
                     address = supervisor.child(child.id)[1]
                     if self._last_runs.is_due(address, child, now) and supervisor.has_started:
-                        self._last_runs.add(address, child, now)
-                        self._run_soon(supervisor, child)
+                        run = partial(self._run_soon, supervisor, child)
+                        self._last_runs.add(address, child, now, run)
                 elif (
                     0 < jump <= CLOCK_JUMP_MINUTES_MAX
                     and next_run(child.schedule, child.timezone, before) <= now
@@ -96,16 +96,16 @@ class Schedules:
 
     def _run_soon(self, supervisor: RunningSupervisor, child: WireChild) -> None:
         """Runs a job now, or within its `random_delay`."""
-        if not child.random_delay:
-            self._run(supervisor, child.id)
-            return
 
         def run() -> None:
             scheduled = {each.id for each in supervisor.scheduled()}
             if child.id in scheduled and not supervisor.machine.exited:
                 self._run(supervisor, child.id)
 
-        self._reactor.after(child.random_delay * random.random(), run)
+        if child.random_delay:
+            self._reactor.after(child.random_delay * random.random(), run)
+        else:
+            run()
 
     def _run(self, supervisor: RunningSupervisor, id: str) -> None:
         def respond(answer: object) -> None:

@@ -18,7 +18,9 @@ from urllib.parse import quote
 import msgspec
 
 from otp.core.frames import NodeConfig
+from otp.core.system.files import make_folder, sync_name, write_file
 from otp.releases.folders import are_releases
+from otp.supervisor.state_writer import Saved, StateWriter
 
 T = TypeVar("T", list[str], dict[str, int])
 UNNAMED = "local"
@@ -39,7 +41,15 @@ class StateFile:
     count only for nodes of that folder, and of other releases beside it.
     """
 
-    def __init__(self, kind: str, node: str = "", root: str = "", folder: str = "") -> None:
+    def __init__(
+        self,
+        kind: str,
+        node: str = "",
+        root: str = "",
+        folder: str = "",
+        writer: StateWriter | None = None,
+    ) -> None:
+        self._writer = writer
         home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
         of_systemd = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
         place = os.environ.get("OTP_RUNS_DIR") or of_systemd or os.path.join(home, "otp")
@@ -70,11 +80,11 @@ class StateFile:
             self._folders[self._own_path] = folder
 
     @classmethod
-    def of(cls, kind: str, config: NodeConfig) -> StateFile:
-        """Returns the file of a node."""
+    def of(cls, kind: str, config: NodeConfig, writer: StateWriter | None) -> StateFile:
+        """Returns the file of a node. Inside the node, it needs the `writer`."""
         if config.is_unnamed:
-            return cls(kind, UNNAMED, config.root.id, config.folder)
-        return cls(kind, config.name, config.root.id)
+            return cls(kind, UNNAMED, config.root.id, config.folder, writer=writer)
+        return cls(kind, config.name, config.root.id, writer=writer)
 
     def read(self, kind: type[T]) -> T:
         """Returns the content, or an empty one if there is none of this type.
@@ -90,8 +100,21 @@ class StateFile:
         self._known = _entries(shared) | latest
         return _like(shared, {**self._known})
 
+    def save(self, content: T, then: Saved) -> None:
+        """Replaces the content through the writer, or at once if there is none."""
+        if self._writer is not None:
+            snapshot = content.copy()
+            self._writer.submit(self.path, lambda: self.write(snapshot), then)
+            return
+        try:
+            self.write(content)
+        except OSError as error:
+            then(error)
+        else:
+            then(None)
+
     def write(self, content: T) -> None:
-        """Replaces the content. An empty one removes the file. Raises OSError."""
+        """Replaces the content. An empty one removes the file. Blocks, and raises OSError."""
         if not self._own_path:
             _write(self.path, content)
             return
@@ -148,13 +171,7 @@ def _write(path: str, content: object) -> None:
     if not content:
         with suppress(FileNotFoundError):
             os.unlink(path)
+            sync_name(path)
         return
-    os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
-    new = f"{path}.new"
-    with open(new, "wb", opener=_private) as file:
-        file.write(msgspec.json.encode(content))
-    os.replace(new, path)
-
-
-def _private(path: str, flags: int) -> int:
-    return os.open(path, flags | os.O_CLOEXEC, 0o600)
+    make_folder(os.path.dirname(path), parents_mode=0o777)
+    write_file(path, msgspec.json.encode(content))

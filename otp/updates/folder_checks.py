@@ -30,7 +30,7 @@ SYNC_SECONDS_MAX = 600.0
 class FolderChecks:
     """Each step returns a problem or "", and ends early if the update is cancelled.
 
-    Without release folders, they do nothing.
+    Without release folders, only `sync` does anything.
     """
 
     def __init__(self, update: Update, releases: ReleaseManager, summary: DeploySummary) -> None:
@@ -67,16 +67,20 @@ class FolderChecks:
         return (yield from self._inspect(lambda: wrong_release.check_processes(children, folders)))
 
     def sync(self, new: Release) -> Steps[str]:
-        """Writes the folder to disk. Otherwise, a power cut could leave a link to empty files."""
+        """Writes the release to disk. Otherwise, a power cut could leave its files empty."""
         link = self._releases.link
-        folder = new.code.folder
-        if not link:
+        roots = (new.code.folder,) if link else new.code.roots
+        if not roots:
             return ""
+        folder = roots[0]
+        moves_link = bool(link) and os.path.realpath(link) != folder
 
         def sync() -> OSError | None:
             try:
-                if os.path.isdir(folder) and os.path.realpath(link) != folder:
-                    current_link.sync_folder(folder)
+                places = (os.path.dirname(root) if os.path.isfile(root) else root for root in roots)
+                by_device = {os.stat(path).st_dev: path for path in places if os.path.isdir(path)}
+                for path in by_device.values():
+                    current_link.sync_folder(path)
             except OSError as error:
                 return error
             return None
@@ -86,7 +90,11 @@ class FolderChecks:
             return ""
         why = error if isinstance(error, str) else error.strerror
         is_unsupported = isinstance(error, OSError) and error.errno in REFUSALS
-        if is_unsupported or self._update.kind == "rollback":  # a full disk must not prevent that
+        if is_unsupported and not moves_link:
+            return ""
+        # A full disk must not prevent a rollback. And unless the link moves, a reboot starts these
+        # files even if the deploy is undone.
+        if is_unsupported or self._update.kind == "rollback" or not moves_link:
             self._summary.warn(f"a power cut may damage {folder}, since syncing it failed: {why}")
             return ""
         return f"cannot write {folder} to disk: {why}; check the disk"

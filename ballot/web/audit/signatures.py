@@ -19,9 +19,8 @@ Old signatures must stay valid for ever, and older versions must accept new ones
 
 from __future__ import annotations
 
-import os
-import tempfile
 from collections.abc import Mapping
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
@@ -40,7 +39,7 @@ from ballot.files.export.ballot_lines import ballot_lines
 from ballot.files.export.opening_proof import OpeningProof
 from ballot.web.base import api_types
 from ballot.web.base.api_types import Basis, Community, Count, Name, Restores
-from otp.copies.disks import sync
+from otp.core.system.files import replacing
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -211,15 +210,9 @@ def _make_key(file: Path) -> None:
         serialization.PrivateFormat.PKCS8,
         serialization.NoEncryption(),
     )
-    with tempfile.NamedTemporaryFile(dir=file.parent, prefix=f"{file.name}.") as new:  # mode 0600
+    # If another start was faster, its key is the right one.
+    with suppress(FileExistsError), replacing(file, exclusive=True, replace=False) as new:
         new.write(text)
-        new.flush()
-        os.fsync(new.fileno())
-        try:
-            os.link(new.name, file)
-        except FileExistsError:
-            return  # another start was faster, and its key is the right one
-    sync(file.parent)
 
 
 def hash_of(result: Result, salt: bytes = b"") -> str:

@@ -33,6 +33,7 @@ from otp.cli.run import enter_project, node_name, project_arguments, tree_of
 from otp.client import project
 from otp.client.run_dir import running
 from otp.core.errors import OtpError
+from otp.core.system.files import write_output
 from otp.spec.tree import Supervisor
 
 SIGNAL_EXIT = 128
@@ -78,8 +79,7 @@ def _bench(arguments: argparse.Namespace) -> int:
         problems = result.problems(arguments.max)
         print_answer(arguments, _answer(result, problems), *str(result).split("\n"))
         if picture:
-            with open(picture, "w", encoding="utf-8") as file:
-                file.write(plot.svg(result, f"Recovery of {tree.id}", arguments.max))
+            write_output(picture, plot.svg(result, f"Recovery of {tree.id}", arguments.max))
     in_table = [] if arguments.json else result.problems()  # the table has them
     complain(OK, *(f"otp bench: {problem}" for problem in problems if problem not in in_table))
     return SIGNAL_EXIT + signals[0] if signals else DOWN if problems else OK

@@ -45,6 +45,7 @@ from otp.core.states import should_run, state_name
 from otp.core.system.linux import open_pidfd
 from otp.core.tree import is_forgotten
 from otp.spec.diff import spec_at
+from otp.supervisor.state_writer import SAVE_SECONDS_MAX
 
 
 def problem_with(paths: Sequence[str], *, rolling: bool = False, pause: float | None = None) -> str:
@@ -115,7 +116,8 @@ class Lifecycle:
         """Stops a child until somebody starts it, whatever starts again. Raises OtpError."""
         _check_restartable(target)
         try:
-            self._control.ask(KeepStopped(target.address), timeout=ANSWER_SECONDS_MAX)
+            seconds = SAVE_SECONDS_MAX + ANSWER_SECONDS_MAX
+            self._control.ask(KeepStopped(target.address), timeout=seconds)
         except Undecodable:
             raise OtpError(f"--keep is not possible: {OLDER_NODE}") from None
         self.stop(target)

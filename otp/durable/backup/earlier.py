@@ -17,8 +17,8 @@ from itertools import count
 from pathlib import Path
 from zipfile import BadZipFile, ZipFile
 
-from otp.copies.disks import sync
 from otp.core.errors import Undecodable
+from otp.core.system.files import replacing, sync
 from otp.core.tree import FRONT
 from otp.durable.backup.live import Call
 from otp.durable.missing.messages import GetDataStatus
@@ -60,9 +60,5 @@ def keep_earlier(path: str, warnings: bytes) -> str | None:
 
 
 def _copy(file: Path, kept: Path) -> None:
-    kept.touch(0o600, exist_ok=False)
-    try:
-        shutil.copyfile(file, kept)
-    except BaseException:
-        kept.unlink()
-        raise
+    with file.open("rb") as old, replacing(kept, exclusive=True, replace=False) as new:
+        shutil.copyfileobj(old, new)

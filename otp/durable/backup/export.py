@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import tempfile
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -15,11 +14,11 @@ from typing import BinaryIO, NamedTuple
 import msgspec
 
 from otp.copies.copy_requests import COPY_FILE
-from otp.copies.disks import sync
 from otp.copies.store import StoreBusy, StoreError
 from otp.copies.store_files import DAMAGED_SUFFIX
 from otp.copies.store_readers import StoppedStore
 from otp.core.errors import OtpError
+from otp.core.system import files
 from otp.durable.backup.lines import rows_in
 from otp.durable.folder import FORMAT, LAYOUT_FILE, LOCK_FILE, SINGLE_MESSAGES, Layout, log_key
 from otp.durable.rows import Remembered, UserRow
@@ -221,19 +220,9 @@ def replacing(path: str, read_back: Callable[[BinaryIO], object]) -> Iterator[Bi
     target = Path(os.path.realpath(path))
     if target.exists() and not target.is_file():
         raise OtpError(f"{path} is not a regular file; specify one")
-    try:
-        descriptor, new = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
-    except OSError as error:
-        raise OtpError(f"cannot write {path}: {error.strerror}") from None
-    try:
-        with open(descriptor, "wb") as file:
-            yield file
-            file.flush()
-            os.fsync(descriptor)
-        with open(new, "rb") as written:
-            read_back(written)
-        os.replace(new, target)
-    except BaseException:
-        os.unlink(new)
-        raise
-    sync(target.parent)
+    with ExitStack() as stack:
+        try:
+            file = stack.enter_context(files.replacing(target, exclusive=True, check=read_back))
+        except OSError as error:
+            raise OtpError(f"cannot write {path}: {error.strerror}") from None
+        yield file

@@ -117,9 +117,9 @@ def test_an_interrupt_waits_until_the_run_dir_is_complete(
 ) -> None:
     write, mask = marker.write, signal.pthread_sigmask(signal.SIG_BLOCK, ())
 
-    def interrupted(path: str, mark: Marker) -> None:
+    def interrupted(path: str, mark: Marker, **options: bool) -> None:
         signal.raise_signal(signal.SIGINT)
-        write(path, mark)
+        write(path, mark, **options)
 
     monkeypatch.setattr(marker, "write", interrupted)
     with pytest.raises(KeyboardInterrupt):

@@ -196,7 +196,7 @@ def test_one_init_ends_the_warning_of_all_nodes_even_of_one_that_is_down(run, tm
 
 @pytest.mark.parametrize("has_links", [True, False])
 def test_a_backup_is_kept_once_for_each_loss(tmp_path, monkeypatch, has_links):
-    def no_link(*_):
+    def no_link(*_, **options):
         raise PermissionError
 
     if not has_links:

@@ -140,7 +140,7 @@ def test_forbidden_files_are_left_out_but_other_errors_leave_no_gap(disk, monkey
 @pytest.mark.parametrize("limit", ["SOURCES_MAX", "SOURCE_BYTES_MAX", "ENTRIES_MAX", "disk"])
 def test_a_project_that_cannot_be_saved_runs_from_the_disk(disk, monkeypatch, limit) -> None:
     if limit == "disk":
-        fail(monkeypatch, "rename", "", errno.ENOSPC)
+        fail(monkeypatch, "replace", "", errno.ENOSPC)
     else:
         monkeypatch.setattr(scan, limit, 0)
     disk.link("current", "app")

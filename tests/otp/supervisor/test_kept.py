@@ -32,8 +32,9 @@ def test_the_next_node_knows_them(tmp_path: Path) -> None:
 def test_nobody_is_told_what_the_node_cannot_remember(tmp_path: Path) -> None:
     (tmp_path / "otp").touch()
     kept = KeptStopped(StateFile("stopped", "a", "b"))
-    with pytest.raises(OSError):
-        kept.add("pool/w1")
+    errors: list[OSError | None] = []
+    kept.add("pool/w1", errors.append)
+    assert isinstance(errors[0], OSError)
     assert not kept.below("pool")
 
 

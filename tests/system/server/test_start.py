@@ -22,7 +22,7 @@ from ballot.cli import serve
 from ballot.cluster.embedded import KEPT_LOCK_TEXT, LOCK, RAM, Cluster
 from ballot.cluster.node import ClusterError, NodeFile, check_files, load_node
 from ballot.server import folder as server_folder
-from ballot.server.folder import clear_sockets, open_folder
+from ballot.server.folder import open_folder
 from ballot.server.options import ServerOptions, code_of
 from ballot.server.service import server_unit
 from otp.client import systemd_unit
@@ -265,18 +265,6 @@ def test_sockets_have_a_short_path_wherever_the_folder_moves(tmp_path: Path) -> 
     first = sockets(deep)
     assert len(bytes(first)) < 60
     assert sockets(deep.rename(tmp_path / ("deep" * 25))) != first
-
-
-def test_a_start_deletes_what_a_power_failure_has_left_beside_the_sockets(
-    run: Serve, started, tmp_path
-) -> None:
-    run(*FIRST)
-    file = replace(started[0][0], socket_dir=str(tmp_path / "s"))
-    (left := tmp_path / "s" / file.name).mkdir(mode=0o700, parents=True)
-    left.parent.chmod(0o700)
-    (left / "half a file").touch()
-    clear_sockets(file)
-    assert not left.exists()
 
 
 def test_the_guide_stays_short() -> None:

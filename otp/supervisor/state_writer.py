@@ -1,0 +1,92 @@
+"""Writes the node's state files in a thread, so that a slow disk never blocks its event loop."""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import threading
+import time
+from collections.abc import Callable
+
+import msgspec
+
+from otp.core.reactor import Descriptor, Reactor
+
+SAVE_SECONDS_MAX = 30.0
+"""Whoever waits for a write gets an error after this time. The write itself goes on."""
+FINISH_SECONDS_MAX = 5.0
+"""How long a node waits for unfinished writes at its exit."""
+
+Saved = Callable[[OSError | None], None]
+"""Called in the event loop: with None if the content is on the disk, else with the error."""
+
+
+class _Write(msgspec.Struct):
+    work: Callable[[], None]
+    waiters: list[Saved] = []
+    error: OSError | None = None
+
+
+class StateWriter:
+    """Runs one write at a time. A newer write of a file replaces one that has not begun."""
+
+    def __init__(self, reactor: Reactor) -> None:
+        self._reactor = reactor
+        self._queued: dict[str, _Write] = {}
+        self._running: _Write | None = None
+        self._done, self._signal_done = os.pipe()
+        reactor.read(Descriptor(self._done), self._ended)
+
+    def submit(self, path: str, work: Callable[[], None], then: Saved) -> None:
+        """Queues `work`, which writes the whole content of `path`. Calls `then` once."""
+        write = self._queued.setdefault(path, _Write(work))
+        write.work = work
+
+        def answer(error: OSError | None) -> None:
+            timer.cancel()
+            write.waiters.remove(answer)
+            then(error)
+
+        late = OSError(errno.ETIMEDOUT, f"the disk took more than {SAVE_SECONDS_MAX:g} s", path)
+        timer = self._reactor.after(SAVE_SECONDS_MAX, lambda: answer(late))
+        write.waiters.append(answer)
+        self._start_next()
+
+    def finish(self) -> None:
+        """Waits for the remaining writes, after the event loop has ended. Calls no waiters."""
+        deadline = time.monotonic() + FINISH_SECONDS_MAX
+        poll = select.poll()
+        poll.register(self._done, select.POLLIN)
+        while self._running is not None and poll.poll(max(0, deadline - time.monotonic()) * 1000):
+            self._running.waiters.clear()
+            self._ended()
+
+    def _start_next(self) -> None:
+        if self._running is not None or not self._queued:
+            return
+        self._running = self._queued.pop(next(iter(self._queued)))
+        try:
+            threading.Thread(target=self._run, args=(self._running,), daemon=True).start()
+        except RuntimeError:
+            # At the limit of tasks, it must still be possible to keep the culprit stopped.
+            self._run(self._running)
+
+    def _run(self, write: _Write) -> None:
+        write.error = OSError("an unexpected error; see the node's output")
+        try:
+            write.work()
+            write.error = None
+        except OSError as error:
+            write.error = error
+        finally:
+            os.write(self._signal_done, b".")
+
+    def _ended(self) -> None:
+        os.read(self._done, 1)
+        write = self._running
+        assert write is not None
+        for answer in [*write.waiters]:
+            answer(write.error)
+        self._running = None
+        self._start_next()
