@@ -21,6 +21,7 @@ from otp.client.control.older_nodes import declared_by
 from otp.client.control.run_options import RunOptions
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError
+from otp.core.system.files import sync_output
 from otp.durable.backup import archive
 from otp.durable.backup.export import open_folders, write_file
 from otp.durable.backup.importing import import_file
@@ -34,7 +35,7 @@ def export(arguments: argparse.Namespace) -> None:
         lines = lines_of(child, rows, counted)
         if arguments.output is None:
             sys.stdout.buffer.writelines(lines)
-            sys.stdout.buffer.flush()
+            sync_output(sys.stdout.buffer)
         else:
             write_file(arguments.output, child, lines)
             counts = Counts.of(counted)

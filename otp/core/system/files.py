@@ -9,6 +9,7 @@ A sync can take seconds, so an event loop must call these functions in a thread.
 from __future__ import annotations
 
 import errno
+import io
 import os
 import stat
 from collections.abc import Callable, Iterator
@@ -119,11 +120,18 @@ def write_output(path: AnyPath, text: str) -> None:
     """
     with open(path, "wb") as file:
         file.write(text.encode())
-        file.flush()
-        status = os.fstat(file.fileno())
-        if stat.S_ISREG(status.st_mode) and status.st_nlink:
-            _sync_if_supported(file.fileno())
-            sync_name(os.path.realpath(path))
+        sync_output(file)
+
+
+def sync_output(file: BinaryIO) -> None:
+    """Flushes a stream, such as stdout. If it leads to a regular file, waits for the disk."""
+    file.flush()
+    # The stream may be in memory, or its file outside this container.
+    with suppress(io.UnsupportedOperation, FileNotFoundError):
+        descriptor = file.fileno()
+        if stat.S_ISREG(os.fstat(descriptor).st_mode):
+            _sync_if_supported(descriptor)
+            sync_name(os.readlink(f"/proc/self/fd/{descriptor}"))
 
 
 def make_folder(path: AnyPath, *, mode: int = 0o700, parents_mode: int = 0o700) -> None:
