@@ -140,10 +140,21 @@ def wait_arguments(parser: argparse.ArgumentParser, also: str = "") -> None:
     timeout_argument(parser)
 
 
+class _Timeout(argparse.Action):
+    """Also stores the value as `given_timeout`, since a tree can extend only the default."""
+
+    def __call__(self, parser: object, namespace: Any, value: object, flag: object = None) -> None:
+        namespace.timeout = value
+        namespace.given_timeout = value
+
+
 def timeout_argument(parser: argparse.ArgumentParser) -> None:
     """Adds --timeout, parsed to seconds."""
     text = f"stop waiting after this long, such as 90, 90s or 5m (default: {WAIT_SECONDS:g})"
-    parser.add_argument("--timeout", metavar="TIME", type=duration, default=WAIT_SECONDS, help=text)
+    parser.add_argument(
+        "--timeout", metavar="TIME", type=duration, default=WAIT_SECONDS, action=_Timeout, help=text
+    )
+    parser.set_defaults(given_timeout=None)
 
 
 # ---------------------------------------------------------------- arguments
