@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 
 import msgspec
@@ -410,7 +411,9 @@ def package_of_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
     monkeypatch.setattr("otp.client.systemd_unit.SYSTEM_FOLDER", tmp_path)
     monkeypatch.setenv("SUDO_USER", "nobody")
     monkeypatch.delattr(os, "memfd_create", raising=False)  # as in conda's Python
-    pytest.importorskip("sqlite3")  # now, since nobody may be unable to read this Python
+    # These load after the switch of user otherwise, and this Python may be in root's home.
+    for module in ("sqlite3", "otp.releases.save", "otp.spec.check_process"):
+        import_module(module)
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         os.chmod(folder, 0o755)
         monkeypatch.chdir(folder)
