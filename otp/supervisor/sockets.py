@@ -11,9 +11,10 @@ import errno
 import os
 import socket
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from otp.core.system import safe_paths
+from otp.core.system.files import umask
 from otp.core.tree import WireChild, names_descriptor
 from otp.spec import socket_address
 from otp.supervisor import listeners
@@ -151,13 +152,13 @@ class SocketFile:
         self._path = path
         self._bound = f"{self._name}~" if decoy else self._name
         self._status: os.stat_result | None = None
-        with _umask(0o022):
+        with umask(0o022):
             safe_paths.make_folders(above)
         self._folder = safe_paths.open_folder(above)
         try:
             for name in dict.fromkeys((self._name, self._bound)):
                 self._remove_stale(name)
-            with _umask(0o111):
+            with umask(0o111):  # unlike a later chmod, this cannot be led to another file
                 safe_paths.bind(sock, os.path.join(above, self._bound))
             self._status = os.lstat(self._bound, dir_fd=self._folder)
             if decoy:
@@ -213,13 +214,3 @@ class SocketFile:
                 with contextlib.suppress(OSError):
                     os.unlink(name, dir_fd=self._folder)
         os.close(self._folder)
-
-
-@contextlib.contextmanager
-def _umask(mask: int) -> Iterator[None]:
-    """Unlike a later chmod, a umask cannot be led to another file. The node has no threads."""
-    before = os.umask(mask)
-    try:
-        yield
-    finally:
-        os.umask(before)

@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import glob
 import os
+import time
 import zlib
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any, TypeVar
 from urllib.parse import quote
 
@@ -25,6 +27,9 @@ from otp.supervisor.state_writer import Saved, StateWriter
 T = TypeVar("T", list[str], dict[str, int])
 UNNAMED = "local"
 """Stands for the name of a node that has none, or only that of its folder."""
+LOCK_SECONDS_MAX = 10.0
+"""How long a write waits for another node, which may be frozen. It then goes on without a lock."""
+LOCK_PAUSE_SECONDS = 0.01
 
 
 class _OfFolder(msgspec.Struct):
@@ -115,10 +120,18 @@ class StateFile:
 
     def write(self, content: T) -> None:
         """Replaces the content. An empty one removes the file. Blocks, and raises OSError."""
-        if not self._own_path:
-            _write(self.path, content)
+        if not self.path:
             return
-        # Other nodes may have written to these files meanwhile, so apply only our own changes.
+        if content:
+            make_folder(os.path.dirname(self.path), parents_mode=0o777)
+        with _locked(self.path):
+            if self._own_path:
+                self._merge(content)
+            else:
+                _write(self.path, content)
+
+    def _merge(self, content: T) -> None:
+        """Applies only our own changes, since other nodes may have written to these files."""
         entries = _entries(content)
         removed = self._known.keys() - entries.keys()
         changed = dict(entries.items() - self._known.items())
@@ -141,6 +154,41 @@ class StateFile:
             others = {key: shared[key] for key in shared if key not in inherited}
             _write(self.path, _like(content, others | after))
         self._known = entries
+
+
+@contextmanager
+def _locked(path: str) -> Iterator[None]:
+    """Lets nodes that share a state file take turns, if the file system has locks.
+
+    While one waits for the disk, another would take its temporary file, or undo its change.
+    """
+    name = f"{path}.lock"
+    deadline = time.monotonic() + LOCK_SECONDS_MAX
+    lock = None
+    with suppress(OSError):  # if the folder is the problem, the write reports it
+        while (lock := _try_lock(name)) is None and time.monotonic() < deadline:
+            time.sleep(LOCK_PAUSE_SECONDS)
+    try:
+        yield
+    finally:
+        if lock is not None:
+            with suppress(OSError):
+                os.unlink(name)
+            os.close(lock)
+
+
+def _try_lock(path: str) -> int | None:
+    """Returns the descriptor of the locked file, or None if it is in use. Raises OSError."""
+    import fcntl  # only here, since Windows imports this module too
+
+    lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    with ExitStack() as cleanup, suppress(BlockingIOError, FileNotFoundError):
+        cleanup.callback(os.close, lock)
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        if os.path.samestat(os.fstat(lock), os.lstat(path)):  # the last holder removes the file
+            cleanup.pop_all()
+            return lock
+    return None
 
 
 def _entries_at(path: str, model: T) -> dict[str, int]:
@@ -166,12 +214,9 @@ def _read(path: str, kind: type[Any]) -> Any:
 
 
 def _write(path: str, content: object) -> None:
-    if not path:
-        return
     if not content:
         with suppress(FileNotFoundError):
             os.unlink(path)
             sync_name(path)
         return
-    make_folder(os.path.dirname(path), parents_mode=0o777)
     write_file(path, msgspec.json.encode(content))

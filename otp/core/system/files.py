@@ -8,6 +8,7 @@ A sync can take seconds, so an event loop must call these functions in a thread.
 
 from __future__ import annotations
 
+import _thread
 import errno
 import io
 import os
@@ -24,6 +25,7 @@ PUBLIC = 0o666
 """The mode that `open` uses. The umask reduces it."""
 _CANNOT_SYNC = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
 """Some network and FUSE file systems answer so, especially for folders."""
+_UMASK_LOCK = _thread.allocate_lock()
 
 
 @contextmanager
@@ -137,15 +139,34 @@ def sync_output(file: BinaryIO) -> None:
 def make_folder(path: AnyPath, *, mode: int = 0o700, parents_mode: int = 0o700) -> None:
     """Creates a folder and its parents if they are missing, and puts their names on the disk."""
     path = os.fspath(path)
+    if os.path.isdir(path):
+        with suppress(OSError):  # a volume may be mounted below a read-only folder
+            sync_name(path)  # its creator may have been killed before the sync
+        return
     above = os.path.dirname(path)
     if above and above != path and not os.path.exists(above):
         make_folder(above, mode=parents_mode, parents_mode=parents_mode)
     try:
-        os.mkdir(path, mode)
+        with _UMASK_LOCK:
+            os.mkdir(path, mode)
     except OSError:
         if not os.path.isdir(path):
             raise
-    sync_name(path)  # also for an existing one, whose creator may have been killed before this
+    sync_name(path)
+
+
+@contextmanager
+def umask(mask: int) -> Iterator[None]:
+    """Changes the umask for a short block, which must not call `make_folder`.
+
+    All threads share the umask, so `make_folder` waits. Its folder could otherwise be unusable.
+    """
+    with _UMASK_LOCK:
+        before = os.umask(mask)
+        try:
+            yield
+        finally:
+            os.umask(before)
 
 
 def sync(path: AnyPath) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -47,7 +48,7 @@ class Disk:
             _run("mkfs.ext4", "-q", "-b", "4096", self._image)
             try:
                 self._mount()
-            except subprocess.CalledProcessError:
+            except (subprocess.CalledProcessError, FileNotFoundError):
                 pytest.skip("needs a loop device, and the permission to mount it")
             yield self
         finally:
@@ -60,8 +61,10 @@ class Disk:
 
     def cut_power(self) -> None:
         """Keeps what the device has received so far. Later writes are lost at `reboot`."""
+        deadline = time.monotonic() + SECONDS_MAX
         written_at = None
         while written_at != (written_at := self._image.stat().st_mtime_ns):  # no torn copy
+            assert time.monotonic() < deadline, "the disk was never idle long enough for a copy"
             _run("cp", "--sparse=always", self._image, self._survivor)
 
     def reboot(self) -> None:

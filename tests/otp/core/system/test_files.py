@@ -9,7 +9,7 @@ import re
 import pytest
 
 from otp.core import marker
-from otp.core.system.files import replacing, write_file, write_output
+from otp.core.system.files import make_folder, replacing, write_file, write_output
 from tests.test_tidy import ROOT, modules
 
 BY_HAND = re.compile(
@@ -84,6 +84,13 @@ def test_the_first_of_two_writers_wins(tmp_path, monkeypatch, is_limited) -> Non
         write_file(tmp_path / "a", "first", replace=False)
     assert [file.read_text() for file in tmp_path.iterdir()] == ["first"]
     assert (tmp_path / "a").stat().st_mode & 0o777 == 0o600
+
+
+def test_an_existing_folder_needs_no_writable_parent(tmp_path, monkeypatch) -> None:
+    fail(monkeypatch, "fsync", errno.EROFS)
+    make_folder(tmp_path)
+    with pytest.raises(OSError):
+        make_folder(tmp_path / "new")
 
 
 def test_output_goes_through_links_and_to_pipes(tmp_path) -> None:
