@@ -2,8 +2,12 @@
 
 import asyncio
 import logging
+import os
 from pathlib import Path
 from typing import TypeAlias
+
+# If numexpr is installed, the imports below load it, and its threads would prevent sharing.
+os.environ["NUMEXPR_MAX_THREADS"] = "1"
 
 import numpy
 import torch
