@@ -45,7 +45,7 @@ SOAK_CLASSES ?= 2000
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint \
-	test-otp-only test-python test-libraries lint-to-log upgrade docs pictures references texts bench simulate chaos clean
+	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
 help:
 	@echo 'Try it'
@@ -66,6 +66,7 @@ help:
 	@echo '  make test-libraries compare workers with plain Python for torch and other libraries'
 	@echo '  make test-otp-only  install otp without ballot, and run the README examples'
 	@echo '  make test-portable  run the demo and the tests on a minimal system (needs root)'
+	@echo '  make test-server    follow the guides on a virtual server with systemd (needs root and QEMU)'
 	@echo
 	@echo 'Search for rare bugs'
 	@echo '  make simulate       simulate replication with network faults and crashes (SEEDS=$(SEEDS))'
@@ -170,6 +171,9 @@ test-next: $(READY)
 # Eight jobs unless you set JOBS, as on a laptop: races between tests show only then.
 test-portable:
 	PYTHON=$(PYTHON) tests/portable.sh JOBS=$(if $(filter file,$(origin JOBS)),8,$(JOBS)) ARGS="$(ARGS)"
+
+test-server: $(READY)
+	$(BIN)/python -m tests.server $(ARGS)
 
 # A failure does not stop the later runs. The chaos run exits with 77 where it is not permitted.
 soak: $(READY)

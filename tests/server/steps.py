@@ -1,0 +1,240 @@
+"""What three users do with the guides, and what must then be true.
+
+`admin` runs the shop as a system unit. `blogger` and `club` have user units, and no sudo.
+"""
+
+from __future__ import annotations
+
+import re
+
+from tests.server.guest import Guest, Login
+from tests.server.image import CHECKOUT
+from tests.server.visitors import CADDY_ROOT, Vote, customers, deposit, visit
+
+SYSTEMD_GUIDE = "docs/otp/systemd-and-containers.md"
+DEPLOY_GUIDE = "docs/otp/deploy.md"
+CLUB_GUIDE = "docs/elections/one-server.md"
+CLUB_ANSWERS = "curl --silent --fail --output /dev/null http://127.0.0.1:7480/health"
+BLOG = """\
+id: blog
+children:
+  - id: web
+    command: [python3, -u, -m, http.server, "8001"]
+    ready: {log: Serving HTTP, timeout: 5m}
+"""
+SLOW_JOB = """\
+  - id: job
+    command: [sh, -c, "trap 'sleep 25; touch finished; exit' TERM; sleep infinity & wait"]
+    shutdown: 10m
+"""
+"""It takes longer to stop than the 15 s that would be enough for `BLOG` alone."""
+
+
+def system_unit(guest: Guest) -> None:
+    """The shop answers as soon as its unit has started, and `sudo` leaves no files of root."""
+    admin = guest.admin
+    guest.root.run("systemctl start data.mount; chown admin: /data")
+    admin.run(
+        "git config --global user.name Admin; git config --global user.email admin@shop.example; "
+        "cp -r /srv/ballot/tests/server/shop ~/origin; mv ~/origin/supervisors.yaml .; "
+        "git init -q -b main ~/origin"
+    )
+    _commit(admin, version=1)
+    admin.run("git clone -q ~/origin repo")
+    # The shop has no libraries of its own.
+    script = re.sub(r"uv sync .*\n", "", _block(DEPLOY_GUIDE, "git -C repo fetch"))
+    admin.run("cat >deploy.sh; sh deploy.sh", stdin=script)
+    _install(admin, _command(SYSTEMD_GUIDE, "install-service --system"))
+    _expect(visit(guest, "shop").json(), {"balance": 0, "web": 1, "worker": 1})
+    _expect(admin.run("find /srv/shop /data/accounts ! -user admin"), "")
+    admin.run("otp status --strict")
+
+
+def reload(guest: Guest) -> None:
+    """`systemctl reload` fails for a broken file, and returns only when a good one is applied."""
+    admin = guest.admin
+    node = _node_pid(guest)
+    admin.run("echo '  - {id: extra, comand: [sleep, 9d]}' >>supervisors.yaml")
+    admin.run("sudo systemctl reload shop", code=1)
+    admin.wait_until("sudo journalctl -u shop | grep comand")
+    deposit(guest)
+    admin.run("sed -i s/comand/command/ supervisors.yaml")
+    admin.run("sudo systemctl reload shop; pgrep --full --exact 'sleep 9d'")
+    _expect(_node_pid(guest), node)
+
+
+def oom_kill(guest: Guest) -> None:
+    """When the machine's memory runs out, only the leaking worker dies, and the log says why."""
+    node = _node_pid(guest)
+    error = guest.admin.run("otp call worker leak --timeout 5m", code=1)
+    _expect(re.findall(r"Killed process \d+ \((.*?)\)", guest.root.run("dmesg -l err")), ["worker"])
+    assert "out of memory" in error, error
+    guest.admin.wait_until("sudo journalctl -u shop | grep 'shop/worker.*out of memory'")
+    guest.admin.wait_until("otp status")
+    deposit(guest)
+    _expect(_node_pid(guest), node)
+
+
+def deploy(guest: Guest) -> None:
+    """A deploy fails no request, and its release survives a power cut right afterwards."""
+    _commit(guest.admin, version=2)
+    guest.root.run("sync")  # only what the deploy writes is at stake
+    with customers(guest):
+        guest.admin.run("sh deploy.sh")
+    state = visit(guest, "shop", "POST").json()
+    _expect((state["web"], state["worker"]), (2, 2))
+    guest.cut_power()
+    guest.boot()
+    _wait_for_shop(guest)
+    _expect(visit(guest, "shop").json(), state)
+
+
+def user_unit(guest: Guest) -> None:
+    """A user without sudo can run a tree as a service."""
+    guest.blogger.run("cat >supervisors.yaml", stdin=BLOG)
+    _install(guest.blogger, _command(SYSTEMD_GUIDE, "otp install-service supervisors.yaml"))
+    visit(guest, "blog")
+
+
+def stop_time(guest: Guest) -> None:
+    """A stop waits for a slow child that a deploy has added since the unit was written."""
+    blogger = guest.blogger
+    blogger.run("cat >>supervisors.yaml; otp deploy", stdin=SLOW_JOB)
+    blogger.run("systemctl --user stop blog; rm finished")
+    _expect(blogger.run("systemctl --user show blog -P Result"), "success")
+    blogger.run("cat >supervisors.yaml; systemctl --user start blog", stdin=BLOG)
+
+
+def ballot_serve(guest: Guest) -> None:
+    """The club's server runs in a terminal, and then as a service behind Caddy."""
+    club = guest.club
+    terminal = club.start(f"exec {_command(CLUB_GUIDE, 'ballot serve --url')}", terminal=True)
+    club.wait_until(CLUB_ANSWERS)
+    guest.admin.run("sudo systemctl enable --now caddy")  # as `apt install caddy` does
+    guest.admin.run("sudo tee -a /etc/caddy/Caddyfile", stdin=_block(CLUB_GUIDE, "reverse_proxy"))
+    guest.admin.run("sudo systemctl reload caddy")
+    guest.root.wait_until(f"test -s {CADDY_ROOT}")
+    club.run(f"{_command(CLUB_GUIDE, 'ballot officer')} >officer.txt")
+    club.finish(terminal, stdin="\x03")  # Ctrl-C
+    _install(club, _command(CLUB_GUIDE, "--install"))
+    club.wait_until(CLUB_ANSWERS)
+
+
+def logout(guest: Guest) -> None:
+    """All services, and their shared memory, outlive the sessions of their users."""
+    guest.admin.run("touch /dev/shm/shop")
+    for login in (guest.admin, guest.blogger, guest.club):
+        login.log_out()
+    for login in (guest.admin, guest.blogger, guest.club):
+        state = f"loginctl show-user {login.user} -P State"
+        guest.root.wait_until(f"! {state} | grep -qE 'active|online|closing'")
+    guest.root.run(f"rm /dev/shm/shop; {CLUB_ANSWERS}")
+    visit(guest, "blog")
+    deposit(guest)
+
+
+def reboot(guest: Guest) -> None:
+    """All services start without a login of their users, and the shop waits for a late volume."""
+    state = visit(guest, "shop", "POST").json()
+    guest.root.run("touch /etc/hold-volume")
+    guest.reboot()
+    _wait_for_user_units(guest)
+    _expect(_node_pid(guest), 0)
+    guest.root.run("rm /etc/hold-volume")
+    _wait_for_shop(guest)
+    _expect(visit(guest, "shop").json(), state)
+    _expect(guest.root.run("journalctl -q -b -1 --grep 'Failed with result'", code=None), "")
+
+
+def power_cut_in_deploy(guest: Guest) -> None:
+    """The previous release returns with all deposits and ballots, and a second attempt works."""
+    _commit(guest.admin, version=3)
+    guest.root.run("sync")  # ~/origin stands for a repository on another machine
+    vote = Vote(guest, officer_link=guest.club.run("cat officer.txt").split()[-1])
+    vote.cast("yes")
+    before = visit(guest, "shop").json()
+    guest.admin.run("touch /tmp/stall")  # /tmp is in RAM
+    deploying = guest.admin.start("sh deploy.sh")
+    guest.admin.wait_until("test -e /tmp/stalled")
+    vote.cast("no")
+    during = visit(guest, "shop", "POST").json()
+    _expect((during["web"], during["worker"]), (3, 3))
+    guest.cut_power()
+    guest.admin.finish(deploying, code=255)  # ssh has lost its connection
+
+    guest.boot()
+    _wait_for_shop(guest)
+    _wait_for_user_units(guest)
+    _expect(visit(guest, "shop").json(), {**before, "balance": during["balance"]})
+    guest.admin.run("otp status")
+    vote.cast("yes")
+    _expect(vote.count(), {"yes": 2, "no": 1, "abstain": 0})
+    guest.admin.run("sh deploy.sh")
+    _expect(visit(guest, "shop").json(), during)
+
+
+# The club comes late, since each boot after it also has to start its server.
+STEPS = {
+    step.__name__: step
+    for step in (
+        system_unit,
+        reload,
+        oom_kill,
+        deploy,
+        user_unit,
+        stop_time,
+        ballot_serve,
+        logout,
+        reboot,
+        power_cut_in_deploy,
+    )
+}
+
+
+def _block(guide: str, text: str) -> str:
+    """Returns the first code block of a guide that contains `text`."""
+    page = (CHECKOUT / guide).read_text(encoding="utf-8")
+    for block in re.findall(r"^```\w+\n(.*?)^```", page, re.DOTALL | re.MULTILINE):
+        if text in block:
+            return block
+    raise AssertionError(f"{guide} has no code block with {text!r}")
+
+
+def _command(guide: str, text: str) -> str:
+    """Returns the first command of a guide that contains `text`."""
+    return next(line for line in _block(guide, text).splitlines() if text in line)
+
+
+def _install(login: Login, command: str) -> None:
+    """Writes a unit, and types the next commands exactly as they are printed."""
+    output = login.run(command)
+    next_commands = re.findall(r"^  (\S.*)", output, re.MULTILINE)
+    assert next_commands, output
+    for next_command in next_commands:
+        login.run(next_command)
+
+
+def _commit(admin: Login, *, version: int) -> None:
+    admin.run(
+        f"cd ~/origin; sed -i 's/^VERSION = .*/VERSION = {version}/' shop.py; "
+        f"git add .; git commit -q -m 'Version {version}'"
+    )
+
+
+def _node_pid(guest: Guest) -> int:
+    return int(guest.root.run("systemctl show shop -P MainPID"))
+
+
+def _wait_for_shop(guest: Guest) -> None:
+    """Waits for the shop's first start after a boot, which must succeed."""
+    guest.root.wait_until("systemctl show shop -p SubState,NRestarts | grep -E '=(running|[1-9])'")
+    _expect(guest.root.run("systemctl show shop -P NRestarts"), "0")
+
+
+def _wait_for_user_units(guest: Guest) -> None:
+    guest.root.wait_until(CLUB_ANSWERS)
+    guest.root.wait_until("curl --silent --fail --output /dev/null http://127.0.0.1:8001")
+
+
+def _expect(found: object, expected: object) -> None:
+    assert found == expected, f"expected {expected!r}, found {found!r}"
