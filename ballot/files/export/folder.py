@@ -33,7 +33,6 @@ from ballot.files.expected import ExpectedResult
 from ballot.files.export.ballot_lines import BallotLines, ballot_lines
 from ballot.files.reading import FileError, read_text
 from ballot.i18n.numbers import count
-from otp.core.system.files import PUBLIC, make_folder, sync_name, write_file
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -187,6 +186,9 @@ def _inputs(directory: Path, election: _Election, contest: m.Contest) -> CountIn
 
 def save(data: Dataset) -> None:
     """Writes an election to its path, a new directory that `load` can read. Raises OSError."""
+    # Imported late, so that `ballot count` starts without otp.
+    from otp.core.system.files import PUBLIC, make_folder, sync_name, write_file
+
     make_folder(data.path.parent, mode=0o777, parents_mode=0o777)
     data.path.mkdir()
     sync_name(data.path)
