@@ -23,7 +23,9 @@ def test_a_node_that_was_started_inside_the_link_follows_it(project):
     project.env["PWD"] = str(link)
     node = project.run()
     unit = project.otp("install-service", "--print", "supervisors.yaml").stdout
-    assert f"{link}/supervisors.yaml" in unit and "releases/1" not in unit
+    # `RequiresMountsFor=` only selects a volume, and still works after the folder is deleted.
+    service = unit.partition("[Service]")[2]
+    assert f"{link}/supervisors.yaml" in service and "releases/1" not in service
     assert not node.reload(base / "releases/1/supervisors.yaml").changes
     for version, command in ((2, ["reload"]), (3, ["restart", "dot", "none"])):
         link.unlink()
