@@ -88,7 +88,9 @@ class LastComparison:
         last = self._compared
         if releases.on_disk or releases.not_compared:
             self._compared = releases
-        elif releases != msgspec.structs.replace(last, on_disk="", not_compared="", note=""):
+        elif releases != msgspec.structs.replace(
+            last, on_disk="", not_compared="", note="", changed=""
+        ):
             self._compared = releases
             self._next_at = 0.0
         return self._compared
