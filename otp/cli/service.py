@@ -47,7 +47,7 @@ RELOAD_SECONDS_MAX = 86_400
 
 
 class TreeSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """What a unit needs to know of a tree. Unlike the tree, it refers to no code of the app."""
+    """The facts that a unit needs of a tree. Unlike the tree, they refer to no code of the app."""
 
     id: str
     node_name: str | None

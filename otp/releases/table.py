@@ -136,7 +136,7 @@ class Release(msgspec.Struct, eq=False):
     """An input was rewritten, but no comparison has seen a change. A deploy imports afresh. New
     code for single children does not, since that would mix releases and divert a rollback."""
     comparison: Difference = Difference()
-    """What the last save has compared before it returned this release."""
+    """The comparison made by the last save that returned this release."""
     repeats: str = ""
     """The name of the release that had the same code and inputs when this one was added."""
     unforked: tuple[str, ...] = ()

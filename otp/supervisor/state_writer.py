@@ -14,7 +14,7 @@ import msgspec
 from otp.core.reactor import Descriptor, Reactor
 
 SAVE_SECONDS_MAX = 30.0
-"""Whoever waits for a write gets an error after this time. The write itself goes on."""
+"""The timeout for callers that wait for a write. The write itself goes on."""
 FINISH_SECONDS_MAX = 5.0
 """How long a node waits for unfinished writes at its exit."""
 

@@ -385,7 +385,7 @@ def started_at(pid: int) -> float:
 
 
 def stack_address(pid: int) -> int:
-    """Where the stack of a process begins, or 0. A fork keeps the address; `exec` changes it."""
+    """The start of a process's stack, or 0. A fork keeps the address; `exec` changes it."""
     try:
         return int(_stat(pid)[25])
     except _UNREADABLE:
