@@ -68,7 +68,9 @@ def group(child: WireChild | WireSupervisor, parent: WireSupervisor) -> WireChil
     """Returns the supervisor of a child's replicas. A child without replicas stays as it is."""
     if isinstance(child, WireSupervisor) or not child.replicas:
         return child
-    member = msgspec.structs.replace(child, replicas=0, autostart=True, pool=None, depends_on=())
+    member = msgspec.structs.replace(
+        child, replicas=0, autostart=True, pool=None, depends_on=(), singleton=False
+    )
     supervisor = WireSupervisor(
         id=child.id,
         children=tuple(numbered(member, index, child.replicas) for index in range(child.replicas)),
@@ -81,6 +83,7 @@ def group(child: WireChild | WireSupervisor, parent: WireSupervisor) -> WireChil
         parallel=True,
         autostart=child.autostart,
         depends_on=child.depends_on,
+        singleton=child.singleton,
     )
     if child.pool is None:
         return supervisor

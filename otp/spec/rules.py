@@ -276,6 +276,13 @@ NETWORK_TIMEOUT = rule(
     lambda v: is_period(v) and v >= NETWORK_SECONDS_MIN,
     DURATION,
 )
+LEASE_SECONDS_MIN = 2.0
+"""With a shorter lease, one slow write to the store would kill the singletons of a node."""
+LEASE = rule(
+    "a lease of at least 2s: with less, one slow write to the store stops all singletons; use 15s",
+    lambda v: is_period(v) and v >= LEASE_SECONDS_MIN,
+    DURATION,
+)
 UNLIMITED = rule(
     "a valid time limit: use seconds, 200ms, 5s, 1m or infinity",
     lambda v: v == text.INFINITY or is_period(v),
