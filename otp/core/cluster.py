@@ -1,0 +1,57 @@
+"""Messages that describe a cluster: its nodes, their health, and the singletons that they hold.
+
+A singleton is named by its address, which is its path without the root.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, TypeAlias
+
+import msgspec
+
+Verdict: TypeAlias = Literal["ok", "warning", "down", "unknown", "missing"]
+
+
+class NodeReport(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A node's description of itself, which it writes to the record store with each renewal."""
+
+    is_known: bool = False
+    """False until the node has checked its health."""
+    release: str = ""
+    """The name of its release, which depends on the project's folder."""
+    content: str = ""
+    """A hash of that release that is the same in any folder. Empty if no sources were saved."""
+    problems: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    """The first few lines of its own `otp status`."""
+    singletons: dict[str, str] = {}
+    """The local state of each singleton that it declares, as in `otp.core.states`."""
+    overdue: tuple[str, ...] = ()
+    """The singletons that it holds, and that have not been running for a while."""
+    ordinary: tuple[str, ...] = ()
+    """Its ordinary children that are singletons on another node."""
+
+
+class ClusterView(msgspec.Struct, frozen=True):
+    """One node's knowledge of its cluster, from its last contact with the record store."""
+
+    node: str
+    lease: float
+    peers: tuple[str, ...] = ()
+    """The nodes that should be members."""
+    singletons: tuple[str, ...] = ()
+    """The singletons that this node declares."""
+    keyed: tuple[str, ...] = ()
+    """Those of them that have `per_key`."""
+    members: dict[str, NodeReport] = {}
+    """The nodes that have a lease, including this one."""
+    holders: dict[str, dict[str, int]] = {}
+    """For each singleton, the nodes that hold it, with their number of slots."""
+    has_lease: bool = False
+    age: float | None = None
+    """Seconds since the last renewal, or None before the first one."""
+    store_error: str = ""
+    """Why the last renewal failed or was refused. Empty after a successful one."""
+    moves: dict[str, dict[str, int]] = {}
+    """How often each singleton has moved to this node, by reason."""
+    leases_lost: int = 0
