@@ -18,7 +18,7 @@ from collections.abc import Iterator, Mapping, Set
 from types import FrameType
 from typing import Any
 
-from otp.core.tree import WireChild
+from otp.core.tree import FENCE_VARIABLE, WireChild
 from otp.spec.replicas import COUNT, INDEX
 
 _ALL = "="
@@ -85,7 +85,10 @@ def without_login(child: WireChild) -> dict[str, str]:
 
 
 def _given(child: WireChild) -> list[str]:
-    return sorted(without_login(child).keys() - {INDEX, COUNT})
+    names = without_login(child).keys() - {INDEX, COUNT}
+    if FENCE_VARIABLE not in _read:  # a scan of the environment must not slow down every key
+        names.discard(FENCE_VARIABLE)
+    return sorted(names)
 
 
 def why_no_fork(child: WireChild) -> str:

@@ -364,6 +364,17 @@ def running_name(pid: int) -> str:
     return ""
 
 
+_PF_EXITING = 0x4
+
+
+def is_exiting(pid: int) -> bool:
+    """Returns whether a process has begun to exit, or has exited. Its files may still be open."""
+    try:
+        return bool(int(_stat(pid)[6]) & _PF_EXITING)
+    except OSError as error:
+        return error.errno in (errno.ENOENT, errno.ESRCH)
+
+
 def identity(pid: int) -> str:
     """Returns a text that no other process has, even after a reboot. Empty if it has exited."""
     boot = ""  # where /proc/sys is hidden, pid and start time must be enough
