@@ -38,6 +38,12 @@ MOVES = (
 """What the long runs with several copies must show."""
 SEEDS_MAX = 400
 """Random runs that detect each broken rule. Most need fewer than twenty."""
+FIRST_SEEDS = {
+    "a repeated call does not say so": 379,
+    "the barrier leaves the changed rows behind": 347,
+    "the clock of the log runs during a method": 203,
+}
+"""Seeds that detect the rarest ones. They only save time: if one fails to, all are tried."""
 QUICK = {
     "no sessions",
     "no request ids",
@@ -74,9 +80,10 @@ def test_a_seed_reproduces_its_run() -> None:
     "name", [n if n in QUICK else pytest.param(n, marks=pytest.mark.long) for n in MUTANTS]
 )
 def test_each_broken_rule_is_detected(name: str) -> None:
-    problems = (run(seed, MUTANTS[name], copies=3).problem for seed in range(SEEDS_MAX))
+    seeds = sorted(range(SEEDS_MAX), key=lambda seed: seed != FIRST_SEEDS.get(name))
+    problems = (run(seed, MUTANTS[name], copies=3).problem for seed in seeds)
     assert next(filter(None, problems), "").startswith("Violation")
 
 
-def test_each_quick_mutant_exists() -> None:
-    assert QUICK.issubset(MUTANTS)
+def test_each_named_mutant_exists() -> None:
+    assert {*QUICK, *FIRST_SEEDS}.issubset(MUTANTS)
