@@ -109,6 +109,14 @@ $(READY): $(VENV) pyproject.toml requirements.lock
 		|| $(INSTALL) --no-compile -e '.[test,examples]'
 	@touch $@ .venv/.installed-demo .venv/.installed-play
 
+.venv/.installed-docs: $(READY)
+	$(INSTALL) -e '.[docs]'
+	@touch $@
+
+.venv/.installed-bench: $(READY)
+	@$(INSTALL) -e '.[bench]' && touch $@ \
+		|| echo 'supervisord, circus and gunicorn could not be installed: no figures of theirs' >&2
+
 .venv: $(READY)
 
 demo: $(DEMO)
@@ -209,8 +217,7 @@ upgrade: $(READY)
 	$(MAKE) test
 
 # Warnings, and so wrong links and anchors, are errors.
-docs: $(READY)
-	$(INSTALL) -e '.[docs]'
+docs: .venv/.installed-docs
 	$(BIN)/sphinx-build --quiet --fresh-env --fail-on-warning --keep-going docs docs/_build/html
 	@echo 'open docs/_build/html/index.html'
 
@@ -235,9 +242,7 @@ pictures: $(READY)
 	$(INSTALL) -e '.[bench]'
 	$(BIN)/python docs/pictures.py
 
-bench: $(READY)
-	@$(INSTALL) -e '.[bench]' \
-		|| echo 'supervisord, circus and gunicorn could not be installed: no figures of theirs' >&2
+bench: .venv/.installed-bench
 	@$(BIN)/python -m benchmarks $(ARGS)
 
 simulate: $(READY)
