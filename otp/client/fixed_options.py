@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection
+from typing import TypeVar
 
 import msgspec
 
@@ -11,7 +12,7 @@ from otp.client.origin import Origin
 from otp.core.requests import Declared
 from otp.core.system.typed_paths import absolute
 from otp.spec.next_release import redirected
-from otp.spec.tree import LogOptions, NodeOptions
+from otp.spec.tree import ClusterOptions, LogOptions, NodeOptions
 
 _FIXED = (
     "heartbeat",
@@ -26,23 +27,39 @@ _FIXED = (
     "tls",
     "web",
 )
-_FIXED_PATHS = {"tls": ("cert", "key", "ca"), "logs": ("dir",), "metrics": ("textfile",)}
+_FIXED_PATHS = {
+    "tls": ("cert", "key", "ca"),
+    "logs": ("dir",),
+    "metrics": ("textfile",),
+    "cluster": ("records_file",),
+    "etcd": ("cert", "key", "ca"),
+}
+_NO_CLUSTER = "null"
+
+S = TypeVar("S", bound=msgspec.Struct)
 
 
-def with_paths(options: NodeOptions, convert: Callable[[str], str]) -> NodeOptions:
+def with_paths(options: S, convert: Callable[[str], str]) -> S:
     """Returns the options with converted paths. As loaded, they depend on the current folder."""
     changed = {}
     for name, fields in _FIXED_PATHS.items():
-        if (option := getattr(options, name)) is not None:
+        if (option := getattr(options, name, None)) is not None:
             new = {field: convert(path) for field in fields if (path := getattr(option, field))}
-            changed[name] = msgspec.structs.replace(option, **new)
+            changed[name] = msgspec.structs.replace(with_paths(option, convert), **new)
     return msgspec.structs.replace(options, **changed)
 
 
 def fixed_options(options: NodeOptions) -> dict[str, str]:
     """Returns the options that a reload cannot change, as text, to compare them."""
     fixed = {name: repr(getattr(options, name)) for name in _FIXED}
+    fixed["cluster"] = msgspec.json.encode(options.cluster).decode()
     return {**fixed, "logs": repr(options.logs or LogOptions())}
+
+
+def cluster_of(declared: Declared) -> ClusterOptions | None:
+    """Returns the `cluster` that a node was started with."""
+    fields = msgspec.json.decode(declared.fixed.get("cluster", _NO_CLUSTER))
+    return None if fields is None else ClusterOptions(**fields)
 
 
 def option_notes(
@@ -60,8 +77,9 @@ def option_notes(
         with_paths(options, os.path.realpath),
     ]
     fixed = [fixed_options(variant) for variant in variants]
-    known = [field for field in fixed[0] if field in declared.fixed]  # an older node lacks some
-    changed += [name for name in known if all(one[name] != declared.fixed[name] for one in fixed)]
+    running = {"cluster": _NO_CLUSTER, **declared.fixed}
+    known = [field for field in fixed[0] if field in running]  # an older node lacks some
+    changed += [name for name in known if all(one[name] != running[name] for one in fixed)]
     changed += _changed_places(Origin.of(declared.fixed), options)
     remaining = (field for field in changed if field not in applied)
     return [f"node.{field} has changed; restart the node to apply it" for field in remaining]

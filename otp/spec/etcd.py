@@ -22,7 +22,7 @@ _ENDPOINTS = rules.rule(
 
 
 class EtcdOptions(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The connection to etcd: the field `etcd` of a durable child.
+    """The connection to etcd: the field `etcd` of `cluster` or of a durable child.
 
     - `endpoints`: one URL for each etcd member, such as `https://etcd-1.example.com:2379`. At least
       one is required. The first member is used until it fails, so list the nearest one first.

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 
 from otp.core import text
 from otp.core.text import did_you_mean, format_value
-from otp.core.tree import Backoff, WireChild, WireSupervisor
+from otp.core.tree import Backoff, WireChild, WireSupervisor, has_singleton
 
 Schema = dict[str, Any]
 
@@ -249,6 +249,17 @@ def tree_problem(tree: WireChild | WireSupervisor, levels: int = LEVELS_MAX) -> 
     if levels == 0:
         return f"supervisors are nested deeper than {LEVELS_MAX} levels"
     return next(filter(None, (tree_problem(child, levels - 1) for child in tree.children)), None)
+
+
+UNDECLARED_SINGLETON = (
+    "a child that is added at run time cannot have `singleton`, since no other node could take it "
+    "over: declare it in the tree and reload, or use `per_key`"
+)
+
+
+def added_child_problem(child: WireChild | WireSupervisor) -> str | None:
+    """The rule for a child that a request adds to a running supervisor."""
+    return tree_problem(child) or (UNDECLARED_SINGLETON if has_singleton(child) else None)
 
 
 HOST_PORT = rule(

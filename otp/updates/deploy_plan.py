@@ -138,7 +138,7 @@ def _sort_changed(
 
 def _shape(spec: WireChild) -> tuple[object, ...]:
     """A process can only take over from one that is reached, and ends, in the same way."""
-    return spec.kind, spec.socket, is_job(spec), is_awaited(spec)
+    return spec.kind, spec.socket, spec.singleton, is_job(spec), is_awaited(spec)
 
 
 def _spec_before(tree: WireSupervisor, change: Replace | Adjust | Template) -> WireSpec:

@@ -82,6 +82,8 @@ def replace_policy(
 def _starts_first(mode: Mode, child: ChildState, new: e.ChildTree, options: UpdateConfig) -> bool:
     if not (child.is_serving and isinstance(child.spec, WireChild) and isinstance(new, WireChild)):
         return False
+    if child.spec.singleton:  # even if the new spec is not one
+        return False
     if is_seamless(mode):
         if child.parent.strategy == "simple_one_for_one" or child.parent.durable:
             return False
@@ -115,7 +117,9 @@ def grace_seconds(spec: WireChild) -> float:
 def options_of(spec: e.ChildTree, supervisor: RunningSupervisor | None) -> UpdateConfig:
     """Returns the `update` of a child. Its supervisors, then the defaults, give what is missing."""
     configs = [spec.update]
+    is_singleton = spec.singleton
     while supervisor is not None:
+        is_singleton = is_singleton or supervisor.spec.singleton
         configs.append(supervisor.spec.update)
         supervisor = supervisor.parent
     has_socket = isinstance(spec, WireChild) and bool(spec.socket)
@@ -131,7 +135,7 @@ def options_of(spec: e.ChildTree, supervisor: RunningSupervisor | None) -> Updat
     # A worker has run its `__init__`, a job ends soon, and neither can run twice.
     if spec.kind != "program" or runs_to_completion(spec):
         return replace(own, order="stop_first", stable_for=0.0)
-    return own
+    return replace(own, order="stop_first") if is_singleton else own
 
 
 def runs_to_completion(spec: WireChild) -> bool:

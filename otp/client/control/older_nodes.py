@@ -29,7 +29,7 @@ from otp.core.requests import (
     UpdateCode,
 )
 from otp.core.states import state_name
-from otp.core.tree import WireChild, WireSupervisor, walk
+from otp.core.tree import WireChild, WireSupervisor, has_singleton, walk
 from otp.spec.diff import digest
 
 
@@ -171,6 +171,8 @@ def require_known_fields(
         rows = msgspec.msgpack.decode(control.ask(_RowBytes(), timeout=ANSWER_SECONDS_MAX))
         if "start_method" not in rows[0]:
             unknown.add("fork")
+    if has_singleton(tree) and "singleton" not in msgspec.msgpack.decode(sent):
+        unknown.add("singleton")
     if unknown:
         raise OtpError(f"the node would ignore {', '.join(sorted(unknown))}: {OLDER_NODE}")
 

@@ -15,13 +15,13 @@ from otp.client.control.node_code import as_node_names, usable_origin
 from otp.client.control.older_nodes import declared_by
 from otp.client.control.reload import check_project, code_notes, compare, reload
 from otp.client.control_connection import ControlConnection
-from otp.client.fixed_options import option_notes
+from otp.client.fixed_options import cluster_of, option_notes
 from otp.core import marker
 from otp.core.errors import OtpError
 from otp.core.requests import ChildNews, Declared
 from otp.core.tree import WireSupervisor
 from otp.spec import facts
-from otp.spec.checks import check, check_for_start
+from otp.spec.checks import check_for_start
 from otp.spec.loader import load
 from otp.spec.tree import Supervisor
 
@@ -98,12 +98,14 @@ def reload_from(
             return load(as_node_names(control, os.fspath(source)), tree=tree, environ=environ)
         if tree is not None:
             raise ValueError("`tree` only applies to YAML files; leave it out")
-        origin = usable_origin(control, declared_by(control, as_started=False)[0])
+        declared, _ = declared_by(control, as_started=False)
+        origin = usable_origin(control, declared)
+        given = {"cluster": cluster_of(declared)}
         if origin and (origin.release or origin.python):  # `otp.start` may have had the options
             place = {"release": origin.release or None, "python": origin.python or None}
-            check_for_start(source, place, environ)
+            check_for_start(source, {**given, **place}, environ)
         else:
-            check(source)
+            check_for_start(source, given, None)
         return source
 
     if new_code:

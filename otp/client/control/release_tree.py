@@ -13,8 +13,9 @@ from otp.client.control.older_nodes import declared_by, require_known_fields
 from otp.client.control.release_tree_job import OF_RELEASE, Reading, ReleaseTree, read, verify
 from otp.client.control.reload import align
 from otp.client.control.run_options import RunOptions
+from otp.client.control.singletons import encode_for
 from otp.client.control_connection import ControlConnection
-from otp.client.fixed_options import option_notes
+from otp.client.fixed_options import cluster_of, option_notes
 from otp.client.origin import OTP_VERSION, Origin
 from otp.core import import_limit, importer
 from otp.core.errors import OtpError, Problem, SpecError
@@ -22,7 +23,7 @@ from otp.core.release import NO_LINK, Code, CodeError, Project, moved
 from otp.core.requests import Declared
 from otp.core.tree import WireSupervisor
 from otp.releases.save import locate
-from otp.spec import check_process, encode, facts, import_order
+from otp.spec import check_process, facts, import_order
 from otp.spec.check_process import NoAnswer, Setting
 from otp.spec.checks import check_for_start
 from otp.spec.diff import plan
@@ -116,13 +117,17 @@ def _setting(origin: Origin, code: Code, environ: dict[str, str]) -> Setting:
 def _given(tree: Supervisor, declared: Declared, code: Code, setting: Setting) -> ReleaseTree:
     """Encodes a tree of the caller. Another process imports the classes that it names as text."""
     options = tree.node if isinstance(tree, Supervisor) else None
-    place = {"release": code.folder or setting.cwd, "python": code.python or None}
+    place = {
+        "release": code.folder or setting.cwd,
+        "python": code.python or None,
+        "cluster": cluster_of(declared),
+    }
     preload = tuple(options.preload) if options else None
     environ = importer.without_python_path(setting.environ or {})
     facts.forget_all()  # the files may have changed in place
     with searching(code.path):
         check_for_start(tree, {**place, "preload": None if options else declared.preload}, environ)
-        new = expanded(encode.tree(RunOptions.of(declared.fixed).applied_to(tree)))
+        new = encode_for(declared, RunOptions.of(declared.fixed).applied_to(tree))
     new = align(expanded(declared.tree), new)
     if options is None:  # `otp.start` may have had them
         return ReleaseTree(new)

@@ -16,6 +16,7 @@ from msgspec.structs import asdict, replace
 
 from otp.client.control.reload import align
 from otp.client.control.run_options import RunOptions
+from otp.client.control.singletons import encode_for
 from otp.client.control.variables import Variables
 from otp.client.fixed_options import option_notes
 from otp.client.origin import Origin
@@ -24,7 +25,7 @@ from otp.core.errors import OtpError, Problem, SpecError
 from otp.core.release import Code, is_within, moved
 from otp.core.requests import Declared
 from otp.core.tree import WireChild, WireSupervisor, walk
-from otp.spec import check_process, encode, facts, import_order, next_release
+from otp.spec import check_process, facts, import_order, next_release
 from otp.spec.checks import check, import_extension, queries_about
 from otp.spec.facts import StartFacts
 from otp.spec.loader import load, look_up_tree
@@ -74,7 +75,7 @@ def read(reading: Reading) -> ReleaseTree | list[Problem]:
             source = moved(file, origin.first, folder) if bypasses_link else origin.source
             _import_all(load(source, tree=origin.tree, environ=variables, imports=False))
             tree = load(source, tree=origin.tree, environ=variables)
-        new = expanded(encode.tree(RunOptions.of(declared.fixed).applied_to(tree)))
+        new = encode_for(declared, RunOptions.of(declared.fixed).applied_to(tree))
     except SpecError as error:
         return [_in_folder(problem) for problem in error.problems]
     except OtpError as error:

@@ -27,6 +27,7 @@ from otp.client.control.older_nodes import (
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import has_workers, notes_for_start
 from otp.client.control.selection import declared_entries
+from otp.client.control.singletons import encode_for
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
@@ -40,7 +41,6 @@ from otp.core.tree import (
     walk,
 )
 from otp.releases.folders import are_releases
-from otp.spec import encode
 from otp.spec.code_path import worker_folders
 from otp.spec.diff import (
     Replace,
@@ -210,7 +210,7 @@ def compare(
     old = expanded(declared.tree)
     with searching(origin.path if origin else ()):
         tree = RunOptions.of(declared.fixed).applied_to(load(variables))
-        new = align(old, expanded(encode.tree(tree)))
+        new = align(old, encode_for(declared, tree))
         if origin and (folders := worker_folders(tree, origin.release)):
             text = f"the node does not look for modules in {folders[0]}"
             raise SpecError([Problem(f"{text}; restart the node to add this folder")])
