@@ -7,25 +7,14 @@ as long as its daemon does. It passes on all signals.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import resource
 import signal
 import socket
 from typing import NoReturn
 
-from otp.core.system import kill_switch
 from otp.core.system.linux import become_subreaper, children, die_with_parent, kill_quietly, reaped
 from otp.core.tree import WireChild
-
-_switch: int | None = None
-"""The socket of the kill switch, if the child is a singleton in a cluster."""
-
-
-def keep_kill_switch(switch: int, *, above: int) -> None:
-    """Copies the descriptor, since a daemon moves to a process group that needs a guard, too."""
-    global _switch
-    _switch = fcntl.fcntl(switch, fcntl.F_DUPFD_CLOEXEC, above + 1)
 
 
 def fork_program(child: WireChild, control: socket.socket) -> None:
@@ -48,7 +37,6 @@ def fork_program(child: WireChild, control: socket.socket) -> None:
 
 def _wait(child: WireChild, program: int) -> NoReturn:
     last, has_exited, stops = 0, False, False
-    guarded: set[int] = set()
     while True:
         for pid, last in reaped():
             if pid == program:
@@ -60,12 +48,6 @@ def _wait(child: WireChild, program: int) -> NoReturn:
         daemons = children(os.getpid())
         if has_exited and not daemons:
             _exit_like(last)
-        if _switch is not None:
-            # A daemon that has not called `setsid` yet will lead the group with its own pid.
-            groups = daemons.union(map(os.getpgid, daemons)) - {os.getpid()}
-            for group in groups - guarded:
-                kill_switch.guard_group(_switch, group)
-            guarded = groups
         number = signal.sigwait(signal.valid_signals())
         if number != signal.SIGCHLD:
             stops = stops or number == child.stop_signal
