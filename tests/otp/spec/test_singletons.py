@@ -1,0 +1,158 @@
+"""`singleton` and `cluster`: what is refused, and what a node receives."""
+
+import os
+import pickle
+
+import pytest
+
+import otp
+from otp.client.control.singletons import encode_for
+from otp.client.fixed_options import fixed_options, option_notes, with_paths
+from otp.core.requests import Declared
+from otp.core.tree import WireChild, WireSupervisor, walk
+from otp.spec import encode
+from otp.spec.replicas import expanded
+from otp.spec.rules import added_child_problem
+from otp.updates.policy import options_of
+
+PROGRAM = "id: p, command: [x]"
+SINGLE = f"{PROGRAM}, singleton: true"
+DURABLE = "id: d, start: 'a:B', durable: {dir: d, copies: 3}"
+ETCD = "etcd: {endpoints: ['https://a:2379'], ca: ca.pem}"
+CLUSTER = f"node: {{cluster: {{{ETCD}}}}}"
+
+
+class Account(otp.Durable):
+    balance: int = 0
+
+
+class Room(otp.Actor):
+    pass
+
+
+def load(child, root=""):
+    return otp.loads(f"{{id: root, children: [{{{child}}}], {root}}}", imports=False)
+
+
+def below(child):
+    return f"id: top, singleton: true, children: [{{id: inner, children: [{{{child}}}]}}]"
+
+
+def running(tree, **fields):
+    fixed = fixed_options(with_paths(tree.node or otp.NodeOptions(), os.path.abspath))
+    return Declared(encode.tree(tree), fixed=fixed, **fields)
+
+
+@pytest.mark.parametrize(
+    ("child", "root", "words"),
+    [
+        (PROGRAM, "singleton: true", "the root runs on every node"),
+        (SINGLE, "strategy: simple_one_for_one", "a template cannot"),
+        (f"id: t, children: [{{{SINGLE}}}]", "strategy: simple_one_for_one", "a template cannot"),
+        (below(SINGLE), "", "already moves with the singleton 'top'"),
+        (below(f"{PROGRAM}, schedule: '@daily'"), "", "a run could be repeated"),
+        (below(DURABLE), CLUSTER, "would not move"),
+        (f"{DURABLE}, singleton: true", CLUSTER, "would not move"),
+        (f"{SINGLE}, update: {{order: start_first}}", "", "two processes"),
+        (SINGLE, "update: {order: start_first}", "of 'root' would run two"),
+        (f"{below(PROGRAM)}, update: {{order: start_first}}", "", "two processes"),
+        (f"{SINGLE}}}, {{id: q, command: [x], depends_on: [p]", "parallel: true", "another node"),
+        (f"{SINGLE}, ready: exit", "", "never wait"),
+        (f"{SINGLE}, restart: never", "", "after each move"),
+        (f"{SINGLE}, daemon: true", "", "foreground"),
+        (below(f"{PROGRAM}, essential: true"), "", "one node after another"),
+        (
+            f"{SINGLE}, restart: transient, significant: true",
+            "auto_shutdown: any_significant",
+            "exits on only one node",
+        ),
+        (
+            "id: k, start: 'a:B', per_key: {}, singleton: true",
+            "node: {topologies: {k: {start: 'a:T'}}}",
+            "remove the topology",
+        ),
+        (SINGLE, "node: {peers: {b: '127.0.0.1:1'}}", "`peers` but no `cluster`"),
+        (SINGLE, "node: {cluster: {records_file: r, lease: 1s}}", "a lease of at least 2s"),
+        (SINGLE, "node: {cluster: {}}", "exactly one record store"),
+        (SINGLE, "node: {cluster: true}", "use a mapping such as"),
+        (SINGLE, f"node: {{cluster: {{records_file: r, {ETCD}}}}}", "exactly one record store"),
+        (SINGLE, "node: {cluster: {etcd: {endpoints: ['http://a']}}}", "not encrypted"),
+        (
+            SINGLE,
+            "node: {cluster: {records_file: r}, insecure: true, peers: {b: 'b:1'}}",
+            "have its own file",
+        ),
+        (DURABLE, "node: {cluster: {records_file: r}}", "only the `etcd` of `cluster`"),
+        (
+            "id: d, start: 'a:B', durable: {dir: d, copies: 3, records_file: r}",
+            "node: {cluster: {records_file: r}}",
+            "already uses this file",
+        ),
+    ],
+)
+def test_a_wrong_combination_gets_one_error(child, root, words):
+    with pytest.raises(otp.SpecError) as raised:
+        load(child, root)
+    (problem,) = raised.value.problems
+    assert words in problem.message
+
+
+def test_only_the_group_of_a_pool_or_of_keys_is_a_singleton():
+    pool = otp.Pool("pool", Room, size=2, singleton=True)
+    tree = otp.Supervisor("root", [pool, otp.PerKey("keys", Room, singleton=True)])
+    otp.check(tree)
+    specs = walk(expanded(encode.tree(tree)))
+    assert [path for path, spec, _ in specs if spec.singleton] == ["pool", "keys"]
+
+
+def test_a_singleton_with_a_socket_stops_first():
+    (spec,) = encode.tree(load(f"{SINGLE}, socket: '127.0.0.1:1'")).children
+    assert options_of(spec, None).order == "stop_first"
+
+
+def test_a_request_cannot_add_a_singleton():
+    with pytest.raises(otp.SpecError, match="added at run time"):
+        otp.start_child(load(SINGLE))
+    assert added_child_problem(WireSupervisor("s", (WireChild("c", singleton=True),)))
+
+
+def test_a_durable_child_without_a_store_gets_the_etcd_of_the_node():
+    def tree(node=None, **store):
+        child = otp.ChildSpec("d", Account, durable={"dir": "d", "copies": 3, **store})
+        return otp.Supervisor("root", [otp.Supervisor("inner", [child])], node=node)
+
+    node = load(PROGRAM, CLUSTER).node
+    otp.check(tree(node))
+    explicit = encode.tree(tree(etcd=node.cluster.etcd))
+    assert encode.tree(tree(node)) == explicit
+    reloaded = encode_for(running(tree(node)), tree())
+    assert reloaded.children[0].children[0].durable == explicit.children[0].children[0].durable
+    assert encode.tree(tree(node, records_file="r")) == encode.tree(tree(records_file="r"))
+
+
+def test_a_reload_cannot_add_a_singleton_that_every_node_would_run():
+    with pytest.raises(otp.SpecError, match="started without `cluster`"):
+        encode_for(running(load(PROGRAM)), load(SINGLE, CLUSTER))
+    with pytest.raises(otp.SpecError, match="started without `cluster`"):
+        encode_for(running(load(PROGRAM), peers={"b": "127.0.0.1:1"}), load(SINGLE))
+    assert encode_for(running(load(PROGRAM)), load(SINGLE)).children[0].singleton
+
+
+def test_a_changed_cluster_needs_a_restart():
+    tree = load(PROGRAM, CLUSTER)
+    note = ["node.cluster has changed; restart the node to apply it"]
+    of_older_node = Declared(encode.tree(tree))
+    assert option_notes(running(tree), tree.node) == []
+    assert option_notes(running(tree), None) == note
+    assert option_notes(of_older_node, tree.node) == note
+    assert option_notes(of_older_node, None) == []
+
+
+def test_pickles_have_the_new_fields_only_if_they_are_set():
+    plain = load(PROGRAM, "node: {name: a}")
+    assert b"singleton" not in pickle.dumps(plain)
+    assert b"cluster" not in pickle.dumps(plain)
+    assert len(plain.__reduce__()[1]) == plain.__struct_fields__.index("singleton")
+    unforked = otp.ChildSpec("c", "a:B", fork=False)
+    for spec in (plain, unforked, load(SINGLE, CLUSTER), load(below(PROGRAM))):
+        assert pickle.loads(pickle.dumps(spec)) == spec
