@@ -31,6 +31,8 @@ records           the record store, its rules, and its SQLite file
 store_watch       when to poll that file
 etcd              the record store of several machines
 etcd_members      which members of etcd answer, and whether it is full
+documents         a JSON document in the record store, for the leases of a cluster
+etcd_document     such a document in etcd
 coordination      the process of each node that serves the record store
 directory         all records and nodes, and which log moves next
 """

@@ -91,7 +91,9 @@ class EtcdRecords(Records):
         self._error_messages = error_messages
         self._members = deque((url, connect(options, url)) for url in options.endpoints)
         """The first one gets all requests until it fails."""
-        self._cluster, self._revision = "", 0
+        self._cluster = ""
+        self.revision = 0
+        """The latest revision of etcd that a reply has shown."""
         prefix = options.prefix.strip("/")
         self._records, self._nodes = f"{prefix}/records/", f"{prefix}/nodes"
         self._changed = f"{prefix}/changed"
@@ -110,7 +112,7 @@ class EtcdRecords(Records):
         self, key: str, update: Callable[[Record | None], Record | None]
     ) -> tuple[bool, Record | None]:
         """See `Records.change`."""
-        return self._change(self._records + key, Record, update)
+        return self.change_value(self._records + key, Record, update)
 
     def changes(self, since: int) -> Changes:
         """See `Records.changes`."""
@@ -134,7 +136,7 @@ class EtcdRecords(Records):
         self, expected: ClusterNodes | None, members: ClusterNodes
     ) -> tuple[bool, ClusterNodes | None]:
         """See `Records.change_members`."""
-        return self._change(
+        return self.change_value(
             self._nodes, ClusterNodes, lambda current: members if current == expected else None
         )
 
@@ -161,10 +163,14 @@ class EtcdRecords(Records):
         """
         self._ask({"failure": [_put(self._changed, b"")]})
 
+    def watch_request(self) -> Json:
+        """Returns the body of a request that watches for changes."""
+        return {"create_request": {"key": _base64(self._changed)}}
+
     def _start_watching(self) -> None:
         """Watches changes from now on, at the first member. If it fails, nodes poll."""
         _, client = self._members[0]
-        request: Any = {"create_request": {"key": _base64(self._changed)}}
+        request = self.watch_request()
         url = client.get_url("watch")
         try:
             watch = client.session.post(url, json=request, timeout=client.timeout, stream=True)
@@ -216,11 +222,16 @@ class EtcdRecords(Records):
         reply, _ = self._ask({"success": [_get(name)]})
         return _decode(_items(reply, 0), kind)
 
-    def _change(
-        self, name: str, kind: type[T], update: Callable[[T | None], T | None]
+    def change_value(
+        self,
+        name: str,
+        kind: type[T],
+        update: Callable[[T | None], T | None],
+        notifies: Callable[[], bool] = lambda: True,
     ) -> tuple[bool, T | None]:
         """Replaces a value by what `update` makes of it; None leaves it as it is.
 
+        After `update`, `notifies` says whether to wake the nodes that watch for changes.
         Returns (replaced, current value).
         """
         found = self._read(name, kind)
@@ -230,11 +241,14 @@ class EtcdRecords(Records):
                 return False, found.value
             change = secrets.token_hex(8)
             stored = msgspec.json.encode(_Stored(change, msgspec.Raw(msgspec.json.encode(value))))
+            writes = [_put(name, stored)]
+            if notifies():
+                writes.append(_put(self._changed, b""))
             transaction = {
                 "compare": [
                     {"key": _base64(name), "target": "MOD", "mod_revision": found.revision}
                 ],
-                "success": [_put(name, stored), _put(self._changed, b"")],
+                "success": writes,
                 "failure": [_get(name)],
             }
             try:
@@ -309,9 +323,9 @@ class EtcdRecords(Records):
         cluster, revision = header["cluster_id"], int(header["revision"])
         if self._cluster not in ("", cluster):
             return OTHER_CLUSTER
-        if not alone and revision < self._revision:
+        if not alone and revision < self.revision:
             return LOST_CHANGES
-        self._cluster, self._revision = cluster, max(revision, self._revision)
+        self._cluster, self.revision = cluster, max(revision, self.revision)
         return ""
 
 

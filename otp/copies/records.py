@@ -284,7 +284,7 @@ class SqliteRecords(Records):
         self, key: str, update: Callable[[Record | None], Record | None]
     ) -> tuple[bool, Record | None]:
         """See `Records.change`."""
-        with self._transaction():
+        with self.transaction():
             current = self._read(key)
             record = update(current)
             if record is None:
@@ -310,7 +310,7 @@ class SqliteRecords(Records):
         self, expected: ClusterNodes | None, members: ClusterNodes
     ) -> tuple[bool, ClusterNodes | None]:
         """See `Records.change_members`."""
-        with self._transaction():
+        with self.transaction():
             current = self._read_members()
             if current != expected:
                 return False, current
@@ -327,7 +327,7 @@ class SqliteRecords(Records):
 
     def check_writable(self) -> None:
         """See `Records.check_writable`."""
-        with self._transaction():  # it writes a page, so it also notices a full disk
+        with self.transaction():  # it writes a page, so it also notices a full disk
             self._db.execute(f"PRAGMA user_version = {SCHEMA}")
 
     def close(self) -> None:
@@ -393,12 +393,12 @@ class SqliteRecords(Records):
         return None if row is None else msgspec.json.decode(row[0], type=ClusterNodes)
 
     @contextmanager
-    def _transaction(self) -> Iterator[None]:
+    def transaction(self) -> Iterator[sqlite3.Connection]:
         """Runs an atomic transaction that locks the file for writing from the start."""
         with self._convert_errors(), self._db:  # it commits, or rolls back
             self._db.execute("BEGIN IMMEDIATE")
             self._refuse_replaced()
-            yield
+            yield self._db
 
     @contextmanager
     def _convert_errors(self) -> Iterator[None]:

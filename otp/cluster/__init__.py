@@ -1,0 +1,18 @@
+"""Runs each singleton on one node of a cluster, and moves it when that node is lost.
+
+The nodes share one record, the board. Each node has a `LeaseHolder` process, which renews the
+node's entry. If it fails to, the kernel kills it and the node's singletons, before any other node
+takes over. Start with `rule`, which explains why that is safe.
+
+A node without `cluster` never imports this package.
+
+MODULES.
+board         the record: members, their slots, and the runs of jobs
+rule          what a session writes to the board, and when
+store         saves the board in etcd or in a file
+lease_holder  the process that applies the rule
+enforcer      its deadline, and the tripwires that kill the singletons
+messages      between a node and its lease holder
+session       the node's side of the lease holder
+report        the node's release and health, for the board
+"""

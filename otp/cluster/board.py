@@ -1,0 +1,113 @@
+"""The board: the record that says which node of a cluster holds which singleton.
+
+A singleton has one slot, and a child with `per_key` has `SLOTS`. A set of slots is a bit mask.
+The masks are too large for MessagePack, so these structs are encoded as JSON.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+from typing import Final
+
+import msgspec
+
+from otp.core.cluster import NodeReport
+from otp.core.slots import SLOTS
+
+FORMAT: Final = 1
+"""Increase it for a change that earlier versions must not ignore. They keep unknown fields."""
+
+
+class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The entry of one session. A session lasts as long as a node's `LeaseHolder` process.
+
+    - `lease`: the other nodes remove the entry if it stays the same for this many seconds.
+    - `peers`, `authkey_hash`: show which cluster the node belongs to.
+    - `wants`, `holds`, `report`: see `Claim`.
+    - `beat`: the version of the board that this session wrote last.
+    """
+
+    node: str
+    lease: float
+    peers: tuple[str, ...] = ()
+    authkey_hash: str = ""
+    wants: dict[str, int] = {}
+    holds: dict[str, int] = {}
+    report: NodeReport | None = None
+    beat: int = 0
+
+    def mask(self, path: str) -> int:
+        """Returns the slots of a singleton that this session holds."""
+        return self.holds.get(path, 0)
+
+
+class Run(msgspec.Struct, frozen=True):
+    """A job's last due minute, and the only session that may run it, if any."""
+
+    minute: int
+    session: str = ""
+
+
+class Board(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of a cluster, with `members` by session, and `runs` by the path of the job.
+
+    `version` grows with every write, and serves as the fence. `id` changes only when the store has
+    lost data.
+    """
+
+    format: int = FORMAT
+    id: str = ""
+    version: int = 0
+    members: dict[str, Member] = {}
+    runs: dict[str, Run] = {}
+
+
+class Claim(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node asks for in one round.
+
+    - `wants`: the number of slots of each singleton that the node can run.
+    - `holds`: the slots that the node keeps. Nothing may run in any other slot until a later board
+      grants it.
+    - `due`: the minute for which the node wants to run each job. For a job that the board does not
+      have yet, the minute is only recorded.
+    """
+
+    wants: dict[str, int] = {}
+    holds: dict[str, int] = {}
+    due: dict[str, int] = {}
+    report: NodeReport | None = None
+
+
+def home(members: dict[str, Member], path: str, node: str) -> int:
+    """Returns the slots of a child with `per_key` that belong on `node`, if it is a candidate."""
+    candidates = {member.node for member in members.values() if member.wants.get(path) == SLOTS}
+    slots = (1 << SLOTS) - 1
+    for other in candidates - {node}:
+        slots &= _slots_won(node, other)
+    return slots
+
+
+@functools.lru_cache(256)
+def _slots_won(node: str, other: str) -> int:
+    """Rendezvous hashing: returns the slots for which `node` has the higher score."""
+    scores = enumerate(zip(_scores(node), _scores(other), strict=True))
+    return sum(1 << slot for slot, (ours, theirs) in scores if ours > theirs)
+
+
+def _scores(node: str) -> list[bytes]:
+    size = 8
+    data = hashlib.shake_128(node.encode()).digest(size * SLOTS)
+    return [data[start : start + size] for start in range(0, len(data), size)]
+
+
+def is_renewal(old: Board, new: Board) -> bool:
+    """Returns whether two boards differ only in their version and their beats."""
+    return old.runs == new.runs and _without_beats(old) == _without_beats(new)
+
+
+def _without_beats(board: Board) -> dict[str, Member]:
+    return {
+        session: msgspec.structs.replace(member, beat=0)
+        for session, member in board.members.items()
+    }

@@ -1,0 +1,228 @@
+"""Decides what one session writes to the board. A pure state machine.
+
+No slot has two holders that run, because:
+
+1. Every write is a compare-and-swap, and takes only slots that no other member holds.
+2. A session's processes are killed `KILL` leases after a time *before* its last confirmed write.
+3. Others remove its entry a whole lease after a time *after* they first read that write.
+4. A removed session never writes again.
+
+Each node measures these times on its own clock. The gap between 2 and 3 lets the clocks differ in
+speed by 20%.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from typing import Final
+
+from msgspec.structs import replace
+
+from otp.cluster.board import Board, Claim, Member, Run, home, is_renewal
+
+RENEW: Final = 0.1
+"""The interval of renewals, as a share of the lease."""
+STOP: Final = 0.7
+"""The share of the lease without a renewal after which a node stops its singletons."""
+KILL: Final = 0.8
+"""The share of the lease without a renewal after which the kernel kills them."""
+RUNS_MAX: Final = 1000
+"""The board remembers the last run of this many jobs, including removed ones."""
+
+LOST_DATA: Final = "the record store was emptied or restored while this node was running"
+
+
+class LeaseLost(Exception):
+    """The session is over, and its processes must be killed at once."""
+
+
+class Refused(Exception):
+    """The session may not join the board now. The message has the cause and the next step."""
+
+
+class Rule:
+    """The state of one session. Call `propose` after each read, and `confirm` after each write.
+
+    `member` describes the node. `dead` are its earlier sessions, whose processes have all exited,
+    and `last_board` is the last board that they saw.
+    """
+
+    def __init__(
+        self, session: str, member: Member, *, dead: Collection[str], last_board: Board
+    ) -> None:
+        self._session = session
+        self._member = member
+        self._dead = dead
+        self._last_board = last_board
+        self._expiries: dict[tuple[str, int], float] = {}
+        """When each entry of the others expires, by session and beat."""
+        self._first_beats: dict[str, int] = {}
+        self._recovered_at: float | None = None
+        """After a loss of data, the time by which all holders that the store forgot are dead."""
+        self._proposed_at: float | None = None
+        """Set while the outcome of a write is unknown."""
+        self._renewed_at = -math.inf
+        self._read_at = -math.inf
+        self._beat = 0
+
+    @property
+    def has_joined(self) -> bool:
+        """Whether the store has confirmed a write of this session."""
+        return self._beat > 0
+
+    @property
+    def deadline(self) -> float:
+        """The time at which the session's processes must be dead."""
+        return self._renewed_at + KILL * self._member.lease
+
+    def next_round(self) -> float:
+        """Returns the time of the next renewal, or of an earlier expiry."""
+        since = self._renewed_at if self.has_joined else self._read_at
+        expiries = [at for at in self._expiries.values() if at > self._read_at]
+        return min([since + RENEW * self._member.lease, *expiries])
+
+    def propose(self, board: Board, claim: Claim, now: float) -> Board | None:
+        """Returns the board to write, or None if the node can act on `board` as it is.
+
+        `now` is a time after the read and before the write. Raises `LeaseLost` and `Refused`.
+        """
+        self._read_at = now
+        others = self._live_others(board, now)
+        if self.has_joined:
+            self._check_own_entry(board)
+        elif not self._may_join(board, others, now):
+            return None
+        # `last_board` keeps the fence growing, and jobs from repeating, after a loss of data.
+        version = max(board.version, self._last_board.version) + 1
+        own = replace(
+            self._member,
+            wants=claim.wants,
+            holds=self._granted(claim, others),
+            report=claim.report,
+            beat=version,
+        )
+        proposal = Board(
+            id=board.id or self._session,
+            version=version,
+            members={**others, self._session: own},
+            runs=self._runs(board, claim),
+        )
+        if is_renewal(board, proposal) and not self._must_write(now):
+            return None
+        self._proposed_at = now
+        return proposal
+
+    def confirm(self, board: Board) -> None:
+        """Records that the store has saved the last proposal, which extends `deadline`."""
+        assert self._proposed_at is not None, "a write follows a proposal"
+        self._renewed_at = self._proposed_at
+        self._proposed_at = None
+        self._beat = board.version
+        self._last_board = board
+
+    def leave(self, board: Board) -> Board | None:
+        """Returns the board without this node's sessions, all of whose processes have exited."""
+        ours = {self._session, *self._dead}
+        if ours.isdisjoint(board.members):
+            return None
+        members = {key: member for key, member in board.members.items() if key not in ours}
+        return replace(board, version=board.version + 1, members=members)
+
+    def _must_write(self, now: float) -> bool:
+        # A write without a reply can still arrive, and release a slot that the node has started to
+        # use again. Only a newer write makes its comparison fail.
+        if self._proposed_at is not None:
+            return True
+        return now >= self._renewed_at + RENEW * self._member.lease
+
+    def _live_others(self, board: Board, now: float) -> dict[str, Member]:
+        expiries = {}
+        others = {}
+        for session, member in board.members.items():
+            if session == self._session or session in self._dead:
+                continue
+            entry = (session, member.beat)
+            expiries[entry] = self._expiries.get(entry, now + member.lease)
+            if now < expiries[entry]:
+                others[session] = member
+        self._expiries = expiries
+        return others
+
+    def _has_lost_data(self, board: Board) -> bool:
+        last = self._last_board
+        return bool(last.id) and (board.id != last.id or board.version < last.version)
+
+    def _check_own_entry(self, board: Board) -> None:
+        own = board.members.get(self._session)
+        if self._has_lost_data(board) or (own is not None and own.beat < self._beat):
+            raise LeaseLost(LOST_DATA)
+        if own is None:
+            raise LeaseLost("the other nodes saw no renewal for a whole lease")
+
+    def _may_join(self, board: Board, others: dict[str, Member], now: float) -> bool:
+        """Returns False while a conflicting entry may be that of a node that has died."""
+        if self._recovered_at is None and self._has_lost_data(board):
+            members = [self._member, *self._last_board.members.values()]
+            self._recovered_at = now + max(member.lease for member in members)
+        if self._recovered_at is not None and now < self._recovered_at:
+            raise Refused(
+                f"{LOST_DATA}; singletons start again after one lease. "
+                "Next time, stop all nodes first"
+            )
+        if self._session in board.members:  # the first write was saved, but got no reply
+            return True
+        conflicts = _conflicts(self._member, others)
+        self._first_beats = {
+            session: self._first_beats.get(session, others[session].beat) for session in conflicts
+        }
+        for session, text in conflicts.items():
+            if others[session].beat != self._first_beats[session]:
+                raise Refused(text)
+        return not conflicts
+
+    def _granted(self, claim: Claim, others: dict[str, Member]) -> dict[str, int]:
+        holds = dict(claim.holds)
+        for path, slots in claim.wants.items():
+            free = 1 if slots == 1 else home(others, path, self._member.node)
+            for other in others.values():
+                free &= ~other.mask(path)
+            holds[path] = holds.get(path, 0) | free
+        return {path: mask for path, mask in holds.items() if mask}
+
+    def _runs(self, board: Board, claim: Claim) -> dict[str, Run]:
+        runs = dict(board.runs)
+        for path, run in self._last_board.runs.items():
+            if path not in runs or run.minute > runs[path].minute:
+                runs[path] = run
+        for path, minute in claim.due.items():
+            if path not in runs:
+                runs[path] = Run(minute)
+            elif minute > runs[path].minute:
+                runs[path] = Run(minute, self._session)
+        newest = sorted(runs, key=lambda path: (runs[path].minute, path))[-RUNS_MAX:]
+        return {path: runs[path] for path in newest}
+
+
+def _conflicts(own: Member, others: dict[str, Member]) -> dict[str, str]:
+    """Returns the sessions that cannot share a board with `own`, each with an error message."""
+    names = {name for other in others.values() for name in (other.node, *other.peers)}
+    remedy = "give each cluster its own `prefix` in etcd, or its own `records_file`"
+    conflicts = {}
+    for session, other in others.items():
+        if names.isdisjoint((own.node, *own.peers)):
+            conflicts[session] = (
+                f"the record store belongs to another cluster ({', '.join(sorted(names))}); "
+                f"list those nodes in `peers`, or {remedy}"
+            )
+        elif own.authkey_hash and other.authkey_hash not in ("", own.authkey_hash):
+            conflicts[session] = (
+                "the record store belongs to another cluster, whose nodes have a different "
+                f"authkey; use the same `authkey_file`, or {remedy}"
+            )
+        elif other.node == own.node:
+            conflicts[session] = (
+                f"another node with the name {own.node!r} is already running in this cluster; "
+                "stop one of them, or give each node its own `name`"
+            )
+    return conflicts

@@ -1,0 +1,107 @@
+"""Saves the board in the record store, as JSON.
+
+During an upgrade, nodes of two versions write the same board. So a write keeps the fields that
+this version does not know, except in the parts that it changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from otp.cluster.board import FORMAT, Board, is_renewal
+from otp.copies.documents import Document, FileDocument, Json, Write
+from otp.copies.log_user import ErrorMessages
+from otp.copies.records import CoordinationError
+from otp.core.system import extras
+from otp.core.tree import ClusterConfig
+from otp.spec.etcd import EtcdOptions
+
+REQUEST_SHARE: Final = 0.125
+"""The longest wait for one etcd member, as a share of the lease. It leaves time to try others."""
+_ERROR_MESSAGES: Final = ErrorMessages(
+    many="singletons",
+    full_etcd="compact and defragment it, disarm its alarm, and set --auto-compaction-retention",
+    lost_etcd="stop all nodes before you empty or restore etcd",
+)
+
+
+class BoardStore:
+    """The board of the tree with the id `root`. All methods can raise `CoordinationError`.
+
+    `while_locked` is entered for as long as this process has locked a `records_file`.
+    """
+
+    def __init__(
+        self,
+        config: ClusterConfig,
+        root: str,
+        *,
+        while_locked: Callable[[], AbstractContextManager[None]],
+    ) -> None:
+        self._name = config.records_file or "etcd"
+        self.document: Document
+        if config.etcd is None:
+            self.document = FileDocument(config.records_file, root, _ERROR_MESSAGES, while_locked)
+        else:
+            self.document = _open_etcd(EtcdOptions(**config.etcd), root, config.lease)
+
+    def change(self, update: Callable[[Board], Board | None]) -> tuple[bool, Board]:
+        """Replaces the board by the result of `update`, unless that is None.
+
+        `update` is called again if another node writes first. Returns (replaced, current board).
+        """
+        current = Board()
+
+        def update_json(stored: Json | None) -> Write | None:
+            nonlocal current
+            old = Board() if stored is None else self._decode(stored)
+            new = update(old)
+            if new is None:
+                current = old
+                return None
+            current = new
+            return Write(_encode(stored or {}, old, new), notifies=not is_renewal(old, new))
+
+        is_written = self.document.update(update_json)
+        return is_written, current
+
+    def _decode(self, stored: Json) -> Board:
+        if stored.get("format") != FORMAT:
+            problem = f"the cluster's record has format {stored.get('format')}, not {FORMAT}"
+            raise CoordinationError(self._name, problem, "upgrade otp on this node")
+        try:
+            return msgspec.convert(stored, Board)
+        except msgspec.ValidationError as error:
+            problem = f"the cluster's record is corrupt ({error})"
+            remedy = "stop all nodes, and restore a backup"
+            raise CoordinationError(self._name, problem, remedy) from error
+
+
+def _encode(stored: Json, old: Board, new: Board) -> Json:
+    encoded: dict[str, Any] = stored | msgspec.to_builtins(new)
+    for field in ("members", "runs"):
+        for key, value in getattr(new, field).items():
+            if value == getattr(old, field).get(key):
+                encoded[field][key] = stored[field][key]
+    return encoded
+
+
+def _open_etcd(options: EtcdOptions, root: str, lease: float) -> Document:
+    try:
+        from otp.copies.etcd_document import EtcdDocument  # needs the extra
+    except ImportError as error:
+        remedy = f"install the extra `etcd`: {extras.install_command('etcd')}"
+        raise CoordinationError("etcd", str(error), remedy) from error
+    options = replace(
+        options,
+        # Durable children use ROOT/PATH, and no path has an "@". So renewals do not wake them.
+        prefix=f"{options.prefix.strip('/')}/{root}/@cluster",
+        connect_timeout=min(options.connect_timeout, REQUEST_SHARE * lease),
+        request_timeout=min(options.request_timeout, REQUEST_SHARE * lease),
+    )
+    return EtcdDocument(options, _ERROR_MESSAGES)

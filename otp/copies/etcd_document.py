@@ -1,0 +1,83 @@
+"""A `Document` in etcd.
+
+One thread per member watches for notifications, so a frozen member delays none of them, and no
+write waits for a watch.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+from etcd3gw.client import Etcd3Client
+from urllib3.exceptions import HTTPError
+
+from otp.copies.documents import Document, Json, Write
+from otp.copies.etcd import EtcdRecords, connect
+from otp.copies.log_user import ErrorMessages
+from otp.spec.etcd import EtcdOptions
+
+SILENCE_SECONDS_MAX: Final = 60.0
+"""A silent watch is replaced after this time, since its connection may be dead."""
+RECONNECT_SECONDS: Final = 0.5
+
+
+class EtcdDocument(Document):
+    """The only document under the prefix in `options`. Its threads run until the process exits."""
+
+    poll_seconds = math.inf
+    watch_fd: int
+
+    def __init__(self, options: EtcdOptions, error_messages: ErrorMessages) -> None:
+        self._records = EtcdRecords(options, error_messages)
+        self._key = f"{options.prefix}/document"
+        self._notified = dict.fromkeys(options.endpoints, 0)
+        """The last revision that each member's watch has reported."""
+        self.watch_fd = os.eventfd(0, os.EFD_CLOEXEC)
+        for endpoint in self._notified:
+            arguments = (endpoint, connect(options, endpoint), options.connect_timeout)
+            threading.Thread(target=self._watch, args=arguments, daemon=True).start()
+
+    def update(self, update: Callable[[Json | None], Write | None]) -> bool:
+        """See `Document.update`."""
+        notifies = False
+
+        def content(stored: Json | None) -> Json | None:
+            nonlocal notifies
+            write = update(stored)
+            if write is None:
+                return None
+            notifies = write.notifies
+            return write.content
+
+        return self._records.change_value(self._key, Json, content, lambda: notifies)[0]
+
+    def take_notifications(self) -> bool:
+        """See `Document.take_notifications`."""
+        os.eventfd_read(self.watch_fd)
+        return max(self._notified.values()) > self._records.revision
+
+    def _watch(self, endpoint: str, client: Etcd3Client, connect_timeout: float) -> None:
+        while True:
+            # `update` reports the errors that matter.
+            with (
+                suppress(OSError, HTTPError, msgspec.DecodeError, KeyError),
+                client.session.post(
+                    client.get_url("watch"),
+                    json=self._records.watch_request(),
+                    timeout=(connect_timeout, SILENCE_SECONDS_MAX),
+                    stream=True,
+                ) as watch,
+            ):
+                # The first line confirms the watch. It covers changes since the previous one.
+                for line in filter(None, watch.iter_lines(chunk_size=None)):
+                    header = msgspec.json.decode(line)["result"]["header"]
+                    self._notified[endpoint] = int(header["revision"])
+                    os.eventfd_write(self.watch_fd, 1)
+            time.sleep(RECONNECT_SECONDS)
