@@ -43,7 +43,12 @@ def _stop(arguments: argparse.Namespace) -> None:
         raise UsageError("--keep requires a PATH: specify the child that should stay stopped")
     with _lifecycle(arguments) as lifecycle:
         for target in lifecycle.find_all(arguments.paths):
+            note = lifecycle.stop_note(target)
             (lifecycle.keep_stopped if arguments.keep else lifecycle.stop)(target)
+            if note and arguments.json:
+                complain(0, f"otp stop: {note}")
+            elif note:
+                print_answer(arguments, None, note)
         if not arguments.paths:
             pid = lifecycle.stop_node()
             answer = {"path": "", "state": "stopped", "pid": pid}
@@ -93,9 +98,11 @@ def _lifecycle(arguments: argparse.Namespace, *, new_code: bool = False) -> Iter
             path = event.path
             state = event.state
             pid = event.pid
-            if event.why:
-                complain(0, f"otp {arguments.command}: {path}: {event.why}")
             line = f"{path}: {state}{f', pid {pid}' if pid else ''}"
+            if event.why and state == "standby":
+                line += f" ({event.why})"
+            elif event.why:
+                complain(0, f"otp {arguments.command}: {path}: {event.why}")
             print_answer(arguments, {"path": path, "state": state, "pid": pid}, line)
 
         yield Lifecycle(
@@ -154,6 +161,8 @@ examples:
   otp stop --keep importer        stays stopped until `otp start importer`
 
 Without --keep, the child starts again whenever its supervisor restarts, as in Erlang/OTP.
+
+A singleton moves to another node. To stop it everywhere, stop it on every node, standbys first.
 
 Children that do not exit within their `shutdown` time are killed. If the command reaches its
 --timeout, it exits with code 1 and the node continues the shutdown.""",

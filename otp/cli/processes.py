@@ -28,7 +28,8 @@ from otp.cli.command import (
 )
 from otp.cli.updates import as_json
 from otp.client.control import view
-from otp.client.control.selection import find, find_all
+from otp.client.control.cluster import require_cluster
+from otp.client.control.selection import find, find_all, refuse_standbys
 from otp.client.control.status import selected_rows, status
 from otp.client.control.updates import describe
 from otp.core.errors import NoProcess, OtpError
@@ -53,6 +54,8 @@ def _ps(arguments: argparse.Namespace) -> None:
 def _status(arguments: argparse.Namespace) -> int:
     from otp.client.control_connection import ControlConnection
 
+    if arguments.cluster:
+        return _cluster_status(arguments)
     arguments.run_dir = run_dir(arguments)
     with closing(ControlConnection.of(arguments.run_dir)) as control:
         found = status(control, arguments.paths, jobs=arguments.jobs, strict=arguments.strict)
@@ -77,6 +80,30 @@ def _status(arguments: argparse.Namespace) -> int:
     if found.notes:
         answer["notes"] = found.notes
     print_answer(arguments, answer, *(lines or ["all is well"]))
+    return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
+
+
+def _cluster_status(arguments: argparse.Namespace) -> int:
+    from otp.client.control_connection import ControlConnection
+    from otp.cluster.status import VERDICT_STYLES, cells, judge_cluster
+
+    if arguments.paths:
+        raise UsageError("--cluster checks all children; leave out PATH")
+    if arguments.jobs:
+        raise UsageError("--cluster shows failed jobs as warnings; use --strict instead of --jobs")
+    with closing(ControlConnection.of(run_dir(arguments))) as control:
+        found = judge_cluster(require_cluster(control))
+    headings = ("NODE", "STATUS", "RELEASE", "HOLDS")
+    rows = [cells(name, node) for name, node in found.nodes.items()]
+    widths = [max(map(len, column)) for column in zip(headings, *rows, strict=True)]
+    colour = paint()
+    lines = [colour("  ".join(map(str.ljust, headings, widths)).rstrip(), "bold")]
+    for row, node in zip(rows, found.nodes.values(), strict=True):
+        name, verdict, *rest = map(str.ljust, row, widths)
+        verdict = colour(verdict, VERDICT_STYLES[node.verdict])
+        lines.append("  ".join((name, verdict, *rest)).rstrip())
+    findings = [*found.problems, *(f"warning: {text}" for text in found.warnings)]
+    print_answer(arguments, found, *lines, "", *(findings or ["all is well"]))
     return OK if found.ok and not (arguments.strict and found.warnings) else DOWN
 
 
@@ -146,6 +173,7 @@ def _signal(arguments: argparse.Namespace) -> None:
     below = tuple(f"{target.row.path}/" for target in find_all(rows, arguments.paths))
     chosen = [row for row in rows if row.pid and f"{row.path}/".startswith(below)]
     if not chosen:
+        refuse_standbys(row for row in rows if f"{row.path}/".startswith(below))
         raise OtpError(f"{' '.join(arguments.paths)}: no process is running there")
     for row in chosen:
         pid = ask(arguments, KillProcess(row.process, arguments.signal))
@@ -156,6 +184,7 @@ def _signal(arguments: argparse.Namespace) -> None:
 def _address_of(path: str, rows: list[ProcessInfo]) -> str:
     """The address of a process from its path in `otp tree`. Raises OtpError."""
     row = find(rows, path).row
+    refuse_standbys([row])
     if row.type == "supervisor":
         raise OtpError(f"{path!r} is a supervisor and has no process; kill one of its children")
     if row.type == "node":
@@ -175,6 +204,8 @@ def _status_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--jobs", action="store_true", help=text)
     text = "also exit with code 3 if there is any warning"
     parser.add_argument("--strict", action="store_true", help=text)
+    text = "check all nodes of the cluster, and show their releases and singletons"
+    parser.add_argument("--cluster", action="store_true", help=text)
 
 
 def _kill_arguments(parser: argparse.ArgumentParser) -> None:
@@ -211,7 +242,8 @@ examples:
 STATUS = Command(
     arguments=(_ps_arguments, _status_arguments, node_arguments),
     run=_status,
-    json="print one JSON object: ok, down, failed_jobs, updates, durable, warnings",
+    json="print one JSON object: ok, down, failed_jobs, updates, durable, warnings; "
+    "with --cluster: ok, nodes, singletons, problems, warnings",
     examples="""\
 examples:
   otp status                      check the whole node
@@ -219,6 +251,7 @@ examples:
   otp status || exit 1            as a container health check
   otp status --strict             for alerts: any warning also counts
   otp status --jobs               a failed job, such as a backup, also counts
+  otp status --cluster            all nodes, and where each singleton runs
 
 The command exits with code 3 if a child should be running but is not, and prints one line for each
 such child. Children that have finished, are waiting for their schedule or were stopped on request
@@ -226,7 +259,11 @@ do not count. The exit code is also 3 if a shard of a durable child has no write
 copy; see `otp durable`.
 
 The output also lists running updates, and warnings such as a crash loop or a failed update.
-Warnings change the exit code only with --strict.""",
+Warnings change the exit code only with --strict.
+
+With --cluster, the exit code is 3 if a node is missing, a child is down on any node, a singleton
+runs nowhere, or the record store is unreachable. Differing releases are a warning. Each node
+reports through the record store, so a change takes a few seconds to show.""",
 )
 PS = Command(
     arguments=(_ps_arguments, node_arguments),

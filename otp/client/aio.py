@@ -283,6 +283,7 @@ class AsyncNode(AsyncNames):
     reload = _operates(Node.reload)
     scale = _operates(Node.scale)
     status = _operates(Node.status)
+    cluster_status = _operates(Node.cluster_status)
     processes = _controls(Node.processes)
     kill = _controls(Node.kill)
     start_child = _controls(Node.start_child)

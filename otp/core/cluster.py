@@ -10,6 +10,10 @@ from typing import Literal, TypeAlias
 import msgspec
 
 Verdict: TypeAlias = Literal["ok", "warning", "down", "unknown", "missing"]
+ACTIVE = "active"
+"""The state of a singleton that runs, waits for its schedule, or has finished its work."""
+STALE_SHARE = 0.5
+"""After this share of a lease, a report no longer counts."""
 
 
 class NodeReport(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -25,7 +29,7 @@ class NodeReport(msgspec.Struct, frozen=True, omit_defaults=True):
     warnings: tuple[str, ...] = ()
     """The first few lines of its own `otp status`."""
     singletons: dict[str, str] = {}
-    """The local state of each singleton that it declares, as in `otp.core.states`."""
+    """The local state of each singleton that it declares: `ACTIVE`, or as in `otp.core.states`."""
     overdue: tuple[str, ...] = ()
     """The singletons that it holds, and that have not been running for a while."""
     ordinary: tuple[str, ...] = ()
@@ -55,3 +59,25 @@ class ClusterView(msgspec.Struct, frozen=True):
     moves: dict[str, dict[str, int]] = {}
     """How often each singleton has moved to this node, by reason."""
     leases_lost: int = 0
+    silent: dict[str, float] = {}
+    """For each member, the seconds since this node last saw it renew its lease."""
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether the node still waits for the first answer of the store."""
+        return self.age is None and not self.store_error
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the node has renewed its lease recently. A single failure does not count."""
+        return self.has_lease and self.age is not None and self.age < STALE_SHARE * self.lease
+
+    def is_silent(self, node: str) -> bool:
+        """Whether a member has missed several renewals, as a frozen node does."""
+        return self.silent.get(node, 0.0) >= STALE_SHARE * self.lease
+
+    def holders_of(self, address: str) -> list[str]:
+        """Returns the nodes that hold a singleton. A node without a lease knows none."""
+        if not self.has_lease:
+            return []
+        return sorted(node for node, slots in self.holders.get(address, {}).items() if slots)

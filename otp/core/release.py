@@ -55,6 +55,8 @@ class Code(msgspec.Struct, frozen=True):
     """The folders and single modules that were saved."""
     stamp: str = ""
     """A hash of file sizes and times. While it stays the same, nobody needs to read the files."""
+    content: str = ""
+    """A short hash that does not depend on the project's folder, so that nodes can compare it."""
 
     def placed(self, path: str) -> str:
         """Returns where a path leads in this release, wherever its links point by now."""

@@ -10,6 +10,7 @@ from typing import Final, Literal, TypeAlias
 
 import msgspec
 
+from otp.core.cluster import ClusterView
 from otp.core.requests import ProcessInfo
 
 Name: TypeAlias = Literal[
@@ -25,6 +26,7 @@ Name: TypeAlias = Literal[
     "scheduled",
     "finished",
     "inactive",
+    "standby",
 ]
 Style: TypeAlias = Literal["good", "busy", "bad", ""]
 
@@ -57,6 +59,7 @@ STATES: Final[dict[Name, State]] = {
     "scheduled": State("scheduled"),  # a job that waits for its time
     "finished": State("finished"),
     "inactive": State("inactive"),
+    "standby": State("standby"),  # a singleton that this node does not hold
 }
 
 
@@ -87,6 +90,22 @@ def state_name(row: ProcessInfo, *, is_stopping: bool = False, by_request: bool 
         case "shutdown":
             return "stopped"
     return "failed"
+
+
+def with_standbys(rows: list[ProcessInfo], root: str, cluster: ClusterView) -> list[ProcessInfo]:
+    """Marks the singletons that have no process only because this node does not hold them."""
+    holders = {f"{root}/{address}": cluster.holders_of(address) for address in cluster.singletons}
+
+    def marked(row: ProcessInfo) -> ProcessInfo:
+        nodes = holders.get(row.path)
+        if nodes is None or cluster.node in nodes:
+            return row
+        if row.state != "undefined" or row.paused or row.kept:
+            return row
+        holder = ", ".join(nodes)
+        return msgspec.structs.replace(row, status="standby", holder=holder, next_start=0.0)
+
+    return [*map(marked, rows)]
 
 
 def state_of(row: ProcessInfo) -> State:
@@ -121,6 +140,8 @@ def should_run(row: ProcessInfo) -> bool:
 
 def has_failed_run(row: ProcessInfo) -> bool:
     """Returns whether this is a job whose last complete run has failed."""
+    if state_name(row) == "standby":  # later runs happen on another node
+        return False
     return _is_job(row) and exit_kind(row) not in ("", "normal", "shutdown")
 
 

@@ -154,10 +154,24 @@ def _read(code: Code) -> tuple[Code, Scan, packages.Installed]:
         digests = sorted((path, store.digest(source)) for path, source in scan.sources.items())
         stamp = _stamp(code, scan, installed) if scan.is_settled else ""
         named = _named(code, repr((digests, installed.versions)))
-        return replace(named, roots=tuple(scan.roots), stamp=stamp), scan, installed
+        content = _content_hash(digests, scan.roots, installed)
+        named = replace(named, roots=tuple(scan.roots), stamp=stamp, content=content)
+        return named, scan, installed
     raise CodeError(
         f"the files in {', '.join(scan.roots)} keep changing; wait until they are complete"
     )
+
+
+def _content_hash(
+    digests: list[tuple[str, str]], roots: list[str], installed: packages.Installed
+) -> str:
+    """Hashes the packages, and each source with its path below the outermost root."""
+    outermost_first = sorted(roots, key=len)
+    files = []
+    for path, digest in digests:
+        root = next((root for root in outermost_first if is_within(path, root)), "")
+        files.append((path.removeprefix(root) or os.path.basename(path), digest))
+    return store.digest(repr((sorted(files), sorted(installed.contents))).encode())[:NAME_DIGITS]
 
 
 def _has_module(folder: str, code: Code) -> bool:

@@ -11,6 +11,7 @@ from posixpath import commonpath
 
 import msgspec
 
+from otp.core.cluster import ClusterView
 from otp.core.requests import (
     CallStats,
     Certificates,
@@ -22,6 +23,7 @@ from otp.core.requests import (
 from otp.core.states import exit_kind, has_failed_run, is_in_crash_loop, state_name
 from otp.core.text import one_line
 from otp.telemetry.certificates import certificate_problems
+from otp.telemetry.cluster_health import disagreements, lease_problem, not_running
 from otp.telemetry.durable_health import DATA_REMEDY, MISMATCH_ADVICE
 
 STUCK_SECONDS = 10.0
@@ -67,6 +69,7 @@ class Facts(msgspec.Struct, frozen=True):
     certificates: Certificates = Certificates()
     mismatches: Mapping[str, str] = {}
     """Like `store_errors`, for classes that do not fit their data."""
+    cluster: ClusterView | None = None
 
 
 class LastComparison:
@@ -148,7 +151,7 @@ _FAILURE_TEXTS = {
     "overloaded": "were refused as overloaded; add capacity or send less, and see `otp top`",
     "down": "found it down, or it could not start; see `otp logs PATH`",
 }
-_NOT_SERVING = ("starting", "stopping", "stopped", "scheduled", "inactive")
+_NOT_SERVING = ("starting", "stopping", "stopped", "scheduled", "inactive", "standby")
 
 
 def _serving_since(path: str, rows: Sequence[ProcessInfo]) -> float | None:
@@ -256,30 +259,49 @@ def _undeployed_code(facts: Facts) -> Findings:
     else:
         return
     text = f"a reboot would {effect}: {cause}"
-    yield _root(facts), 0.0, f"{text}; {remedy}, or use `otp deploy`"
+    yield root_path(facts.rows), 0.0, f"{text}; {remedy}, or use `otp deploy`"
 
 
 def _not_compared(facts: Facts) -> Findings:
     if facts.releases.not_compared and not any(_undeployed_code(facts)):
-        yield _root(facts), 0.0, facts.releases.not_compared
+        yield root_path(facts.rows), 0.0, facts.releases.not_compared
 
 
 def _lost_sources(facts: Facts) -> Findings:
     if names := ", ".join(facts.releases.lost):
         text = f"the saved sources of {names} were deleted, so a restart or a rollback may fail"
         remedy = "keep cleanup jobs out of the run directory, and use `otp deploy --force`"
-        yield _root(facts), 0.0, f"{text}; {remedy}"
+        yield root_path(facts.rows), 0.0, f"{text}; {remedy}"
 
 
-def _root(facts: Facts) -> str:
+def root_path(rows: Sequence[ProcessInfo]) -> str:
     """Returns the path for a warning about the whole node."""
-    last = next((row for row in reversed(facts.rows) if row.type == "supervisor"), facts.rows[0])
+    last = next((row for row in reversed(rows) if row.type == "supervisor"), rows[0])
     return last.path.partition("/")[0]
 
 
 def _certificates(facts: Facts) -> Findings:
     for since, text in certificate_problems(facts.certificates, facts.now):
-        yield _root(facts), since, text
+        yield root_path(facts.rows), since, text
+
+
+def _lease(facts: Facts) -> Findings:
+    if facts.cluster is not None and (problem := lease_problem(facts.cluster)):
+        age = facts.cluster.age
+        yield root_path(facts.rows), 0.0 if age is None else facts.now - age, problem
+
+
+def _singletons_down(facts: Facts) -> Findings:
+    view = facts.cluster
+    if view is not None and view.is_current:
+        for address, text in not_running(view, view.singletons, allow_starts=True):
+            yield f"{root_path(facts.rows)}/{address}", 0.0, text
+
+
+def _singleton_mismatches(facts: Facts) -> Findings:
+    if facts.cluster is not None and facts.cluster.is_current:
+        for address, text in disagreements(facts.cluster):
+            yield f"{root_path(facts.rows)}/{address}", 0.0, text
 
 
 def _moved_links(facts: Facts) -> Findings:
@@ -413,4 +435,7 @@ KINDS: dict[str, Callable[[Facts], Findings]] = {
     "lost_sources": _lost_sources,
     "moved_link": _moved_links,
     "certificate": _certificates,
+    "lease": _lease,
+    "singleton_down": _singletons_down,
+    "singleton_mismatch": _singleton_mismatches,
 }

@@ -26,7 +26,7 @@ from otp.client.control.view import (
     uptime,
 )
 from otp.core.requests import ProcessInfo
-from otp.core.states import state_of
+from otp.core.states import state_name, state_of
 from otp.core.text import short_size
 from otp.core.tree import is_forgotten
 from otp.telemetry.log_format import strip_control_sequences
@@ -93,6 +93,13 @@ class Notice(msgspec.Struct, frozen=True):
     style: str
 
 
+class ClusterTable(msgspec.Struct, frozen=True):
+    """The cells and the style of each node, and the text and the style of each finding."""
+
+    rows: list[tuple[tuple[str, ...], str]]
+    findings: list[tuple[str, str]]
+
+
 def render(
     snapshot: NodeSnapshot,
     selected: Selected | None,
@@ -148,6 +155,7 @@ def render(
         problem=snapshot.problem,
         updates=updates[:FAILING_MAX],
         more_updates=max(0, len(updates) - FAILING_MAX),
+        cluster=None if selected else _cluster_table(snapshot),
         failures=failures,
         more_failures=max(0, len(failed) - FAILING_MAX),
         groups=[[row for row in rows if not row.own], [row for row in rows if row.own]],
@@ -159,6 +167,29 @@ def render(
         buttons=buttons(snapshot.rows, info) if info else (),
         lines=[log_line(line, selected.path) for line in selected.lines] if selected else [],
     )
+
+
+def _cluster_table(snapshot: NodeSnapshot) -> ClusterTable | None:
+    if snapshot.cluster is None:
+        return None
+    from otp.cluster.status import VERDICT_STYLES, cells, judge_cluster
+
+    found = judge_cluster(snapshot.cluster)
+    rows = [
+        (cells(name, node), str(VERDICT_STYLES[node.verdict])) for name, node in found.nodes.items()
+    ]
+    findings = [(text, "bad") for text in found.problems]
+    findings += [(text, "busy") for text in found.warnings]
+    # The page already shows the problems of its own node.
+    own_prefix = f"node {snapshot.cluster.node}: "
+    own_texts = tuple(warning.text for warning in snapshot.warnings())
+    others = [
+        (text, style)
+        for text, style in findings
+        if not text.startswith(own_prefix)
+        and (text.startswith("node ") or not text.endswith(own_texts))
+    ]
+    return ClusterTable(rows, others)
 
 
 def log_line(line: str, path: str) -> str:
@@ -203,7 +234,7 @@ def _row(branch: Branch, indent: int, root: str, snapshot: NodeSnapshot, now: fl
         state=state,
         event="restarts" if info.state == "restarting" else "next run",
         wait=span(info.next_start - now) if info.next_start else "",
-        style=state_of(info).style,
+        style="standby" if info.holder else state_of(info).style,
         up=uptime(info, now) if info.started else "",
         restarts=str(info.restarts or ""),
         cpu=f"{usage.cpu:.1f}" if usage else "",
@@ -223,6 +254,8 @@ def buttons(rows: Sequence[ProcessInfo], info: ProcessInfo) -> tuple[str, ...]:
         return ("restart",)
     if find(rows, info.path).supervisor is None:
         return ()
+    if state_name(info) == "standby":
+        return ("stop",)
     if info.state == "undefined":
         return ("start",)
     comes_back = not info.dynamic and not is_forgotten(info.restart, info.autostart)

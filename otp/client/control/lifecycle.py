@@ -13,6 +13,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from otp.client.control import view
+from otp.client.control.cluster import cluster_of, stop_note
 from otp.client.control.last_output import with_last_output
 from otp.client.control.limits import (
     ANSWER_SECONDS_MAX,
@@ -112,6 +113,22 @@ class Lifecycle:
             os.close(pidfd)
         return pid
 
+    def stop_note(self, target: Selection) -> str:
+        """Says what a stop would mean for the cluster, or returns "". Raises OtpError."""
+        cluster = cluster_of(self._control)
+        return "" if cluster is None else stop_note(cluster, target.address)
+
+    def _standbys(self, targets: Sequence[Selection]) -> list[ChildNews]:
+        """Returns an event for each target that is a singleton on standby now."""
+        if cluster_of(self._control) is None:
+            return []
+        paths = {target.row.path for target in targets}
+        return [
+            ChildNews(row.path, "standby", why=view.holder_text(row))
+            for row in self.rows()
+            if row.path in paths and state_name(row) == "standby"
+        ]
+
     def keep_stopped(self, target: Selection) -> None:
         """Stops a child until somebody starts it, whatever starts again. Raises OtpError."""
         _check_restartable(target)
@@ -144,6 +161,9 @@ class Lifecycle:
             raise _refused(error, target) from error
         # A job (`ready: exit`) has already finished when the answer arrives.
         is_over = info.state == "undefined"
+        if is_over and (standbys := self._standbys([target])):
+            self._on_change(standbys[0])
+            return
         self._on_change(ChildNews(target.row.path, "finished" if is_over else "started", info.pid))
 
     def missing_for(self, target: Selection) -> list[str]:
@@ -162,7 +182,11 @@ class Lifecycle:
         notes = self._code_notes(self.rows(), [target]) if name == "restart" else []
         changes: dict[str, Callable[[Selection], None]]
         changes = {"restart": self.restart, "stop": self.stop, "start": self.start}
+        if name == "stop" and (note := self.stop_note(target)):
+            notes.append(note)
         changes[name](target)
+        if self._standbys([target]):
+            return view.state_text(self.find(target.row.path).row, time.time())
         return "; ".join(("done", *notes))
 
     def restart_paths(
@@ -183,7 +207,8 @@ class Lifecycle:
         targets = _with_stopped(rows, find_all(rows, paths), rolling=rolling)
         left_out = [target.row for target in targets if not _is_taken(rows, target)]
         if len(left_out) == len(targets):
-            on_note("no matching child is running; `otp start` starts a child")
+            note = "; ".join(filter(None, map(view.standby_problem, left_out)))
+            on_note(note or "no matching child is running; `otp start` starts a child")
         else:
             for row in filter(_is_stopped_for_now, left_out):
                 on_note(f"{row.path} stays stopped; `otp start` starts it")
@@ -269,10 +294,13 @@ class Lifecycle:
                 if child.row.key is None:
                     _check_restartable(child)
         reported: set[str] = set()
+        children = [child for group in groups for child in group]
+        standbys = {child.row.path for child in children if state_name(child.row) == "standby"}
 
         def on_event(event: ChildNews) -> None:
             reported.add(event.path)
-            self._on_change(event)
+            if event.path not in standbys or event.state == "started":
+                self._on_change(event)
 
         addresses = tuple(tuple(child.address for child in group) for group in groups)
         update = new_update(restart=addresses, rolling=rolling, pause=pause)
@@ -294,6 +322,8 @@ class Lifecycle:
                 seconds=self._seconds,
                 on_event=on_event,
             )
+        for event in self._standbys(children):
+            self._on_change(event)
         return reported
 
     def _ask(self, request: object, to: str, path: str) -> ChildInfo:

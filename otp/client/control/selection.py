@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from otp.client.control.view import standby_problem
 from otp.core.errors import OtpError
 from otp.core.messages import Via, all_keys, parse_via
 from otp.core.requests import ProcessInfo
@@ -53,9 +54,22 @@ def find(rows: Sequence[ProcessInfo], path: str) -> Selection:
             if path == all_keys(via.group):  # must not select the empty key
                 raise OtpError(f"{path!r} names no key; write {path}:KEY")
             return _find_key(rows, via)
+        # The children of a singleton have rows only on its holder.
+        refuse_standbys(
+            row
+            for row in rows
+            if path.startswith((f"{row.path}/", f"{row.path.partition('/')[2]}/"))
+        )
         guess = suggestion(path, entries)
         raise OtpError(f"no process {path!r}{guess} (`otp ps` lists all processes)")
     return _selection(rows, entries[found])
+
+
+def refuse_standbys(rows: Iterable[ProcessInfo]) -> None:
+    """Raises OtpError if any of these is a singleton that this node does not hold."""
+    for row in rows:
+        if problem := standby_problem(row):
+            raise OtpError(problem)
 
 
 def _find_key(rows: Sequence[ProcessInfo], via: Via) -> Selection:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from otp.client.control.view import release_text, span, uptime
+from otp.core.cluster import ClusterView
 from otp.core.requests import (
     CallStats,
     Certificates,
@@ -69,13 +70,22 @@ class NodeSnapshot(msgspec.Struct, frozen=True):
     calls: dict[str, CallStats] = {}
     releases: ReleaseInfo = ReleaseInfo()
     certificates: Certificates = Certificates()
+    cluster: ClusterView | None = None
 
     def warnings(self) -> list[NodeWarning]:
         """The warnings that `otp status` would show."""
         updates = [one.info for one in self.updates]
         calls = [*self.calls.values()]
         facts = Facts(
-            self.at, self.rows, updates, self.metrics, {}, calls, self.releases, self.certificates
+            self.at,
+            self.rows,
+            updates,
+            self.metrics,
+            {},
+            calls,
+            self.releases,
+            self.certificates,
+            cluster=self.cluster,
         )
         return judge(facts)
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.client.control.selection import find_all
+from otp.client.control.selection import find_all, refuse_standbys
 from otp.client.control_connection import ControlConnection
 from otp.core.errors import OtpError
 from otp.core.requests import NodeInfo, ProcessInfo
@@ -77,6 +77,7 @@ def _workers(rows: Sequence[ProcessInfo], paths: Sequence[str]) -> dict[int, Pro
         if pid
     }
     if not workers:
+        refuse_standbys(target.row for target in targets)
         raise OtpError(f"{' '.join(paths)}: no Python worker is running there; see `otp ps`")
     return workers
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from otp.client.control.cluster import cluster_of
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.running_code import COMPARE_SECONDS_MAX, STRICT_SECONDS_MAX, releases_of
 from otp.client.control.selection import Selection, find_all
@@ -66,8 +67,10 @@ def status(
 ) -> Status:
     """Judges these children, or all. With `jobs`, a failed job is not ok. Raises OtpError.
 
-    With `strict`, it waits longer for the node to compare its code with the disk.
+    With `strict`, it waits longer for the node to compare its code with the disk, and to join its
+    cluster.
     """
+    cluster = cluster_of(control, wait=strict)
     everything = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
     rows, named = selected_rows(paths, everything)
     seconds = STRICT_SECONDS_MAX if strict else COMPARE_SECONDS_MAX
@@ -96,7 +99,9 @@ def status(
     failed_jobs = [*filter(has_failed_run, rows)]
     infos = including(list_updates(control, ANSWER_SECONDS_MAX), [row.path for row in named])
     updates = [info for info in infos if info.state not in ("done", "cancelled")]
-    facts = Facts(now, everything, updates, metrics, store_errors, calls, releases, tls, mismatches)
+    facts = Facts(
+        now, everything, updates, metrics, store_errors, calls, releases, tls, mismatches, cluster
+    )
     warnings = judge(facts)
     warnings = concerning(warnings, [row.path for row in named])
     is_ok = has_all_shards and not (down or (jobs and failed_jobs))

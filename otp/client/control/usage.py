@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import closing
 
+from otp.client.control.cluster import cluster_of
 from otp.client.control.running_code import releases_of
 from otp.client.control.snapshot import LOG_LINES, NodeSnapshot, UpdateDisplay, Usage
 from otp.client.control.status import call_stats, certificates_of
@@ -95,6 +96,7 @@ def sample(control: ControlConnection, sampler: Sampler) -> NodeSnapshot:
         calls=calls,
         releases=releases,
         certificates=certificates_of(control),
+        cluster=cluster_of(control),
     )
 
 

@@ -93,7 +93,7 @@ def _tree_line(stem: str, branch: Branch, width: int, now: float, paint: Paint) 
     row = branch.row
     name = paint(branch.label, "bold") + " " * (width - len(stem) - len(branch.label))
     state, style = state_text(row, now), state_of(row).style
-    if row.type in ("supervisor", "node", "zygote"):
+    if row.type in ("supervisor", "node", "zygote") and state_name(row) != "standby":
         state, style = row.type, ""
     facts = [paint(state, style) if style else state]
     facts += [f"pid {row.pid}"] if row.pid else []
@@ -148,7 +148,22 @@ def state_text(row: ProcessInfo, now: float) -> str:
         return f"next run in {span(row.next_start - now)}"
     if row.next_start and state is STATES["restarting"]:
         return f"{state.text} in {max(0.0, row.next_start - now):.1f} s"
+    if row.holder:
+        return f"{state.text} ({holder_text(row)})"
     return state.text
+
+
+def holder_text(row: ProcessInfo) -> str:
+    """Says where a singleton on standby runs; "" if that is not known."""
+    return f"runs on {one_line(row.holder)}" if row.holder else ""
+
+
+def standby_problem(row: ProcessInfo) -> str:
+    """Explains why a command finds no process for a singleton; "" unless it is on standby."""
+    if state_name(row) != "standby":
+        return ""
+    advice = "run this command there" if row.holder else "see `otp status --cluster`"
+    return f"{row.path} is on {state_text(row, 0.0)}; {advice}"
 
 
 def release_text(row: ProcessInfo) -> str:

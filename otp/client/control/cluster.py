@@ -1,0 +1,70 @@
+"""Asks a node about its cluster."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.core.cluster import ClusterView
+from otp.core.errors import OtpError, Undecodable
+from otp.core.requests import GetCluster
+
+if TYPE_CHECKING:
+    from otp.client.control_connection import ControlConnection
+
+JOIN_SECONDS_MAX = 3.0
+"""How long a check waits for the first lease of a node that has just started."""
+POLL_SECONDS = 0.05
+
+
+def cluster_of(control: ControlConnection, *, wait: bool = False) -> ClusterView | None:
+    """Returns a node's view of its cluster, or None if it has none. Raises OtpError.
+
+    With `wait`, a node that has just started gets a moment to join.
+    """
+    deadline = time.monotonic() + JOIN_SECONDS_MAX
+    while True:
+        try:
+            view: ClusterView | None = control.ask(GetCluster(), timeout=ANSWER_SECONDS_MAX)
+        except Undecodable:  # the node is too old to have one
+            return None
+        if view is None or not (wait and view.is_joining) or time.monotonic() > deadline:
+            return view
+        time.sleep(POLL_SECONDS)
+
+
+def require_cluster(control: ControlConnection) -> ClusterView:
+    """Like `cluster_of`, but raises OtpError for a node without a cluster."""
+    view = cluster_of(control, wait=True)
+    if view is None:
+        raise OtpError(
+            "this node is not part of a cluster; set `cluster` under `node:` and restart it, "
+            "or use plain `otp status`"
+        )
+    return view
+
+
+def stop_note(view: ClusterView, address: str) -> str:
+    """Says what stopping a child means for the singletons at, above or below it, if any."""
+    for above in view.singletons:
+        if address.startswith(f"{above}/") and above not in view.keyed:
+            return f"it starts again if the singleton {above} moves to another node"
+    affected = [path for path in view.singletons if f"{path}/".startswith(f"{address}/")]
+    if not affected:
+        return ""
+    effects = []
+    for path in affected:
+        holders = view.holders_of(path)
+        others = (report for name, report in view.members.items() if name != view.node)
+        if not view.is_current:
+            effect = "may run on another node"
+        elif holders and view.node not in holders:
+            effect = f"keeps running on {', '.join(holders)}, and will not move here"
+        elif any(report.singletons.get(path, "stopped") != "stopped" for report in others):
+            effect = "moves to another node"
+        else:
+            effect = "runs nowhere now, and moves to the next node that can take it"
+        effects.append(f"the singleton {path} {effect}")
+    advice = f"to stop it everywhere, run `otp stop --keep {address}` on every node, standbys first"
+    return "; ".join((*effects, advice))

@@ -1,0 +1,70 @@
+"""Finds the problems of a cluster in one node's view of it. Pure.
+
+Both a node's own warnings and `otp status --cluster` are made from these.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from otp.core.cluster import ACTIVE, ClusterView, NodeReport
+from otp.core.states import STATES
+
+_STATE_TEXTS: dict[str, str] = {name: state.text for name, state in STATES.items()}
+
+
+def lease_problem(view: ClusterView) -> str:
+    """Returns why a node cannot rely on its view, or an empty text."""
+    if view.is_current:
+        return ""
+    if view.has_lease:
+        effect = "this node cannot renew its lease, so its singletons will stop"
+    else:
+        effect = "this node has no lease, so it runs no singletons"
+    cause = view.store_error or "no answer from the record store of `cluster`; check the store"
+    return f"{effect}: {cause}"
+
+
+def not_running(
+    view: ClusterView, addresses: Iterable[str], *, allow_starts: bool
+) -> Iterator[tuple[str, str]]:
+    """Yields those of these singletons that run nowhere, each with an explanation.
+
+    With `allow_starts`, a holder has one lease to start or replace its singleton. Otherwise a
+    deploy on one node would fail `otp status --strict` on the next.
+    """
+    for address in addresses:
+        holders = {name: view.members.get(name, NodeReport()) for name in view.holders_of(address)}
+        if not holders:
+            yield address, f"runs nowhere: {_why_unheld(view, address)}"
+        elif all(report.singletons.get(address) != ACTIVE for report in holders.values()):
+            name = min(holders)
+            state = holders[name].singletons.get(address, "standby")
+            if state == "standby":  # the report is older than the move
+                state = "starting"
+            if not allow_starts or state == "failed" or address in holders[name].overdue:
+                cause = (
+                    f'its state on {name}, which holds it, is "{_STATE_TEXTS.get(state, state)}"'
+                )
+                yield address, f"runs nowhere: {cause}; see `otp logs {address}` there"
+
+
+def _why_unheld(view: ClusterView, address: str) -> str:
+    states = {report.singletons.get(address) for report in view.members.values()}
+    if states - {None} == {"stopped"}:
+        return f"it is stopped on every node; use `otp start {address}`"
+    return f"no node holds it; see `otp logs {address}` on each node"
+
+
+def disagreements(view: ClusterView) -> Iterator[tuple[str, str]]:
+    """Yields each child that is a singleton on some nodes and an ordinary child on others.
+
+    A node without that child is no problem: it is just not a candidate.
+    """
+    members = sorted(view.members.items())
+    for address in sorted({address for _, report in members for address in report.ordinary}):
+        single = ", ".join(name for name, report in members if address in report.singletons)
+        ordinary = ", ".join(name for name, report in members if address in report.ordinary)
+        if single:
+            text = f"is a singleton on {single} but not on {ordinary}, so it can run more than once"
+            yield address, f"{text}; give it the same `singleton` on all nodes"
