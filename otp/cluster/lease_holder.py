@@ -177,7 +177,7 @@ class LeaseHolder:
 
 def main() -> None:
     """`python -m otp.cluster.lease_holder CONTROL SWITCH`; only nodes run it."""
-    if len(sys.argv) != 3:  # noqa: PLR2004
+    if len(sys.argv) != 3:
         sys.exit("otp.cluster.lease_holder is started by a node; see the node option `cluster`")
     set_process_name("lease-holder")
     # A signal to all processes of a service must leave the singletons time to stop gracefully.
