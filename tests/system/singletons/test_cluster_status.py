@@ -1,0 +1,55 @@
+"""What operators see of three real nodes."""
+
+import asyncio
+import json
+
+import pytest
+
+import otp
+import otp.aio
+from otp.testing import eventually
+from tests.system.singletons.nodes import ACTOR, KEYS, WAIT_SECONDS_MAX, three_nodes
+
+pytestmark = pytest.mark.long
+
+
+def wait_for(condition):
+    return eventually(condition, within=WAIT_SECONDS_MAX)
+
+
+def test_commands_follow_a_singleton_through_the_cluster(tmp_path):
+    with three_nodes(tmp_path, ACTOR, KEYS, start="a") as nodes:
+
+        def run(name, *words, code=0):
+            done = nodes.command(name, *words)
+            assert done.returncode == code, done.stdout
+            return done.stdout
+
+        def kinds(name):
+            return [warning.kind for warning in nodes[name].status().warnings]
+
+        async def from_asyncio():
+            async with otp.aio.connect(run_dir=nodes.trees["a"]["node"]["run_dir"]) as node:
+                return await node.cluster_status()
+
+        nodes.holder("actor")
+        assert asyncio.run(from_asyncio()).nodes["b"].verdict == "missing"
+        nodes.trees["c"]["children"][0] = {"id": "actor", "command": ["sleep", "600"]}
+        nodes.start("bc")
+        wait_for(lambda: all(kinds(name) == ["singleton_mismatch"] for name in "abc"))
+        wait_for(lambda: nodes["b"].cluster_status().ok)
+        answer = json.loads(run("b", "status", "--cluster", "--strict", "--json", code=3))
+        assert answer["singletons"]["actor"] == ["a"]
+        assert len(answer["warnings"]) == 1  # the same code in three folders is one release
+        assert run("b", "start", "actor") == "root/actor: standby (runs on a)\n"
+        assert nodes["b"].restart("actor").steps == [
+            otp.ChildNews("root/actor", "standby", why="runs on a")
+        ]
+
+        nodes.stop("c")
+        assert "moves to another node" in run("a", "stop", "actor")
+        nodes.holder("actor", other_than="a")
+        run("b", "stop", "actor")
+        wait_for(lambda: kinds("a") == kinds("b") == ["singleton_down"])
+        assert "actor: runs nowhere" in run("a", "status", "--cluster", code=3)
+        assert nodes["a"].status().ok
