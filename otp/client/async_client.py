@@ -16,11 +16,12 @@ from otp.client.client import (
     connect_pauses,
     envelope,
     forked,
+    lane_request,
     try_to_connect,
 )
 from otp.client.tasks import error_line
 from otp.core import codec
-from otp.core.codec import decode_frame, encode
+from otp.core.codec import decode_frame
 from otp.core.errors import CallTimeout, Disconnected, NotRunning, OtpError, Overloaded
 from otp.core.frames import (
     ANY_FILES,
@@ -28,8 +29,8 @@ from otp.core.frames import (
     CAST,
     HELLO,
     INFO,
-    LANE,
     NEEDS_TRUST,
+    SINGLETONS,
     Envelope,
     OpenLane,
 )
@@ -40,9 +41,9 @@ from otp.core.messages import (
     ClassInsteadOfMessage,
     Pid,
     Request,
-    node_of,
     wire_address,
 )
+from otp.core.singleton_addresses import SingletonAddresses, decode_addresses
 from otp.core.system.requirements import check_can_connect
 from otp.core.transport import FrameSocket, ProtocolError, check_server
 from otp.worker.lanes import refuse_pickle
@@ -106,7 +107,10 @@ class _Connection:
                     self.takes_any_files = bool(answer.ref & ANY_FILES)
                     if self.takes_any_files:
                         self.frames.agree_on_files()
+                    self._client._singletons = decode_addresses(answer.body)
                     self.ready.set_result(answer.to)
+                elif answer.kind == SINGLETONS:
+                    self._client._singletons = decode_addresses(answer.body)
                 else:
                     self._client._receive(answer)
         except (EOFError, ProtocolError):
@@ -169,6 +173,7 @@ class AsyncClient:
         self._closing: _Connection | None = None
         self._connecting = asyncio.Lock()
         self._pid = ""
+        self._singletons: SingletonAddresses | None = None
         self._waiting: dict[int, tuple[asyncio.Future[Envelope], Any, Address]] = {}
         self._casts: set[asyncio.Task[None]] = set()
         self._writing = False  # a message of this iteration of the event loop was written
@@ -224,7 +229,7 @@ class AsyncClient:
         self._waiting[ref] = (future, request, to)
         timer = loop.call_at(until, self._expire, ref, timeout)
         try:
-            self._write(envelope(CALL, to, self._pid, ref, request, ttl))
+            self._write(envelope(CALL, to, self._pid, ref, request, ttl, self._singletons))
             if self._connection is None and was_connected:
                 # The write found the connection closed, so the request cannot have run.
                 return await self.call(to, request, timeout=timeout)
@@ -276,7 +281,7 @@ class AsyncClient:
         if self._loop is None or asyncio._get_running_loop() is not self._loop:
             return
         if self._connection is not None:
-            self._write(envelope(CAST, to, self._pid, 0, message))
+            self._write(envelope(CAST, to, self._pid, 0, message, singletons=self._singletons))
             return
 
         async def cast_later() -> None:
@@ -309,7 +314,7 @@ class AsyncClient:
             what = f"{codec.KINDS[kind]} {codec.describe(message)}"
             limit = f"the mailroom has read nothing for {SEND_SECONDS_MAX:g} s"
             raise Overloaded(what=what, to=wire_address(to), limit=limit) from error
-        self._write(envelope(kind, to, self._pid, 0, message))
+        self._write(envelope(kind, to, self._pid, 0, message, singletons=self._singletons))
         if self._connection is None and was_connected:  # not sent, as in `call`
             await self._post(kind, to, message)
 
@@ -451,9 +456,8 @@ class _LaneConnection(AsyncClient):
         try:
             async with asyncio.timeout(timeout):
                 await self._ensure_connected()
-                # Not by the pid in the answer: the other node chooses it.
-                self._remote = node_of(self._to) not in ("", node_of(self._pid))
-                self._write(encode(Envelope(LANE, self._to, self._pid)))
+                opening, self._remote = lane_request(self._to, self._pid, self._singletons)
+                self._write(opening)
                 opened = await answer
         except TimeoutError as error:
             raise codec.timed_out(request, self._to, timeout) from error

@@ -26,6 +26,7 @@ from otp.core.codec import decode_envelope, decode_failure, decode_frame, encode
 from otp.core.errors import Disconnected, NotRunning, Overloaded
 from otp.core.frames import (
     ANY_FILES,
+    ANY_NODE,
     CALL,
     CAST,
     ERROR,
@@ -34,6 +35,7 @@ from otp.core.frames import (
     LANE,
     NEEDS_TRUST,
     REPLY,
+    SINGLETONS,
     Envelope,
     OpenLane,
 )
@@ -47,6 +49,7 @@ from otp.core.messages import (
     wire_address,
 )
 from otp.core.requests import Nodes, whereis
+from otp.core.singleton_addresses import SingletonAddresses, decode_addresses
 from otp.core.system.requirements import check_can_connect
 from otp.core.transport import FrameSocket, check_server
 from otp.worker.lanes import refuse_pickle
@@ -71,14 +74,31 @@ RESOLUTION_SECONDS = 0.001
 """The resolution of `poll`. Waits are rounded up to it, so that they never end early."""
 
 
-def envelope(kind: int, to: Address, frm: str, ref: int, message: Any, ttl: int = 0) -> bytes:
+def envelope(
+    kind: int,
+    to: Address,
+    frm: str,
+    ref: int,
+    message: Any,
+    ttl: int = 0,
+    singletons: SingletonAddresses | None = None,
+) -> bytes:
     """Returns the encoded frame of a message."""
     if kind == CALL:
         codec.check_reply_type(message, to)
-    encoding, body = codec.dump(message, node_of(frm))
-    return codec.encode_local_frame(
-        Envelope(kind, wire_address(to), frm, ref, ttl, 0, encoding, "", body)
-    )
+    to = wire_address(to)
+    encoding, body = codec.dump(message, node_of(frm), to, singletons)
+    return codec.encode_local_frame(Envelope(kind, to, frm, ref, ttl, 0, encoding, "", body))
+
+
+def lane_request(to: str, frm: str, singletons: SingletonAddresses | None) -> tuple[bytes, bool]:
+    """Returns the frame that opens a lane, and whether the lane may lead to another node.
+
+    The pid in the answer cannot decide that, since the other node chooses it.
+    """
+    if singletons is not None and singletons.path_of(to):
+        return encode(Envelope(LANE, to, frm, ANY_NODE)), True
+    return encode(Envelope(LANE, to, frm)), node_of(to) not in ("", node_of(frm))
 
 
 class NotSent(EOFError):
@@ -100,6 +120,7 @@ class Channel:
         self.refs = itertools.count(1)
         self.pid = ""
         self.takes_any_files = False
+        self.singletons: SingletonAddresses | None = None
 
     @classmethod
     def connect(cls, path: str, deadline: float = math.inf) -> Channel:
@@ -133,6 +154,7 @@ class Channel:
             if hello is None or hello.kind != HELLO:
                 raise NotRunning(where=path, problem="no handshake from a mailroom")
             channel.pid = hello.to
+            channel.singletons = decode_addresses(hello.body)
             channel.takes_any_files = bool(hello.ref & ANY_FILES)
             if channel.takes_any_files:
                 channel.frames.agree_on_files()
@@ -180,6 +202,18 @@ class Channel:
             if self._poll.poll(None if seconds is None else _milliseconds(seconds)):
                 self._arrived = self.frames.receive()[::-1]
         return self._arrived.pop()
+
+    def refresh_singletons(self) -> None:
+        """Reads what has arrived between two messages, without waiting. Raises NotSent."""
+        try:
+            while self.readable:
+                frames = self._arrived[::-1] or self.frames.receive()
+                self._arrived = []
+                for received in map(decode_envelope, frames):
+                    if received.kind == SINGLETONS:
+                        self.singletons = decode_addresses(received.body)
+        except EOFError as error:
+            raise NotSent(str(error)) from error
 
     def shutdown(self) -> None:
         """Disconnects while another thread waits for a frame. That thread closes the channel."""
@@ -288,9 +322,12 @@ class ClientLane:
 
     def _open(self, deadline: float, timeout: float) -> str:
         request = OpenLane(0, self.to)
+        opening, self._remote = lane_request(self.to, self.own_pid, self._channel.singletons)
         try:
-            self._channel.send(encode(Envelope(LANE, self.to, self.own_pid)))
+            self._channel.send(opening)
             frame = self._channel.receive(deadline)
+            while frame is not None and decode_envelope(frame).kind == SINGLETONS:
+                frame = self._channel.receive(deadline)
         except EOFError as error:
             raise Disconnected(what="open a lane", to=self.to) from error
         if frame is None:
@@ -298,8 +335,6 @@ class ClientLane:
         answer = decode_envelope(frame)
         if answer.kind == ERROR:
             raise codec.to_exception(decode_failure(answer.body), what="open a lane", to=self.to)
-        # Not by the pid in the reply: the other node chooses it.
-        self._remote = node_of(self.to) not in ("", node_of(self.own_pid))
         if self._channel.takes_any_files and not self._remote:  # workers have their node's version
             self.frames.agree_on_files()
         return answer.frm
@@ -484,7 +519,12 @@ class Client:
         is_usable = True
         try:
             ref = next(channel.refs) if kind == CALL else 0
-            frame = envelope(kind, to, channel.pid, ref, message, ttl)
+            if kind == CAST and channel.singletons is not None:
+                # A reload may have added a singleton, and a refused cast cannot be sent again.
+                is_usable = False
+                channel.refresh_singletons()
+                is_usable = True
+            frame = envelope(kind, to, channel.pid, ref, message, ttl, channel.singletons)
             is_usable = False
             answer = None
             is_sent = False
@@ -594,4 +634,6 @@ def _answer(channel: Channel, ref: int, deadline: float) -> Envelope | None:
         answer = decode_frame(frame)
         if answer.kind in (REPLY, ERROR) and answer.ref == ref:
             return answer
+        if answer.kind == SINGLETONS:
+            channel.singletons = decode_addresses(answer.body)
     return None

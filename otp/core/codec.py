@@ -64,6 +64,7 @@ from otp.core.messages import (
     wire_address,
 )
 from otp.core.msgpack_check import SCALARS
+from otp.core.singleton_addresses import SingletonAddresses
 from otp.core.transport import FRAME_BYTES_MAX
 
 encode = msgspec.msgpack.Encoder().encode
@@ -99,12 +100,17 @@ class Prepared:
         raise NotImplementedError
 
 
-def dump(value: Any, node: str = "") -> tuple[int, bytes]:
+def dump(
+    value: Any, node: str = "", to: str = "", singletons: SingletonAddresses | None = None
+) -> tuple[int, bytes]:
     """Encodes a message: (codec, body). A long body is a `LargeBody`.
 
-    `node` is that of the sender. It is empty if no node accepts pickles of the sender.
+    `node` is that of the sender. It is empty if no node accepts pickles of the sender. A call of
+    an actor is never pickled if its address `to` is among the `singletons`.
     """
     if not isinstance(value, _DECLARED):
+        if singletons is not None and singletons.path_of(to):
+            node = ""
         return value.dump(node) if isinstance(value, Prepared) else _dump_undeclared(value)
     cls = type(value)
     if cls in SYSTEM_REQUESTS:

@@ -149,6 +149,10 @@ class HeldWorkers:
             self._keep(hold, envelope, frame)
         return True
 
+    def covers(self, envelope: Envelope) -> bool:
+        """Whether the receiver of a message is being replaced."""
+        return self.is_active and self._hold_for(envelope) is not None
+
     def _hold_for(self, envelope: Envelope) -> _Hold | None:
         if (hold := self._by_address.get(envelope.to)) is not None:
             return hold

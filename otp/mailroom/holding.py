@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Container
+from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from otp.core.codec import encode_frame
@@ -31,10 +31,12 @@ class HeldMessages:
     """The messages for one receiver, in order of arrival and within the limits of a connection.
 
     A call leaves early only if it times out or is cancelled. The exit of a sender changes nothing,
-    just as if its messages had been delivered at once.
+    just as if its messages had been delivered at once. Other messages expire after `cast_seconds`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, cast_seconds: float = math.inf) -> None:
+        self._cast_seconds = cast_seconds
+        self.expired_casts = 0
         self._messages: dict[CallKey | int, HeldMessage] = {}  # calls by key, others by number
         self._numbers = itertools.count()
         self._calls = 0
@@ -43,6 +45,10 @@ class HeldMessages:
 
     def __len__(self) -> int:
         return len(self._messages)
+
+    def envelopes(self) -> Iterator[Envelope]:
+        """Yields the messages in order."""
+        return (message.envelope for message in self._messages.values())
 
     def add(self, envelope: Envelope, frame: bytes, now: float) -> Failure | None:
         """Appends a message. Returns the error if there is no room for it."""
@@ -56,7 +62,7 @@ class HeldMessages:
             message = HeldMessage(envelope, frame, call_deadline(envelope, now))
             self._messages[call] = message
         else:
-            message = HeldMessage(envelope, frame, math.inf)
+            message = HeldMessage(envelope, frame, now + self._cast_seconds)
             self._messages[next(self._numbers)] = message
         self._expires = min(self._expires, message.deadline)
         self._calls += envelope.kind == CALL
@@ -76,18 +82,26 @@ class HeldMessages:
             return
         for name in [name for name, one in self._messages.items() if one.deadline <= now]:
             self._subtract(self._messages.pop(name))
+            self.expired_casts += isinstance(name, int)
         self._expires = self.first_deadline()
 
     def first_deadline(self) -> float:
         """Returns when the next call times out."""
         return min((one.deadline for one in self._messages.values()), default=math.inf)
 
-    def release(self, now: float, senders: Container[str] | None = None) -> list[HeldMessage]:
-        """Takes out all messages, or those of `senders`. Each call has the rest of its timeout."""
+    def release(
+        self, now: float, senders: Container[str] | None = None, to: Container[str] | None = None
+    ) -> list[HeldMessage]:
+        """Takes out all messages, or those of `senders`, or those for the addresses in `to`.
+
+        Each call has the rest of its timeout.
+        """
         self.remove_expired(now)
         released = []
         for name, message in list(self._messages.items()):
             if senders is not None and message.envelope.frm not in senders:
+                continue
+            if to is not None and message.envelope.to not in to:
                 continue
             del self._messages[name]
             self._subtract(message)

@@ -185,6 +185,16 @@ class KeyTable:
                 return [StartKey(self.options.address, event.key)]
         return []
 
+    def withdraw(self, now: float, key: str | None = None) -> list[Envelope]:
+        """Takes out the held messages of all keys, or of a key that the node does not start."""
+        if key is None:
+            entries = list(self._keys.values())
+        elif key in self._keys and not self._keys[key].process:
+            entries = [self._keys.pop(key)]
+        else:
+            entries = []
+        return [held.envelope for entry in entries for held in entry.held.release(now)]
+
     def close(self, now: float) -> list[Effect]:
         """Refuses all held messages, since the child has stopped."""
         failure = Failure("noproc", f"{self.options.address} has stopped")

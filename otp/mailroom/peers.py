@@ -78,12 +78,12 @@ def _look_up(host: str, result: socket.socket) -> None:
         result.send(str(address[0]).encode())
 
 
-def hello(frm: str, to: str, listen: str = "", flags: int = 0) -> bytes:
+def hello(frm: str, to: str, listen: str = "") -> bytes:
     """Returns the first message after a handshake.
 
     It contains the name or pid of each side, and the address where the sender listens.
     """
-    return encode_frame(Envelope(HELLO, to, frm, flags, body=listen.encode()))
+    return encode_frame(Envelope(HELLO, to, frm, body=listen.encode()))
 
 
 def _parse_hello(frame: bytes) -> tuple[str, str]:

@@ -147,17 +147,24 @@ class Links:
 
     # ------------------------------------------------------------ requests
 
-    def monitor(self, frm: str, ref: int, target: str, pid: str | None) -> list[Effect]:
-        """Monitor `target` for `frm`. `pid` is the target's pid if it runs on this node."""
-        return self._add(MONITOR, (frm, ref), target, pid)
+    def monitor(
+        self, frm: str, ref: int, target: str, pid: str | None, holder: str = ""
+    ) -> list[Effect]:
+        """Monitor `target` for `frm`. `pid` is the target's pid if it runs on this node.
 
-    def link(self, frm: str, ref: int, target: str, pid: str | None) -> list[Effect]:
-        """Link two processes. `pid` is the target's pid if it runs on this node."""
+        `holder` is the target's node if it is a singleton that runs elsewhere.
+        """
+        return self._add(MONITOR, (frm, ref), target, pid, holder)
+
+    def link(
+        self, frm: str, ref: int, target: str, pid: str | None, holder: str = ""
+    ) -> list[Effect]:
+        """Link two processes. The arguments are those of `monitor`."""
         other = pid or target
         keys = self._by_process.get(frm, ())
         if frm == other or any(self._entries[key].links(frm, other) for key in keys):
             return []
-        return self._add(LINK, (frm, ref), target, pid)
+        return self._add(LINK, (frm, ref), target, pid, holder)
 
     def demonitor(self, frm: str, ref: int) -> list[Effect]:
         """Remove a monitor."""
@@ -170,16 +177,16 @@ class Links:
             [key for key in keys if self._entries[key].links(process, pid or target)]
         )
 
-    def _add(self, kind: int, key: Key, target: str, pid: str | None) -> list[Effect]:
+    def _add(self, kind: int, key: Key, target: str, pid: str | None, holder: str) -> list[Effect]:
         if key in self._entries:
             return []
-        is_remote = node_of(target) not in ("", self._node)
+        is_remote = bool(holder) or node_of(target) not in ("", self._node)
         entry = _Entry(
             kind,
             key,
             target,
             pid="" if is_remote else pid or "",
-            node=node_of(target if is_remote else key[0]),
+            node=holder or node_of(target if is_remote else key[0]),
         )
         if not is_remote and pid is None:
             return self._send(entry, entry.owner, entry.message(target, NOPROC))
@@ -189,6 +196,8 @@ class Links:
                 self._by_process.setdefault(process, {})[key] = None
         if entry.node != self._node:
             self._by_node.setdefault(entry.node, {})[key] = None
+        if holder:
+            return [Envelope(kind, f"node@{holder}", *key, via=target)]
         return [Envelope(kind, target, *key)] if is_remote else []
 
     def _remove(self, keys: list[Key]) -> list[Effect]:
@@ -283,7 +292,7 @@ class LinkService:
 
     `send` sends a message to the mailroom. `overflowed` is called for a worker with too many unread
     signals. `traps` returns whether a process gets signals as messages; `kill` kills a process for
-    a reason.
+    a reason. `other_holder` returns the node of a singleton or key that runs elsewhere.
     """
 
     def __init__(
@@ -295,6 +304,7 @@ class LinkService:
         overflowed: Callable[[str, str], None],
         traps: Callable[[str], bool],
         kill: Callable[[str, Reason], None],
+        other_holder: Callable[[str], str] = lambda address: "",
     ) -> None:
         self._node = node
         self._whereis = addresses.whereis
@@ -302,6 +312,7 @@ class LinkService:
         self._overflowed = overflowed
         self._traps = traps
         self._kill = kill
+        self._other_holder = other_holder
         self._links = Links(node)
         self._serial = 0
         self._unconfirmed: dict[str, deque[tuple[int, bytes]]] = {}
@@ -338,8 +349,16 @@ class LinkService:
         """
         envelope.frm = pid
         if envelope.kind == DEMONITOR:
-            key = pid, envelope.ref
-            self._lookups = {n: e for n, e in self._lookups.items() if (e.frm, e.ref) != key}
+            self._cancel_lookup((pid, envelope.ref))
+        if holder := self._other_holder(envelope.to):
+            self._handle(envelope, holder)
+        else:
+            self._locate(envelope)
+
+    def _cancel_lookup(self, key: Key) -> None:
+        self._lookups = {n: e for n, e in self._lookups.items() if (e.frm, e.ref) != key}
+
+    def _locate(self, envelope: Envelope) -> None:
         is_placed = envelope.to.startswith("via:") and self._whereis(envelope.to) is None
         if not is_placed or len(self._lookups) >= LOOKUPS_MAX:
             self._handle(envelope)
@@ -351,9 +370,13 @@ class LinkService:
     def located(self, number: int, address: str) -> None:
         """The mailroom has found the address of a key, or "" if the topology has none."""
         envelope = self._lookups.pop(number, None)
-        if envelope is None or envelope.frm not in self._unconfirmed:
-            return  # the worker has removed the monitor, or has exited
-        if address and not address.startswith("via:"):
+        if envelope is None:
+            return  # the worker has removed the monitor
+        if node_of(envelope.frm) != self._node:
+            envelope.to = address if node_of(address) == self._node else ""
+        elif envelope.frm not in self._unconfirmed:
+            return  # the worker has exited
+        elif address and not address.startswith("via:"):
             envelope.to = address
         self._handle(envelope)
 
@@ -362,7 +385,7 @@ class LinkService:
         for number, envelope in self._lookups.items():
             self._send(Locate(number, envelope.to))
 
-    def _handle(self, envelope: Envelope) -> None:
+    def _handle(self, envelope: Envelope, holder: str = "") -> None:
         """A process of any node adds or removes a monitor or link, or sends an exit signal."""
         kind = envelope.kind
         frm = envelope.frm
@@ -372,13 +395,15 @@ class LinkService:
         if kind == MONITOR:
             if envelope.body == KILL_WITH_TARGET and frm in self._unconfirmed:
                 self._exits_with.setdefault(frm, set()).add(ref)
-            self._perform(self._links.monitor(frm, ref, to, here))
+            self._perform(self._links.monitor(frm, ref, to, here, holder))
+        elif kind == EXIT_SIGNAL and holder:
+            self._perform([Envelope(kind, f"node@{holder}", frm, via=to, body=envelope.body)])
         elif kind == EXIT_SIGNAL:
             self._exit_signal(envelope, here)
         elif kind == DEMONITOR:
             self._perform(self._links.demonitor(frm, ref))
         elif kind == LINK:
-            self._perform(self._links.link(frm, ref, to, here))
+            self._perform(self._links.link(frm, ref, to, here, holder))
         elif kind == UNLINK:
             self._perform(self._links.unlink(frm, to, here))
 
@@ -390,10 +415,16 @@ class LinkService:
         frm = envelope.frm
         ref = envelope.ref
         if envelope.kind == DEMONITOR:
+            self._cancel_lookup((frm, ref))
             self._perform(self._links.end(frm, ref, None))
         elif envelope.kind in (DOWN, EXIT):
             decode = _decode_down if envelope.kind == DOWN else _decode_exit
             self._perform(self._links.end(frm, ref, decode(envelope.body)))
+        elif envelope.via:  # the address of a singleton or key that this node holds
+            if envelope.kind == EXIT_SIGNAL:
+                _decode_reason(envelope.body)  # after a lookup, nobody would catch the error
+            envelope.to = envelope.via
+            self._locate(envelope)
         else:
             self._handle(envelope)
 
