@@ -70,6 +70,10 @@ class BoardStore:
         is_written = self.document.update(update_json)
         return is_written, current
 
+    def close(self) -> None:
+        """Closes the file or the connections."""
+        self.document.close()
+
     def _decode(self, stored: Json) -> Board:
         if stored.get("format") != FORMAT:
             problem = f"the cluster's record has format {stored.get('format')}, not {FORMAT}"

@@ -49,6 +49,9 @@ class Document(Protocol):
     def take_notifications(self) -> bool:
         """Empties the readable `watch_fd`. Returns whether there may be an unread change."""
 
+    def close(self) -> None:
+        """Closes the file or the connections."""
+
 
 class FileDocument(Document):
     """A document in the SQLite file of one machine.
@@ -92,6 +95,12 @@ class FileDocument(Document):
         assert self.watch_fd is not None, "it was readable"
         os.read(self.watch_fd, _READ_BYTES)
         return True
+
+    def close(self) -> None:
+        """See `Document.close`."""
+        self._records.close()
+        if self.watch_fd is not None:
+            os.close(self.watch_fd)
 
     def _decode(self, body: bytes) -> Json:
         try:

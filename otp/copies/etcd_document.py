@@ -7,9 +7,8 @@ write waits for a watch.
 from __future__ import annotations
 
 import math
-import os
+import socket
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
@@ -26,20 +25,22 @@ from otp.spec.etcd import EtcdOptions
 SILENCE_SECONDS_MAX: Final = 60.0
 """A silent watch is replaced after this time, since its connection may be dead."""
 RECONNECT_SECONDS: Final = 0.5
+_READ_BYTES: Final = 4096
 
 
 class EtcdDocument(Document):
-    """The only document under the prefix in `options`. Its threads run until the process exits."""
+    """The only document under the prefix in `options`."""
 
     poll_seconds = math.inf
-    watch_fd: int
 
     def __init__(self, options: EtcdOptions, error_messages: ErrorMessages) -> None:
         self._records = EtcdRecords(options, error_messages)
         self._key = f"{options.prefix}/document"
         self._notified = dict.fromkeys(options.endpoints, 0)
         """The last revision that each member's watch has reported."""
-        self.watch_fd = os.eventfd(0, os.EFD_CLOEXEC)
+        self._closed = threading.Event()
+        self._reader, self._writer = socket.socketpair()
+        self.watch_fd = self._reader.fileno()
         for endpoint in self._notified:
             arguments = (endpoint, connect(options, endpoint), options.connect_timeout)
             threading.Thread(target=self._watch, args=arguments, daemon=True).start()
@@ -60,11 +61,18 @@ class EtcdDocument(Document):
 
     def take_notifications(self) -> bool:
         """See `Document.take_notifications`."""
-        os.eventfd_read(self.watch_fd)
+        self._reader.recv(_READ_BYTES)
         return max(self._notified.values()) > self._records.revision
 
+    def close(self) -> None:
+        """See `Document.close`. Each thread exits when its watch wakes it next."""
+        self._closed.set()
+        self._records.close()
+        self._writer.close()
+        self._reader.close()
+
     def _watch(self, endpoint: str, client: Etcd3Client, connect_timeout: float) -> None:
-        while True:
+        while not self._closed.is_set():
             # `update` reports the errors that matter.
             with (
                 suppress(OSError, HTTPError, msgspec.DecodeError, KeyError),
@@ -79,5 +87,6 @@ class EtcdDocument(Document):
                 for line in filter(None, watch.iter_lines(chunk_size=None)):
                     header = msgspec.json.decode(line)["result"]["header"]
                     self._notified[endpoint] = int(header["revision"])
-                    os.eventfd_write(self.watch_fd, 1)
-            time.sleep(RECONNECT_SECONDS)
+                    self._writer.send(b"!")
+            self._closed.wait(RECONNECT_SECONDS)
+        client.session.close()

@@ -1,0 +1,93 @@
+"""Who may join a board, and what a session does when the board is not as it left it."""
+
+import pytest
+from msgspec.structs import replace
+
+from otp.cluster.board import Board, Claim, Member, Run, home
+from otp.cluster.rule import LeaseLost, Refused, Rule
+from otp.core.slots import SLOTS
+
+CLAIM = Claim(wants={"beat": 1})
+
+
+def session(name, *, dead=(), last_board=None, **fields):
+    """The first letter of `name` is the node."""
+    member = Member(node=name[0], lease=10, peers=("a", "b"), authkey_hash="1")
+    return Rule(name, replace(member, **fields), dead=dead, last_board=last_board or Board())
+
+
+def write(rule, board, now):
+    board = rule.propose(board, CLAIM, now)
+    rule.confirm(board)
+    return board
+
+
+def test_an_entry_expires_after_its_own_lease_and_never_returns():
+    first = session("a", lease=20)
+    second = session("b")
+    board = write(second, write(first, Board(), 0), 100)
+    board = write(second, board, 119.5)
+    assert not board.members["b"].holds
+    assert second.next_round() == 120
+    board = write(second, board, 120)
+    assert board.members["b"].holds == {"beat": 1}
+    with pytest.raises(LeaseLost, match="no renewal"):
+        first.propose(board, CLAIM, 1)  # a paused virtual machine
+
+
+@pytest.mark.parametrize(
+    ("fields", "error"),
+    [
+        ({"node": "a"}, "another node with the name 'a'"),
+        ({"node": "x", "peers": ("y",)}, r"another cluster \(a, b\)"),
+        ({"authkey_hash": "2"}, "different authkey"),
+    ],
+)
+def test_a_conflict_is_an_error_only_while_the_other_node_is_alive(fields, error):
+    first = session("a")
+    second = session("b", **fields)
+    board = write(first, Board(), 0)
+    assert second.propose(board, CLAIM, 0) is None
+    board = write(first, board, 1)
+    with pytest.raises(Refused, match=error):
+        second.propose(board, CLAIM, 1)
+    assert list(write(second, board, 11).members) == ["b"]
+
+
+def test_a_new_node_joins_before_the_others_list_it():
+    board = write(session("a"), Board(), 0)
+    assert list(write(session("d"), board, 0).members) == ["a", "d"]
+
+
+def test_a_node_replaces_its_own_dead_session_at_once():
+    board = write(session("a1"), Board(), 0)
+    board = write(session("a2", dead=["a1"], last_board=board), board, 0)
+    assert board.members["a2"].holds == {"beat": 1}
+
+
+@pytest.mark.parametrize("is_emptied", [True, False])
+def test_after_a_loss_of_data_a_node_waits_and_keeps_the_fence_and_the_runs(is_emptied):
+    first = session("a1")
+    backup = write(first, Board(), 0)
+    last = replace(write(first, backup, 1), runs={"job": Run(7)})
+    stored = Board() if is_emptied else backup
+    with pytest.raises(LeaseLost, match="emptied or restored"):
+        first.propose(replace(stored, version=99), CLAIM, 2)  # a new node has written since
+    second = session("a2", dead=["a1"], last_board=last)
+    for now in (2, 11.9):
+        with pytest.raises(Refused, match="emptied or restored"):
+            second.propose(stored, CLAIM, now)
+    board = write(second, stored, 12)
+    assert board.version > last.version
+    assert board.runs == last.runs
+
+
+def test_homes_are_even_and_a_new_node_moves_slots_only_to_itself():
+    def homes(names):
+        members = {name: Member(node=name, lease=1, wants={"rooms": SLOTS}) for name in names}
+        return [home(members, "rooms", name) for name in "abc"]
+
+    assert sum(homes("abc")) == (1 << SLOTS) - 1
+    for before, after in zip(homes("abc"), homes("abcd"), strict=True):
+        assert 300 < before.bit_count() < 380
+        assert not after & ~before

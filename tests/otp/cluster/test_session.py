@@ -1,0 +1,129 @@
+"""Sessions with real lease holders and a `records_file`, but without nodes."""
+
+import os
+import signal
+import sqlite3
+import time
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from otp.cluster.board import Claim
+from otp.cluster.session import Session
+from otp.core.frames import NodeConfig
+from otp.core.reactor import Reactor
+from otp.core.system.kill_switch import KillSwitch
+from otp.core.tree import ClusterConfig
+
+pytestmark = pytest.mark.long
+NEVER = 3000.0
+"""A lease so long that no renewal happens during a test."""
+
+
+class Candidate:
+    """Wants one singleton, and records the other events."""
+
+    def __init__(self, config, reactor):
+        self.holds = {}
+        self.events = []
+        self.session = Session(config, reactor, self)
+        self.switch = KillSwitch()
+        self.session.start(self.switch)
+        self.pid = self.session.pid
+
+    def claim(self):
+        return Claim(wants={"beat": 1}, holds=self.holds)
+
+    def board_received(self, board):
+        if self.session.id in board.members:
+            self.holds = board.members[self.session.id].holds
+
+    def problem_changed(self, text):
+        self.events.append(text)
+
+    def deadline_near(self, seconds_left):
+        self.events.append("near")
+
+    def lease_renewed(self):
+        self.events.append("renewed")
+
+    def lease_lost(self, reason):
+        self.holds = {}
+        self.events.append(reason)
+
+
+class Candidates:
+    def __init__(self, folder):
+        self.path = folder / "records"
+        self.reactor = Reactor()
+        self.started = []
+
+    def start(self, name, lease):
+        config = NodeConfig(
+            name=name,
+            run_dir="",
+            root=SimpleNamespace(id="shop"),
+            authkey=b"",
+            peers={"a": ""},
+            cluster=ClusterConfig(records_file=str(self.path), lease=lease),
+        )
+        candidate = Candidate(config, self.reactor)
+        self.started.append(candidate)
+        self.run_until(lambda: candidate.session.board.version or candidate.events)
+        return candidate
+
+    def run_until(self, condition):
+        end = time.monotonic() + 60
+        while not condition():
+            assert time.monotonic() < end, [candidate.events for candidate in self.started]
+            self.reactor.after(0.1, lambda: None)
+            self.reactor.run_once()
+
+    def close(self):
+        for candidate in self.started:
+            candidate.session.close(is_reaped=False)
+            candidate.switch.close()
+            os.waitpid(candidate.pid, 0)  # no lease holder outlives its node
+        self.reactor.close()
+
+
+@pytest.fixture
+def candidates(tmp_path):
+    with closing(Candidates(tmp_path)) as candidates:
+        yield candidates
+
+
+def test_a_standby_takes_over_without_waiting_for_its_renewal(candidates):
+    first = candidates.start("a", NEVER)
+    second = candidates.start("b", NEVER)
+    assert (first.holds, second.holds) == ({"beat": 1}, {})
+    first.session.close(is_reaped=True)
+    candidates.run_until(lambda: second.holds)
+    assert second.events == []
+
+
+def test_a_locked_store_ends_the_session_after_a_warning(candidates):
+    candidate = candidates.start("a", 2.0)
+    with closing(sqlite3.connect(candidates.path)) as db:
+        db.execute("BEGIN IMMEDIATE")
+        candidates.run_until(lambda: not candidate.holds)
+    assert candidate.events[-2:] == ["near", "it was not renewed for 1.6 s"]
+    assert os.waitid(os.P_PID, candidate.pid, os.WEXITED | os.WNOWAIT).si_status == signal.SIGKILL
+
+
+def test_an_outage_is_reported_once_and_a_deleted_file_ends_the_session(candidates, tmp_path):
+    candidates.path = tmp_path / "missing" / "records"
+    candidate = candidates.start("a", NEVER)
+    candidate.session.problem = ""
+    candidate.session.poke()
+    candidates.run_until(lambda: candidate.session.problem)
+    candidates.path.parent.mkdir()
+    candidate.session.poke()
+    candidates.run_until(lambda: candidate.holds)
+    candidates.path.unlink()
+    candidates.run_until(lambda: not candidate.holds)
+    error, recovery, loss = candidate.events
+    assert "create the folder" in error
+    assert recovery == ""
+    assert "deleted or replaced" in loss
