@@ -88,7 +88,15 @@ class StartAfter(msgspec.Struct, frozen=True):
     ids: tuple[str, ...]
 
 
-AnyRequest = SupervisorRequest | StopChild | Amend | ReplaceChild | AwaitStop | StartAfter
+class Activate(msgspec.Struct, frozen=True):
+    """Start a child if it is still a standby. After a failed start, it is a standby again."""
+
+    id: str
+
+
+AnyRequest = (
+    SupervisorRequest | StopChild | Amend | ReplaceChild | AwaitStop | StartAfter | Activate
+)
 
 # ---------------------------------------------------------------- results, carried by Reply
 
@@ -168,6 +176,8 @@ class ProcessIgnored(msgspec.Struct, frozen=True):
     """The child's `__init__` raised `Ignore`: the start succeeded without a process."""
 
     key: int
+    standby: bool = False
+    """Instead, the child is a singleton that this node may not run at the moment."""
 
 
 class ProcessFinished(msgspec.Struct, frozen=True):
@@ -210,6 +220,8 @@ class ProcessExited(msgspec.Struct, frozen=True):
     gave_up: bool = False
     counts: bool = True
     """False if an update is to blame. The restart then counts towards no limit or backoff."""
+    standby: bool = False
+    """The node has given up this singleton. The exit affects neither siblings nor limits."""
 
 
 class Call(msgspec.Struct, frozen=True):

@@ -7,6 +7,7 @@ is kept by path, such as metrics and crash counts, therefore cannot grow with th
 from __future__ import annotations
 
 import itertools
+from collections.abc import Iterator
 
 from otp.core.text import KEY_DISPLAY_CHARS
 
@@ -20,6 +21,9 @@ class KeyLabels:
 
     def __contains__(self, key: str) -> bool:
         return key in self._labels
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._labels)
 
     def take(self, key: str, preferred: str = "0") -> str:
         """Gives a key the preferred label if it is free, and otherwise the lowest free one."""

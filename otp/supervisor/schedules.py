@@ -80,10 +80,13 @@ class Schedules:
         jump = now - before
         if jump > 0 or -jump > CLOCK_JUMP_MINUTES_MAX:
             self._checked = now
+        singletons = self._supervisors.singletons
         for supervisor in list(self._supervisors.all()):
             for child in supervisor.scheduled():
+                address = supervisor.child(child.id)[1]
+                if singletons is not None and singletons.singleton_of(address):
+                    continue  # see `otp.cluster.jobs`
                 if child.missed == "run":
-                    address = supervisor.child(child.id)[1]
                     if self._last_runs.is_due(address, child, now) and supervisor.has_started:
                         run = partial(self._run_soon, supervisor, child)
                         self._last_runs.add(address, child, now, run)
@@ -100,25 +103,33 @@ class Schedules:
         def run() -> None:
             scheduled = {each.id for each in supervisor.scheduled()}
             if child.id in scheduled and not supervisor.machine.exited:
-                self._run(supervisor, child.id)
+                run_job(self._supervisors, supervisor, child.id, self._report)
 
         if child.random_delay:
             self._reactor.after(child.random_delay * random.random(), run)
         else:
             run()
 
-    def _run(self, supervisor: RunningSupervisor, id: str) -> None:
-        def respond(answer: object) -> None:
-            if isinstance(answer, Failure) and answer.text in ("running", "restarting"):
-                skipped("the last run has not ended")
 
-        def skipped(text: str) -> None:
-            self._report(RunSkipped(supervisor.child(id)[0], time.time(), text))
+def run_job(
+    supervisors: SupervisorRunner,
+    supervisor: RunningSupervisor,
+    id: str,
+    report: Callable[[Report], None],
+) -> None:
+    """Starts a job that is due, or reports why this run is skipped."""
 
-        if supervisor.has_started:
-            self._supervisors.request(supervisor.pid, RestartChild(id), respond)
-        else:
-            skipped("its supervisor has not started all children")
+    def respond(answer: object) -> None:
+        if isinstance(answer, Failure) and answer.text in ("running", "restarting"):
+            skipped("the last run has not ended")
+
+    def skipped(text: str) -> None:
+        report(RunSkipped(supervisor.child(id)[0], time.time(), text))
+
+    if supervisor.has_started:
+        supervisors.request(supervisor.pid, RestartChild(id), respond)
+    else:
+        skipped("its supervisor has not started all children")
 
 
 def _key(address: str, child: WireChild) -> str:
