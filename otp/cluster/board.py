@@ -24,7 +24,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     - `lease`: the other nodes remove the entry if it stays the same for this many seconds.
     - `peers`, `authkey_hash`: show which cluster the node belongs to.
-    - `wants`, `holds`, `report`: see `Claim`.
+    - `wants`, `holds`, `resigned`, `report`: see `Claim`.
     - `beat`: the version of the board that this session wrote last.
     """
 
@@ -34,6 +34,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     authkey_hash: str = ""
     wants: dict[str, int] = {}
     holds: dict[str, int] = {}
+    resigned: dict[str, str] = {}
     report: NodeReport | None = None
     beat: int = 0
 
@@ -47,6 +48,9 @@ class Run(msgspec.Struct, frozen=True):
 
     minute: int
     session: str = ""
+    schedule: str = ""
+    earlier: tuple[int, ...] = ()
+    """The minutes of the entries before this one."""
 
 
 class Board(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,13 +73,14 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
     - `wants`: the number of slots of each singleton that the node can run.
     - `holds`: the slots that the node keeps. Nothing may run in any other slot until a later board
       grants it.
-    - `due`: the minute for which the node wants to run each job. For a job that the board does not
-      have yet, the minute is only recorded.
+    - `resigned`: why the node cannot run each of its other singletons.
+    - `runs`: new entries for the jobs that it holds: see `otp.cluster.jobs`.
     """
 
     wants: dict[str, int] = {}
     holds: dict[str, int] = {}
-    due: dict[str, int] = {}
+    resigned: dict[str, str] = {}
+    runs: dict[str, Run] = {}
     report: NodeReport | None = None
 
 

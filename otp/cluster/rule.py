@@ -99,6 +99,7 @@ class Rule:
             self._member,
             wants=claim.wants,
             holds=self._granted(claim, others),
+            resigned=claim.resigned,
             report=claim.report,
             beat=version,
         )
@@ -192,14 +193,11 @@ class Rule:
 
     def _runs(self, board: Board, claim: Claim) -> dict[str, Run]:
         runs = dict(board.runs)
-        for path, run in self._last_board.runs.items():
-            if path not in runs or run.minute > runs[path].minute:
-                runs[path] = run
-        for path, minute in claim.due.items():
-            if path not in runs:
-                runs[path] = Run(minute)
-            elif minute > runs[path].minute:
-                runs[path] = Run(minute, self._session)
+        if self._has_lost_data(board):
+            for path, run in self._last_board.runs.items():
+                if path not in runs or run.minute > runs[path].minute:
+                    runs[path] = run
+        runs.update(claim.runs)
         newest = sorted(runs, key=lambda path: (runs[path].minute, path))[-RUNS_MAX:]
         return {path: runs[path] for path in newest}
 

@@ -1,0 +1,357 @@
+"""Runs a node's singletons: connects its lease to its supervisors and its mailroom.
+
+Each round of the lease holder asks for a `claim`, and answers it with a board. After each board and
+each change in the tree, `_reconcile` starts and stops children to match what the node holds. The
+decisions are in `placement` and `jobs`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, Protocol
+
+from msgspec.structs import replace
+
+from otp.cluster.board import Board, Claim
+from otp.cluster.jobs import Jobs
+from otp.cluster.local import LocalSingletons, has_keys, is_job
+from otp.cluster.moves import REASONS, Moves
+from otp.cluster.placement import Local, Placement, State
+from otp.cluster.report import Reporter
+from otp.cluster.session import Session
+from otp.core.cluster import ClusterView, NodeReport
+from otp.core.frames import Failure, NodeConfig
+from otp.core.reports import NodeFault, Report, RunSkipped
+from otp.core.slots import slot_of
+from otp.core.system.kill_switch import Guard, KillSwitch
+from otp.supervisor.events import Activate, ChildTree
+from otp.supervisor.schedules import run_job
+from otp.supervisor.supervisor import Respond, RunningSupervisor, SupervisorRunner
+
+CLAIM_SECONDS_MAX: Final = 2.0
+"""How long `otp start` waits for the record store, before it leaves the child as a standby."""
+REJOIN_SECONDS: Final = 0.1
+"""How often a node without a lease checks whether its old processes have exited."""
+
+
+class Routes(Protocol):
+    """Tells the mailroom which singletons exist, and which of them this node holds."""
+
+    def update(
+        self,
+        specs: Mapping[str, ChildTree],
+        *,
+        session: str,
+        members: Mapping[str, str],
+        held: Mapping[str, int],
+    ) -> None: ...
+
+
+class _StartByHand:
+    """A request that makes the node a candidate until it is answered."""
+
+    def __init__(self, address: str, start: Callable[[], None]) -> None:
+        self.address = address
+        self.is_claimed = False
+        self._start: Callable[[], None] | None = start
+
+    def start_once(self) -> None:
+        start = self._start
+        self._start = None
+        if start is not None:
+            start()
+
+
+class ClusterManager:
+    """The cluster's part of one node. `ask` sends a request to the node itself."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        supervisors: SupervisorRunner,
+        *,
+        routes: Routes,
+        ask: Callable[[Any, Respond], None],
+        report: Callable[[Report], None],
+    ) -> None:
+        assert config.cluster is not None
+        self._config = config
+        self._lease = config.cluster.lease
+        self._reactor = supervisors.reactor
+        self._supervisors = supervisors
+        self._routes = routes
+        self._report = report
+        self._local = LocalSingletons(supervisors)
+        self._placement = Placement(config.name, self._lease)
+        self._jobs = Jobs()
+        self._moves = Moves(config.name)
+        self._session = Session(config, self._reactor, self)
+        self._switch = KillSwitch()
+        self._reporter = Reporter(
+            self._reactor, supervisors, ask, changed=self._session.poke, run_dir=config.run_dir
+        )
+        self._board = Board()
+        self._last_claim = Claim()
+        self._has_lease = False
+        self._renewed_at: float | None = None
+        self._leases_lost = 0
+        self._activating: set[str] = set()
+        self._by_hand: list[_StartByHand] = []
+
+    def start(self) -> None:
+        """Joins the cluster. The node does not wait for that."""
+        self._join()
+        self._each_minute()
+
+    def close(self) -> None:
+        """Leaves the cluster. If a singleton still has a process, the lease has to expire."""
+        self._session.close(is_reaped=not self._busy())
+        self._switch.close()
+
+    def _join(self) -> None:
+        # A new session frees the slots of the old one, so their processes must be gone.
+        if self._busy():
+            self._reactor.after(REJOIN_SECONDS, self._join)
+            return
+        self._switch.close()
+        try:
+            self._switch = KillSwitch()
+            self._session.start(self._switch)
+        except OSError as error:
+            self._log(f"cannot start the lease holder: {error}; trying again in {self._lease:g} s")
+            self._reactor.after(self._lease, self._join)
+
+    def _each_minute(self) -> None:
+        self._session.poke()  # a job may be due
+        self._reactor.after(60 - time.time() % 60, self._each_minute)
+
+    # ------------------------------------------------------------ called by the session
+
+    def claim(self) -> Claim:
+        """Returns what the node asks for in this round, and gives up all other slots."""
+        self._last_claim = self._placement.claim(self._read(), self._board, self._reactor.now())
+        self._update_routes()
+        for request in self._by_hand:
+            request.is_claimed = True
+        jobs = {}
+        for address in filter(self.may_start, self._last_claim.wants):
+            jobs.update(self._local.scheduled(address))
+        runs = self._jobs.claim(jobs, self._board, self._session.id, time.time())
+        return replace(self._last_claim, runs=runs, report=self._reporter.current)
+
+    def board_received(self, board: Board) -> None:
+        """Acts on the answer to the latest claim."""
+        if not self._switch.is_armed:
+            return  # the lease holder has died since it sent this
+        now = self._reactor.now()
+        own = board.members.get(self._session.id)
+        self._board = board
+        self._has_lease = own is not None
+        if own is not None:
+            self._renewed_at = now
+        self._placement.granted({} if own is None else own.holds)
+        for move in self._moves.observe(board, self._session.id, now):
+            spec = self._local.specs.get(move.address)
+            what = "keys moved" if spec is not None and has_keys(spec) else "moved"
+            why = REASONS[move.reason].format(move.source)
+            self._log(f"{what} here from node {move.source}: {why}", move.address)
+        for address in self._jobs.granted(board):
+            self._run_job(address)
+        for request in [request for request in self._by_hand if request.is_claimed]:
+            request.start_once()
+        self._reconcile()
+
+    def problem_changed(self, text: str) -> None:
+        """Logs an outage of the record store or a refusal, and its end."""
+        self._log(text or "the record store is available again")
+
+    def deadline_near(self, seconds_left: float) -> None:
+        """Lets the singletons shut down before the kernel kills them."""
+        self._placement.is_expiring = True
+        if self._busy():
+            self._log(f"the lease ends in {seconds_left:.1f} s; stopping this node's singletons")
+        self._reconcile()
+
+    def lease_renewed(self) -> None:
+        """Starts the singletons again, after a renewal at the last moment."""
+        self._placement.is_expiring = False
+        self.tree_changed()
+
+    def lease_lost(self, reason: str) -> None:
+        """Begins a new session, once the old one's processes have exited."""
+        self._log(f"lost its lease: {reason}; its singletons are on standby until it has a new one")
+        self._switch.close()
+        self.check_lease()
+        self._placement.lease_lost()
+        self._reactor.after(self._session.retry_seconds, self._join)
+
+    # ------------------------------------------------------------ see `Singletons`
+
+    def singleton_of(self, address: str) -> str | None:
+        return self._local.singleton_of(address)
+
+    def may_start(self, address: str, key: str | None = None) -> bool:
+        singleton = self.singleton_of(address)
+        if singleton is None:
+            return False  # a reload declares a new singleton only after this start
+        parent, _ = self._local.parent_of(singleton)
+        if parent is None or (key is None and not parent.has_started):
+            return False  # the start of its siblings must not wait for it
+        slot = 0
+        if key is not None and has_keys(self._local.specs[singleton]):
+            slot = slot_of(key)
+        now = self._reactor.now()
+        return self._placement.may_start(singleton, now, slot) and self._switch.is_armed
+
+    def guard(self) -> Guard:
+        """Returns the kill switch and the fence for a singleton's next process."""
+        return Guard(self._switch, self._board.version)
+
+    def start_by_hand(
+        self, address: str, start: Callable[[Respond], None], respond: Respond
+    ) -> None:
+        spec = self._local.specs[address]
+        parent, id = self._local.parent_of(address)
+        # For a stopped job, it is a success that the node becomes a candidate again.
+        must_run = is_job(spec) and parent is not None and id not in parent.paused
+
+        def answered(answer: Any) -> None:
+            self._by_hand.remove(request)
+            if must_run and parent is not None and parent.machine.is_standby(id):
+                answer = Failure("supervisor", f"standby: {self._why_no_run(address)}")
+            respond(answer)
+
+        request = _StartByHand(address, partial(start, answered))
+        self._by_hand.append(request)
+        self._placement.try_again(address)
+        if has_keys(spec) or self.may_start(address):
+            request.start_once()
+        else:
+            self._session.poke()
+            self._reactor.after(CLAIM_SECONDS_MAX, request.start_once)
+
+    def _why_no_run(self, address: str) -> str:
+        for member in self._board.members.values():
+            if self._has_lease and member.mask(address) and member.node != self._config.name:
+                return f"the job runs on node {member.node}; start it there"
+        return "this node does not hold the job; see `otp status --cluster`"
+
+    def check_lease(self) -> None:
+        if not self._has_lease or self._switch.is_armed:
+            return
+        self._has_lease = False
+        self._leases_lost += 1
+        self._placement.lease_lost()
+        self._update_routes()
+        for address in self._busy():
+            self._supervisors.make_standby(address, kill=True)
+
+    def gave_up(self, supervisor: RunningSupervisor, id: str) -> None:
+        address = self.singleton_of(supervisor.child(id)[1])
+        spec = supervisor.machine.spec_of(id)
+        if address is None or (spec is not None and is_job(spec)):
+            return
+        # Without another candidate, this would only add downtime to that of `give_up`.
+        members = self._board.members.values()
+        if any(address in member.wants and member.node != self._config.name for member in members):
+            self._stand_back(address, "gave_up")
+
+    def tree_changed(self) -> None:
+        self._reactor.at_end_of_round(self._reconcile)
+
+    # ------------------------------------------------------------ starts and stops
+
+    def _read(self) -> dict[str, Local]:
+        singletons = self._local.read()
+        for request in self._by_hand:
+            local = singletons.get(request.address)
+            if local is not None and local.state in ("standby", "stopped", "start_failed"):
+                singletons[request.address] = replace(local, state="active")
+        return singletons
+
+    def _busy(self) -> list[str]:
+        return [address for address, local in self._local.read().items() if local.busy]
+
+    def _reconcile(self) -> None:
+        now = self._reactor.now()
+        singletons = self._read()
+        for address, local in singletons.items():
+            if local.busy and self._placement.must_stop(address, now):
+                self._supervisors.make_standby(address, kill=False)
+            elif local.state == "standby" and self.may_start(address):
+                self._activate(address)
+        self._update_routes()
+        if self._placement.propose(singletons, self._board, now) != self._last_claim:
+            self._session.poke()
+
+    def _activate(self, address: str) -> None:
+        parent, id = self._local.parent_of(address)
+        if parent is None or address in self._activating:
+            return
+
+        def answered(answer: Any) -> None:
+            self._activating.remove(address)
+            if isinstance(answer, Failure) and parent.machine.is_standby(id):
+                self._stand_back(address, "start_failed")
+
+        self._activating.add(address)
+        self._supervisors.request(parent.pid, Activate(id), answered)
+
+    def _stand_back(self, address: str, reason: State) -> None:
+        now = self._reactor.now()
+        if not self._placement.must_stop(address, now):
+            why = REASONS[reason].format(self._config.name)
+            self._log(f"{why}; leaving it to the other nodes for {self._lease:g} s", address)
+        self._placement.stand_back(address, reason, now)
+
+    def _run_job(self, address: str) -> None:
+        parent, id = self._local.parent_of(address)
+        if parent is not None and id not in parent.paused and self.may_start(address):
+            run_job(self._supervisors, parent, id, self._report)
+        else:
+            path = self._supervisors.display_path((address,))
+            self._report(RunSkipped(path, time.time(), "this node is giving up the job"))
+
+    def _update_routes(self) -> None:
+        specs = self._local.specs
+        members = {session: member.node for session, member in self._board.members.items()}
+        held = {**self._placement.held}
+        for address, spec in specs.items():
+            if self._placement.is_expiring and has_keys(spec):
+                held.pop(address, None)  # no key starts, so messages wait for the next holder
+        self._routes.update(specs, session=self._session.id, members=members, held=held)
+
+    # ------------------------------------------------------------ status and log
+
+    def view(self) -> ClusterView:
+        """Returns what this node knows about its cluster."""
+        now = self._reactor.now()
+        specs = self._local.specs
+        members = {}
+        holders: dict[str, dict[str, int]] = {}
+        for member in self._board.members.values():
+            members[member.node] = member.report or NodeReport()
+            holds = self._placement.held if member.node == self._config.name else member.holds
+            for address, mask in holds.items():
+                holders.setdefault(address, {})[member.node] = mask.bit_count()
+        return ClusterView(
+            node=self._config.name,
+            lease=self._lease,
+            peers=tuple(self._config.peers),
+            singletons=tuple(specs),
+            keyed=tuple(address for address, spec in specs.items() if has_keys(spec)),
+            members=members,
+            holders=holders,
+            has_lease=self._has_lease,
+            age=None if self._renewed_at is None else now - self._renewed_at,
+            store_error=self._session.problem,
+            moves=self._moves.counts,
+            leases_lost=self._leases_lost,
+            silent=self._moves.silent(now),
+        )
+
+    def _log(self, text: str, address: str = "") -> None:
+        path = self._supervisors.display_path((address,)) if address else self._config.name
+        self._report(NodeFault(path, time.time(), text))
