@@ -78,7 +78,8 @@ def test_everything_reads_the_same_list(
     held = next(row.pid for row in node.processes() if row.path == "root/unkillable")
     with held_by_debugger(held):
         node.kill("unkillable")
-        eventually(lambda: states() == {name: name for name in get_args(Name)})
+        local = {*get_args(Name)} - {"standby"}  # that one needs a cluster
+        eventually(lambda: states() == {name: name for name in local})
         rows = [row for row in node.processes() if row.path.rpartition("/")[2] in STATES]
         assert {row.status for row in rows if is_down(row)} == DOWN
 
