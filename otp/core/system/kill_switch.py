@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import os
 import select
 import signal
@@ -127,10 +126,14 @@ def create_tripwire(group: int) -> tuple[socket.socket, socket.socket]:
 
 def disarm(end: int) -> None:
     """Keeps one end of a tripwire from sending its signal."""
+    import fcntl
+
     fcntl.fcntl(end, fcntl.F_SETFL, 0)
 
 
 def _signal_at_hangup(end: socket.socket, *, owner: int, number: int) -> None:
+    import fcntl  # only here, since each loaded library slows down every fork
+
     # The kernel remembers the owner itself, not its number, so a reused pid gets no signal.
     fcntl.fcntl(end, fcntl.F_SETOWN, owner)
     fcntl.fcntl(end, fcntl.F_SETSIG, number)

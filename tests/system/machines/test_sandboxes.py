@@ -19,6 +19,7 @@ NUMBERS = {
     "epoll_create1": (291, 20),
     "prctl": (157, 167),
     "timer_create": (222, 107),
+    "timer_settime": (223, 110),
     "eventfd2": (290, 19),
 }
 """The number of each system call on each of MACHINES."""
