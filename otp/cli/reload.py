@@ -139,7 +139,14 @@ def _scale(arguments: argparse.Namespace) -> int:
     except ValueError as error:
         raise UsageError(str(error)) from None
     with closing(ControlConnection.of(run_dir(arguments))) as control:
-        result = scale(control, arguments.path, arguments.count, arguments.timeout, report_cancel)
+        result = scale(
+            control,
+            arguments.path,
+            arguments.count,
+            arguments.timeout,
+            report_cancel,
+            on_note=lambda note: complain(OK, f"otp scale: {note}"),
+        )
     noun = "process" if result.processes == 1 else "processes"
     print_answer(
         arguments, result, f"{result.path}: {result.processes} {noun} (was {result.before})"

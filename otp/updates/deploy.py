@@ -64,6 +64,7 @@ from otp.updates.reload import Reloader
 from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
 from otp.updates.rollout import Rollout
 from otp.updates.shard_guard import replaced_by
+from otp.updates.singletons import standbys
 from otp.updates.steps import Steps, UpdateAborted
 from otp.updates.update import Update
 
@@ -176,6 +177,7 @@ class Deployer:
         yield from self._check_shards(rollout, changes, upgrading)
         if self._summary.info.dry_run:
             self._note_programs(changes)
+            self._note_standbys()
             for change in changes.later:
                 self._note_migration(change, "would run")
             return
@@ -204,6 +206,7 @@ class Deployer:
             self._note_unapplied(tree)
             rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
             raise UpdateAborted(f"{error}; {rest}", state=error.state) from None
+        self._note_standbys()
 
     def _plan(
         self, before: WireSupervisor, tree: WireSupervisor, *, migrate: bool = False
@@ -452,6 +455,15 @@ class Deployer:
             self._code.inputs.note(
                 "programs cannot be rolled back without release folders, so these start from the "
                 f"files on disk: {self._rows(started)}; restore the files, then use `otp restart`"
+            )
+
+    def _note_standbys(self) -> None:
+        addresses = standbys(self._supervisors)
+        if addresses and not self._summary.info.is_unchanged:
+            paths = ", ".join(self._supervisors.display_path(path_of(at)) for at in addresses)
+            self._code.inputs.note(
+                f"not tested, since this node is a standby: {paths}; each uses this release if it "
+                "moves here, and `otp status --cluster` shows where it runs"
             )
 
     def _note_unapplied(self, tree: WireSupervisor) -> None:

@@ -82,8 +82,6 @@ def replace_policy(
 def _starts_first(mode: Mode, child: ChildState, new: e.ChildTree, options: UpdateConfig) -> bool:
     if not (child.is_serving and isinstance(child.spec, WireChild) and isinstance(new, WireChild)):
         return False
-    if child.spec.singleton:  # even if the new spec is not one
-        return False
     if is_seamless(mode):
         if child.parent.strategy == "simple_one_for_one" or child.parent.durable:
             return False

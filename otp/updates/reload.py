@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -21,6 +22,8 @@ from otp.spec.diff import (
     Remove,
     Replace,
     apply,
+    changes_placement,
+    is_job,
     is_restarted,
     merged,
     plan,
@@ -32,6 +35,7 @@ from otp.supervisor import events as e
 from otp.supervisor.supervisor import RunningSupervisor
 from otp.updates.replace import ProcessReplacer, error_word, start_error
 from otp.updates.shard_guard import replaced_by
+from otp.updates.singletons import claiming
 from otp.updates.steps import Steps, UpdateAborted
 from otp.updates.update import Update
 
@@ -110,7 +114,11 @@ class Reloader:
         if isinstance(change, Replace) and entry is not None and restarts:
             if self._can_cancel:
                 yield from self._update.between_children()
-            steps = self._replacer.restart(path, spec, mode="trial", then=self.declare(change))
+            old = spec_at(before, path)
+            if self._supervisors.singletons is not None and changes_placement(old, spec):
+                steps = self._change_placement(change, undo=Replace(here, old))
+            else:
+                steps = self._replacer.restart(path, spec, mode="trial", then=self.declare(change))
             held = self._holding(path, steps)
             interrupt = partial(self._update.check_interrupted, can_cancel=self._can_cancel)
             yield from self._replacer.guard.replacing({path: spec}, held, interrupt)
@@ -141,13 +149,39 @@ class Reloader:
                     raise
         supervisor.forget(change.id)
 
-    def _start_added(self, path: Path, undo: AnyChange) -> Steps[None]:
+    def _change_placement(self, change: Replace, undo: Replace) -> Steps[None]:
+        """Turns `singleton` on or off. Rolls back if the child then fails to start.
+
+        The node claims singletons by its declared tree, so that must change between the two
+        processes.
+        """
+        spec = change.spec
+        path = (*change.supervisor, spec.id)
+        starts = spec.autostart or not is_job(spec)
+        yield from self._replacer.stop(path, returns=True)
+        yield from self.declare(change, fresh=spec.id)
+        if not starts:
+            return
+        answer = yield from self._start(path, if_failed="stay")
+        if isinstance(answer, Failure):
+            yield from self.declare(undo, fresh=spec.id)
+            problem = f"did not start: {start_error(answer)}; it has its previous spec again"
+            if undo.spec.autostart or not is_job(undo.spec):
+                again = yield from self._start(path, if_failed="resume")
+                if isinstance(again, Failure):
+                    problem += f", which did not start either: {start_error(again)}"
+            raise UpdateAborted(f"{self._supervisors.display_path(path)} {problem}")
+
+    def _start(self, path: Path, *, if_failed: e.IfFailed) -> Steps[Any]:
+        """Starts a declared child that has no process. Returns the child, or the `Failure`."""
         self._progress.enter(path, "starting")
+        start = self._replacer.start(path, e.ReplaceChild(path[-1], if_failed=if_failed))
+        answer = yield from claiming(self._supervisors, path, start)
+        return (yield from self._replacer.check_replicas(path, answer))
+
+    def _start_added(self, path: Path, undo: AnyChange) -> Steps[None]:
         try:
-            answer = yield from self._replacer.start(
-                path, e.ReplaceChild(path[-1], if_failed="stay")
-            )
-            answer = yield from self._replacer.check_replicas(path, answer)
+            answer = yield from self._start(path, if_failed="stay")
         except UpdateAborted as error:
             if error.state == "failed":  # a tree that starts again must not have it
                 self._supervisors.tree = apply(self._supervisors.tree, undo)

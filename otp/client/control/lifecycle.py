@@ -370,6 +370,8 @@ def _is_stopped_for_now(row: ProcessInfo) -> bool:
 
 
 def _runs(rows: Sequence[ProcessInfo], target: Selection) -> bool:
+    if state_name(target.row) == "standby":  # with --new-code, its next start needs that code
+        return target.row.autostart
     return should_run(target.row) and not _is_by_hand(rows, target)
 
 

@@ -27,10 +27,11 @@ from otp.client.control.older_nodes import (
 from otp.client.control.run_options import RunOptions
 from otp.client.control.running_code import has_workers, notes_for_start
 from otp.client.control.selection import declared_entries
-from otp.client.control.singletons import encode_for
+from otp.client.control.singletons import encode_for, scale_notes, standby_paths, untested_notes
 from otp.client.control.updates import OLDER_NODE, carry_out, new_update
 from otp.client.control.variables import Variables
 from otp.client.control_connection import ControlConnection
+from otp.client.fixed_options import cluster_of
 from otp.core import pickling
 from otp.core.errors import OtpError, Problem, SpecError, Undecodable
 from otp.core.requests import Declared, NodeInfo, ProcessInfo, Reloaded
@@ -44,6 +45,7 @@ from otp.releases.folders import are_releases
 from otp.spec.code_path import worker_folders
 from otp.spec.diff import (
     Replace,
+    changes_placement,
     is_restarted,
     merged,
     parse_count,
@@ -51,7 +53,7 @@ from otp.spec.diff import (
     scaled,
     spec_at,
 )
-from otp.spec.paths import SCALE, select_one
+from otp.spec.paths import SCALE, select_one, with_parents
 from otp.spec.replicas import INDEX, expanded
 from otp.spec.tree import NodeOptions, Supervisor
 
@@ -113,6 +115,7 @@ def scale(
     count: int | str,
     seconds: float,
     on_cancel: Callable[[], None] = lambda: None,
+    on_note: Callable[[str], object] = lambda note: None,
 ) -> Scaled:
     """Sets the number of processes of a child with `replicas` or `pool`. Raises OtpError.
 
@@ -150,6 +153,8 @@ def scale(
         problem = change_tree(control, sent, new, seconds, on_cancel, (address, after)).problem
     if problem:
         raise OtpError(problem)
+    for note in scale_notes(declared, rows, joined(old, *ids)):
+        on_note(note)
     return Scaled(joined(old, *ids), before, after)
 
 
@@ -175,6 +180,10 @@ def reload(
         skip_data_check=skip_data_check,
         on_note=on_note,
     )
+    if diff.changes and not result.problem and cluster_of(diff.declared) is not None:
+        rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
+        for note in untested_notes(rows, (line.path for line in diff.changes)):
+            on_note(note)
     return result if diff.changes else Reloaded(0, 0)
 
 
@@ -224,9 +233,14 @@ def compare(
         raise SpecError([Problem(text)]) from None
     notes += check(node.path, declared, new)
     by_path, is_older = {row.path: row for row in rows}, not has_updates(sent)
+    standbys = standby_paths(rows)
 
     def restarts(change: Replace) -> bool:
         path = joined(old, *change.supervisor, change.spec.id)
+        if standbys.intersection(with_parents(path)):
+            was = spec_at(old, (*change.supervisor, change.spec.id))
+            if not changes_placement(was, change.spec):
+                return False
         row = by_path.get(path)
         runs = row is not None and row.state != "undefined"
         stays, finished = row is not None and (row.kept or row.waits), path in declared.finished

@@ -1,12 +1,16 @@
-"""Fits a new tree to the `cluster` of a running node, which only a restart can change."""
+"""Checks changes of a tree against the `cluster` of a running node, and explains their effect."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
+
 from otp.client.fixed_options import cluster_of
 from otp.core.errors import Problem, SpecError
-from otp.core.requests import Declared
+from otp.core.requests import Declared, ProcessInfo
+from otp.core.states import state_name
 from otp.core.tree import WireSupervisor, walk
 from otp.spec import encode
+from otp.spec.paths import with_parents
 from otp.spec.replicas import expanded
 from otp.spec.tree import Supervisor
 
@@ -24,6 +28,30 @@ def encode_for(declared: Declared, tree: Supervisor) -> WireSupervisor:
         if added := sorted(_singletons(new) - _singletons(declared.tree)):
             raise SpecError([Problem(text, path=path) for path in added])
     return new
+
+
+def standby_paths(rows: Sequence[ProcessInfo]) -> set[str]:
+    return {row.path for row in rows if state_name(row) == "standby"}
+
+
+def untested_notes(rows: Sequence[ProcessInfo], changed: Iterable[str]) -> list[str]:
+    """Returns a note if some of these changed children are on standby, or below a standby."""
+    untested = standby_paths(rows) & {above for path in changed for above in with_parents(path)}
+    if not untested:
+        return []
+    return [
+        f"not tested, since this node is a standby: {', '.join(sorted(untested))}; each gets its "
+        "changes if it moves here, and `otp status --cluster` shows where it runs"
+    ]
+
+
+def scale_notes(declared: Declared, rows: Sequence[ProcessInfo], path: str) -> list[str]:
+    """Returns a note if the scaled child is a singleton, whose size does not move with it."""
+    singleton = _singletons(declared.tree).intersection(with_parents(path))
+    if not singleton or cluster_of(declared) is None:
+        return []
+    state = "is on standby here" if singleton & standby_paths(rows) else "is a singleton"
+    return [f"{path} {state}, and has this size only while it runs here; scale it on every node"]
 
 
 def _singletons(tree: WireSupervisor) -> set[str]:

@@ -1,0 +1,40 @@
+"""Lets updates find singletons on standby, and claim new ones.
+
+A singleton that the node holds is updated in place, like any other child.
+"""
+
+from __future__ import annotations
+
+from otp.core.tree import WireSupervisor, walk
+from otp.spec.diff import Path
+from otp.supervisor.supervisor import SupervisorRunner
+from otp.updates.steps import Steps, T
+
+
+def standbys(supervisors: SupervisorRunner) -> list[str]:
+    """Returns the addresses of the singletons that this node may not run now, except for keys."""
+    singletons = supervisors.singletons
+    if singletons is None:
+        return []
+    return [
+        address
+        for address, spec, _ in walk(supervisors.tree)
+        if spec.singleton and not (isinstance(spec, WireSupervisor) and spec.per_key)
+        if not singletons.may_start(address)
+    ]
+
+
+def claiming(supervisors: SupervisorRunner, path: Path, start: Steps[T]) -> Steps[T]:
+    """Tries to get a new singleton for this node before its first `start`.
+
+    Otherwise it would start only after the update, which could not undo a failure.
+    """
+    singletons = supervisors.singletons
+    address = "/".join(path)
+    if singletons is None or singletons.singleton_of(address) != address:
+        return (yield from start)
+    end_claim = yield lambda resume: singletons.start_by_hand(address, resume, lambda _: None)
+    try:
+        return (yield from start)
+    finally:
+        end_claim(None)

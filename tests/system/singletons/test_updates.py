@@ -1,0 +1,97 @@
+"""Reloads, deploys and restarts of singletons, on their holder `a` and on the standby `b`."""
+
+import pytest
+
+from tests.system.singletons.nodes import ACTOR, KEYS, PROGRAM, three_nodes
+
+pytestmark = pytest.mark.long
+
+HAND_OVER = """
+    def on_hand_over(self):
+        return self.total
+
+    def on_take_over(self, state):
+        self.total = state
+
+    def node("""
+
+
+def actor(id, **fields):
+    return {"id": id, "start": "witness:Witness", "args": {"label": id}, **fields}
+
+
+def run(nodes, name, *words, code=0):
+    nodes.write_tree(name)
+    done = nodes.command(name, *words)
+    assert done.returncode == code, done.stdout
+    print(name, words, done.stdout)
+    return done.stdout
+
+
+def edit(nodes, name, old, new):
+    file = nodes.folder / name / "witness.py"
+    assert old in file.read_text()
+    file.write_text(file.read_text().replace(old, new))
+
+
+def test_updates_stay_on_the_holder_and_a_standby_starts_the_new_code(tmp_path):
+    quick = {"update": {"stable_for": 0.1}}
+    subtree = {"id": "tree", "singleton": True, "children": [actor("inner")]}
+    pool = actor("pool", pool={"size": 1}, singleton=True)
+    labels = ("actor", "program", "inner", "pool")
+    with three_nodes(tmp_path, ACTOR, PROGRAM, KEYS, subtree, pool, start="", lease=15) as nodes:
+        for name in "ab":
+            nodes.trees[name] |= quick
+            edit(nodes, name, "\n    def node(", HAND_OVER)
+            nodes.start(name)
+            assert {*map(nodes.holder, labels)} == {"a"}
+            edit(nodes, name, "VERSION = 1", "VERSION = 2")
+        handles = [nodes.ref("b", "actor"), nodes.ref("b", "tree/inner")]
+        handles += [nodes.ref("b", "keys", key=f"key{number}") for number in range(3)]
+        assert {handle.add(5) for handle in handles} == {5}
+
+        assert "not tested" in run(nodes, "b", "deploy")
+        assert handles[0].version() == 1
+        assert "not tested" not in run(nodes, "a", "deploy")
+        assert {(handle.version(), handle.add(0)) for handle in handles} == {(2, 5)}
+        run(nodes, "a", "rollback")
+        edit(nodes, "a", "self.total = 0", "self.total = 1 / 0")
+        assert "everything runs" in run(nodes, "a", "deploy", code=1)
+        assert (handles[0].version(), handles[0].add(0)) == (1, 5)
+
+        run(nodes, "a", "restart", "--rolling", "root")
+        assert "standby (runs on a)" in run(nodes, "b", "restart", "--rolling", "root")
+        assert "on standby here" in run(nodes, "b", "scale", "pool", "1")
+        assert {start.node for label in labels for start in nodes.starts(label)} == {"a"}
+        nodes.stop("a")
+        assert {nodes.ref("b", at).version() for at in ("actor", "tree/inner", "pool")} == {2}
+
+
+def test_reloads_add_change_and_remove_singletons(tmp_path):
+    with three_nodes(tmp_path, start="ab", lease=15) as nodes:
+
+        def reload(name, *children, code=0):
+            nodes.trees[name]["children"] = [*children]
+            return run(nodes, name, "reload", "tree.yaml", code=code)
+
+        (tmp_path / "broken-a").touch()
+        assert "it was removed" in reload("a", ACTOR, code=1)
+        (tmp_path / "broken-a").unlink()
+        reload("a", actor("actor"))
+        assert "previous spec" in reload("a", ACTOR | {"env": {"WITNESS_DIR": "none"}}, code=1)
+        assert nodes.ref("a", "actor").node() == "a"
+        reload("a", ACTOR)
+        assert nodes.starts("actor")[-1].fence > 0
+        assert "not tested" in reload("b", ACTOR)
+        assert "next start" in reload("b", ACTOR | {"args": {"label": "changed"}})
+        reload("a", ACTOR | {"env": {"X": "1"}})
+        assert nodes.ref("b", "actor").node() == "a"
+        assert not nodes.starts("changed")
+
+        reload("a", actor("actor"))
+        assert nodes.holder("changed") == "b"
+        assert nodes.ref("a", "actor").node() == "a"
+        assert "not tested" in reload("a", ACTOR)
+        assert nodes.ref("a", "actor").node() == "b"
+        reload("b")
+        assert nodes.holder("actor") == "a"
