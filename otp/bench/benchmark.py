@@ -73,7 +73,8 @@ class Benchmark:
         if observe is not None and observe < 0:
             raise ValueError(f"observe is {observe:g}; use 0 or more")
         check(tree)
-        self.plan = make_plan(encode.tree(tree), paths)
+        has_cluster = tree.node is not None and tree.node.cluster is not None
+        self.plan = make_plan(encode.tree(tree), paths, has_cluster=has_cluster)
         self.observe: dict[str, float] = {}
         for path in self.plan.targets:
             default = max(results.OBSERVE_SECONDS, stable_for(self.plan, path))

@@ -40,10 +40,12 @@ class Plan(msgspec.Struct, frozen=True):
     left_out: dict[str, str]
 
 
-def make_plan(tree: WireSupervisor, wanted: Sequence[str] = ()) -> Plan:
+def make_plan(
+    tree: WireSupervisor, wanted: Sequence[str] = (), *, has_cluster: bool = False
+) -> Plan:
     """Plans to kill the `wanted` children, or all. Raises ValueError if there is none to kill."""
     with_replicas = expanded(tree)
-    places = _places(with_replicas)
+    places = _places(with_replicas, has_cluster)
     chosen = {path for word in wanted for path in _selected(word, entries_of(with_replicas))}
     targets, left_out = [], {}
     for path, place in places.items():
@@ -60,7 +62,7 @@ def make_plan(tree: WireSupervisor, wanted: Sequence[str] = ()) -> Plan:
         raise ValueError(
             f"there is no child to kill ({'; '.join(reasons[:3]) or 'none is declared'})"
         )
-    return Plan(_for_itself(tree), places, tuple(targets), left_out)
+    return Plan(_for_itself(tree, has_cluster), places, tuple(targets), left_out)
 
 
 def stable_for(plan: Plan, path: str) -> float:
@@ -82,23 +84,24 @@ def parent_of(path: str) -> str:
     return path.rpartition("/")[0]
 
 
-def _places(tree: WireSupervisor) -> dict[str, Place]:
+def _places(tree: WireSupervisor, has_cluster: bool) -> dict[str, Place]:
     places: dict[str, Place] = {}
     for path, spec, parent in walk(tree, f"{tree.id}/"):
         above = places.get(path.removesuffix(f"/{spec.id}"))
-        places[path] = Place(spec, parent, _why_idle(spec, parent, above.idle if above else ""))
+        idle = _why_idle(spec, parent, above.idle if above else "", has_cluster)
+        places[path] = Place(spec, parent, idle)
     return places
 
 
-def _why_idle(spec: Spec, parent: WireSupervisor, above: str) -> str:
+def _why_idle(spec: Spec, parent: WireSupervisor, above: str, has_cluster: bool) -> str:
     if isinstance(spec, WireChild) and spec.schedule:
         return "a scheduled job"
     if above:
         return above
     if parent.strategy == "simple_one_for_one":
         return "it only starts on demand"
-    if _is_shared(spec):
-        return "not started, since it shares its data with other nodes"
+    if why := _why_shared(spec, has_cluster):
+        return f"not started, since {why}"
     return "" if spec.autostart else "autostart: false"
 
 
@@ -120,19 +123,23 @@ def _selected(word: str, entries: Sequence[Entry]) -> list[str]:
     return [entry.path for entry in found]
 
 
-def _is_shared(spec: Spec) -> bool:
-    """Whether this is a durable child that would join other nodes through its record store."""
-    return isinstance(spec, WireSupervisor) and spec.durable is not None and spec.durable.copies > 1
+def _why_shared(spec: Spec, has_cluster: bool) -> str:
+    """Returns why starting this child would disturb other nodes, or ""."""
+    if isinstance(spec, WireSupervisor) and spec.durable is not None and spec.durable.copies > 1:
+        return "it shares its data with other nodes"
+    return "this singleton may be running on another node" if has_cluster and spec.singleton else ""
 
 
-def _for_itself(tree: WireSupervisor) -> WireSupervisor:
-    """Returns the tree without schedules, log files of its own, and copies on other nodes."""
-    shared = {spec.id for spec in tree.children if _is_shared(spec)}
+def _for_itself(tree: WireSupervisor, has_cluster: bool) -> WireSupervisor:
+    """Returns the tree without schedules, log files of its own, and what other nodes share."""
+    shared = {spec.id for spec in tree.children if _why_shared(spec, has_cluster)}
     children: list[Spec] = []
     for spec in tree.children:
+        if spec.id in shared:
+            continue
         needed = tuple(id for id in spec.depends_on if id not in shared)
         if isinstance(spec, WireChild):
             children.append(replace(spec, depends_on=needed, schedule="", logs=None))
-        elif spec.id not in shared:
-            children.append(replace(_for_itself(spec), depends_on=needed))
+        else:
+            children.append(replace(_for_itself(spec, has_cluster), depends_on=needed))
     return replace(tree, children=tuple(children))

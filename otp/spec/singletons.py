@@ -30,8 +30,9 @@ def problems(
             yield "singleton", "the root runs on every node: set `singleton` on its children"
         return
     outer = next(filter(is_singleton, above[1:]), None)
-    if outer is not None:
-        yield from _member(spec, outer)
+    if outer is not None and is_singleton(spec):
+        text = f"it already moves with the singleton {format_value(outer.id)}"
+        yield "singleton", f"{text}: remove `singleton` here"
     elif is_singleton(spec):
         yield from _placement(spec, path, above, node)
         yield from _lifetime(spec)
@@ -42,16 +43,6 @@ def problems(
             if sibling.id in spec.depends_on:
                 text = f"{format_value(sibling.id)} is a singleton, so it may run on another node"
                 yield "depends_on", f"{text}: put both under one supervisor with `singleton`"
-
-
-def _member(spec: Spec, outer: Supervisor) -> Iterator[FieldProblem]:
-    """Checks a spec below a singleton supervisor."""
-    name = format_value(outer.id)
-    if is_singleton(spec):
-        yield "singleton", f"it already moves with the singleton {name}: remove `singleton` here"
-    if isinstance(spec, ChildSpec) and spec.schedule is not None:
-        text = f"a run could be repeated when the singleton {name} moves"
-        yield "schedule", f"{text}: declare the job outside it, with its own `singleton`"
 
 
 def _placement(

@@ -462,7 +462,7 @@ class Deployer:
         if addresses and not self._summary.info.is_unchanged:
             paths = ", ".join(self._supervisors.display_path(path_of(at)) for at in addresses)
             self._code.inputs.note(
-                f"not tested, since this node is a standby: {paths}; each uses this release if it "
+                f"not tested, since this node is a standby: {paths}; each gets its changes if it "
                 "moves here, and `otp status --cluster` shows where it runs"
             )
 

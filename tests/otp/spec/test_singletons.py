@@ -6,6 +6,7 @@ import pickle
 import pytest
 
 import otp
+from otp.bench.plan import make_plan
 from otp.client.control.singletons import encode_for
 from otp.client.fixed_options import fixed_options, option_notes, with_paths
 from otp.core.requests import Declared
@@ -50,7 +51,6 @@ def running(tree, **fields):
         (SINGLE, "strategy: simple_one_for_one", "a template cannot"),
         (f"id: t, children: [{{{SINGLE}}}]", "strategy: simple_one_for_one", "a template cannot"),
         (below(SINGLE), "", "already moves with the singleton 'top'"),
-        (below(f"{PROGRAM}, schedule: '@daily'"), "", "a run could be repeated"),
         (below(DURABLE), CLUSTER, "would not move"),
         (f"{DURABLE}, singleton: true", CLUSTER, "would not move"),
         (f"{SINGLE}, update: {{order: start_first}}", "", "two processes"),
@@ -108,6 +108,14 @@ def test_only_the_group_of_a_pool_or_of_keys_is_a_singleton():
 def test_a_singleton_with_a_socket_stops_first():
     (spec,) = encode.tree(load(f"{SINGLE}, socket: '127.0.0.1:1'")).children
     assert options_of(spec, None).order == "stop_first"
+
+
+def test_a_benchmark_starts_no_singleton_of_a_cluster():
+    tree = encode.tree(load(f"{SINGLE}}}, {{id: q, command: [x]"))
+    plan = make_plan(tree, has_cluster=True)
+    assert [child.id for child in plan.tree.children] == ["q"]
+    assert "another node" in plan.left_out["root/p"]
+    assert make_plan(tree).targets == ("root/p", "root/q")
 
 
 def test_a_request_cannot_add_a_singleton():

@@ -24,7 +24,6 @@ def run(nodes, name, *words, code=0):
     nodes.write_tree(name)
     done = nodes.command(name, *words)
     assert done.returncode == code, done.stdout
-    print(name, words, done.stdout)
     return done.stdout
 
 
@@ -88,7 +87,7 @@ def test_reloads_add_change_and_remove_singletons(tmp_path):
         assert nodes.ref("b", "actor").node() == "a"
         assert not nodes.starts("changed")
 
-        reload("a", actor("actor"))
+        reload("a", actor("actor", args={"label": "ordinary"}))
         assert nodes.holder("changed") == "b"
         assert nodes.ref("a", "actor").node() == "a"
         assert "not tested" in reload("a", ACTOR)
