@@ -56,8 +56,8 @@ class Run(msgspec.Struct, frozen=True):
 class Board(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a cluster, with `members` by session, and `runs` by the path of the job.
 
-    `version` grows with every write, and serves as the fence. `id` changes only when the store has
-    lost data.
+    `version` grows with every write, and serves as the fence. `id` is the session that created the
+    board, so an older board has a smaller one.
     """
 
     format: int = FORMAT
@@ -75,12 +75,14 @@ class Claim(msgspec.Struct, frozen=True, kw_only=True):
       grants it.
     - `resigned`: why the node cannot run each of its other singletons.
     - `runs`: new entries for the jobs that it holds: see `otp.cluster.jobs`.
+    - `peer_boards`: the id of the board of each connected node that has one of its singletons.
     """
 
     wants: dict[str, int] = {}
     holds: dict[str, int] = {}
     resigned: dict[str, str] = {}
     runs: dict[str, Run] = {}
+    peer_boards: dict[str, str] = {}
     report: NodeReport | None = None
 
 

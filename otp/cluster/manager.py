@@ -39,6 +39,8 @@ REJOIN_SECONDS: Final = 0.1
 class Routes(Protocol):
     """Tells the mailroom which singletons exist, and which of them this node holds."""
 
+    peer_boards: dict[str, str]
+
     def update(
         self,
         specs: Mapping[str, ChildTree],
@@ -46,6 +48,7 @@ class Routes(Protocol):
         session: str,
         members: Mapping[str, str],
         held: Mapping[str, int],
+        board_id: str,
     ) -> None: ...
 
 
@@ -139,7 +142,12 @@ class ClusterManager:
         for address in filter(self.may_start, self._last_claim.wants):
             jobs.update(self._local.scheduled(address))
         runs = self._jobs.claim(jobs, self._board, self._session.id, time.time())
-        return replace(self._last_claim, runs=runs, report=self._reporter.current)
+        return replace(
+            self._last_claim,
+            runs=runs,
+            peer_boards=self._routes.peer_boards,
+            report=self._reporter.current,
+        )
 
     def board_received(self, board: Board) -> None:
         """Acts on the answer to the latest claim."""
@@ -321,7 +329,9 @@ class ClusterManager:
         for address, spec in specs.items():
             if self._placement.is_expiring and has_keys(spec):
                 held.pop(address, None)  # no key starts, so messages wait for the next holder
-        self._routes.update(specs, session=self._session.id, members=members, held=held)
+        self._routes.update(
+            specs, session=self._session.id, members=members, held=held, board_id=self._board.id
+        )
 
     # ------------------------------------------------------------ status and log
 

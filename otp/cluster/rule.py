@@ -31,6 +31,7 @@ RUNS_MAX: Final = 1000
 """The board remembers the last run of this many jobs, including removed ones."""
 
 LOST_DATA: Final = "the record store was emptied or restored while this node was running"
+OTHER_STORE: Final = "this node uses a different record store than its peers"
 
 
 class LeaseLost(Exception):
@@ -55,6 +56,7 @@ class Rule:
         self._member = member
         self._dead = dead
         self._last_board = last_board
+        self._former_id = last_board.id
         self._expiries: dict[tuple[str, int], float] = {}
         """When each entry of the others expires, by session and beat."""
         self._first_beats: dict[str, int] = {}
@@ -93,6 +95,7 @@ class Rule:
             self._check_own_entry(board)
         elif not self._may_join(board, others, now):
             return None
+        self._check_peers(board, claim)
         # `last_board` keeps the fence growing, and jobs from repeating, after a loss of data.
         version = max(board.version, self._last_board.version) + 1
         own = replace(
@@ -161,6 +164,20 @@ class Rule:
         if own is None:
             raise LeaseLost("the other nodes saw no renewal for a whole lease")
 
+    def _check_peers(self, board: Board, claim: Claim) -> None:
+        """Two boards would each have a holder, so the nodes of the newer board stand back."""
+        # After a loss of data, a peer names the former board until it has joined the new one.
+        ours = ("", board.id, self._former_id)
+        for peer_board in claim.peer_boards.values():
+            if peer_board in ours or "" < board.id < peer_board:
+                continue
+            if self.has_joined:
+                raise LeaseLost(OTHER_STORE)
+            raise Refused(
+                f"{OTHER_STORE}, so it runs no singletons; give all nodes the same root id, and "
+                "the same etcd and `prefix` or the same `records_file`"
+            )
+
     def _may_join(self, board: Board, others: dict[str, Member], now: float) -> bool:
         """Returns False while a conflicting entry may be that of a node that has died."""
         if self._recovered_at is None and self._has_lost_data(board):
@@ -193,7 +210,7 @@ class Rule:
 
     def _runs(self, board: Board, claim: Claim) -> dict[str, Run]:
         runs = dict(board.runs)
-        if self._has_lost_data(board):
+        if self._recovered_at is not None and not self.has_joined:
             for path, run in self._last_board.runs.items():
                 if path not in runs or run.minute > runs[path].minute:
                     runs[path] = run

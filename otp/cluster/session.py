@@ -6,6 +6,7 @@ import hashlib
 import os
 import socket
 import subprocess
+import time
 from collections import deque
 from contextlib import suppress
 from typing import Final, Protocol
@@ -92,7 +93,7 @@ class Session:
         assert self._channel is None, "the previous session has ended"
         if self._has_claimed:
             self._dead.append(self.id)
-        self.id = os.urandom(8).hex()
+        self.id = f"{time.time_ns():016x}{os.urandom(4).hex()}"  # see `Board.id`
         self._has_claimed = False
         try:
             self._channel = self._spawn(switch)
@@ -205,8 +206,10 @@ class Session:
             self._listener.lease_renewed()
 
     def _warn(self, deadline: float) -> None:
-        self._is_near_deadline = True
-        self._listener.deadline_near(max(0.0, deadline - now()))
+        seconds_left = deadline - now()
+        if seconds_left > 0:  # otherwise the node was frozen, and `_receive` reports the loss
+            self._is_near_deadline = True
+            self._listener.deadline_near(seconds_left)
 
     def _lose(self, reason: str) -> None:
         if self._deadline is None:

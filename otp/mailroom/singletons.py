@@ -56,6 +56,11 @@ class _Announcement(msgspec.Struct, frozen=True):
 
     session: str
     held: dict[str, bytes]
+    board_id: str = ""
+
+
+def _announcement(owners: Owners) -> _Announcement:
+    return _Announcement(owners.session, owners.held, owners.board_id)
 
 
 class _Waiting:
@@ -113,7 +118,7 @@ class SingletonRoutes:
         self.owners = owners
         if owners.addresses != before.addresses:
             self._place_of = lru_cache(PLACES_MAX)(owners.addresses.place_of)
-        if (owners.session, owners.held) != (before.session, before.held):
+        if _announcement(owners) != _announcement(before):
             for endpoint in self._others.outgoing():
                 self.announce(endpoint)
         self._refused.clear()
@@ -127,7 +132,7 @@ class SingletonRoutes:
 
     def announce(self, endpoint: Endpoint) -> None:
         """Tells another node which slots this one holds. Earlier versions ignore the body."""
-        body = encode(_Announcement(self.owners.session, self.owners.held))
+        body = encode(_announcement(self.owners))
         # Not `Endpoint.send`, which drops a message if the queue is full.
         endpoint.channel.send(encode(Envelope(HEARTBEAT, "", self._node, body=body)))
         self._outbox.flush_later(endpoint)
@@ -156,7 +161,12 @@ class SingletonRoutes:
             if self.owners.members.get(announcement.session) == node:
                 self._holders[node] = decode_masks(announcement.held)
         masks = {node: encode_masks(held) for node, held in self._holders.items()}
-        self._outbox.report(HoldersChanged(masks))
+        peer_boards = {
+            node: announcement.board_id
+            for node, announcement in self._announced.items()
+            if announcement.held.keys() & self.owners.held.keys()
+        }
+        self._outbox.report(HoldersChanged(masks, peer_boards))
         self.retry_soon()
 
     def with_holder(self, address: str) -> str:

@@ -38,6 +38,8 @@ class SingletonDirectory:
         self._send = send
         self._owners: Owners | None = None
         self._holders: Holders = {}
+        self.peer_boards: dict[str, str] = {}
+        """See `HoldersChanged`."""
         self.may_start_key: Callable[[str, str], bool] = lambda address, key: False
         """Gets the path of a child with `per_key` in a singleton, and a key."""
         if config.cluster is not None:  # messages must wait even before the first board
@@ -51,12 +53,14 @@ class SingletonDirectory:
         session: str,
         members: Mapping[str, str],
         held: Mapping[str, int],
+        board_id: str = "",
     ) -> None:
         """Takes the singletons by path, the node of each session, and the slots of this node."""
         owners = Owners(
             addresses_of(specs),
             servers=frozenset(to for path, spec in specs.items() for to in _servers(path, spec)),
             session=session,
+            board_id=board_id,
             members=dict(members),
             held=encode_masks({path: held.get(path, 0) for path in specs}),
         )

@@ -54,6 +54,20 @@ def test_a_conflict_is_an_error_only_while_the_other_node_is_alive(fields, error
     assert list(write(second, board, 11).members) == ["b"]
 
 
+def test_of_two_boards_only_the_older_one_is_used():
+    first = session("a")
+    second = session("b")
+    older = write(first, Board(), 0)
+    newer = write(second, Board(), 0)
+    assert first.propose(older, replace(CLAIM, peer_boards={"b": newer.id, "c": ""}), 1)
+    claim = replace(CLAIM, peer_boards={"a": older.id})
+    with pytest.raises(LeaseLost, match="different record store"):
+        second.propose(newer, claim, 1)
+    for board in (newer, Board()):
+        with pytest.raises(Refused, match="different record store"):
+            session("b2", dead=["b"], last_board=board).propose(board, claim, 1)
+
+
 def test_a_new_node_joins_before_the_others_list_it():
     board = write(session("a"), Board(), 0)
     assert list(write(session("d"), board, 0).members) == ["a", "d"]
@@ -77,7 +91,7 @@ def test_after_a_loss_of_data_a_node_waits_and_keeps_the_fence_and_the_runs(is_e
     for now in (2, 11.9):
         with pytest.raises(Refused, match="emptied or restored"):
             second.propose(stored, CLAIM, now)
-    board = write(second, stored, 12)
+    board = second.propose(stored, replace(CLAIM, peer_boards={"b": last.id}), 12)
     assert board.version > last.version
     assert board.runs == last.runs
 
