@@ -14,5 +14,10 @@ lease_holder  the process that applies the rule
 enforcer      its deadline, and the tripwires that kill the singletons
 messages      between a node and its lease holder
 session       the node's side of the lease holder
+manager       starts and stops the node's singletons, as the board says
+local         their state in the node's supervisors
+placement     what the node claims and releases
+jobs          when a scheduled singleton runs
+moves         why a singleton has moved
 report        the node's release and health, for the board
 """

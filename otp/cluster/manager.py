@@ -84,6 +84,7 @@ class ClusterManager:
         self._lease = config.cluster.lease
         self._reactor = supervisors.reactor
         self._supervisors = supervisors
+        self._tree = supervisors.tree
         self._routes = routes
         self._report = report
         self._local = LocalSingletons(supervisors)
@@ -227,8 +228,11 @@ class ClusterManager:
 
         def answered(answer: Any) -> None:
             self._by_hand.remove(request)
-            if must_run and parent is not None and parent.machine.is_standby(id):
-                answer = Failure("supervisor", f"standby: {self._why_no_run(address)}")
+            if must_run and parent is not None:
+                if parent.machine.is_standby(id):
+                    answer = Failure("supervisor", f"standby: {self._why_no_run(address)}")
+                elif isinstance(answer, Failure) and answer.text.startswith("start_failed"):
+                    self._pass_on(address, "start_failed")
             respond(answer)
 
         request = _StartByHand(address, partial(start, answered))
@@ -261,12 +265,18 @@ class ClusterManager:
         spec = supervisor.machine.spec_of(id)
         if address is None or (spec is not None and is_job(spec)):
             return
-        # Without another candidate, this would only add downtime to that of `give_up`.
+        self._pass_on(address, "gave_up")
+
+    def _pass_on(self, address: str, reason: State) -> None:
+        """Stands back if there is another candidate. Otherwise that would only add downtime."""
         members = self._board.members.values()
         if any(address in member.wants and member.node != self._config.name for member in members):
-            self._stand_back(address, "gave_up")
+            self._stand_back(address, reason)
 
     def tree_changed(self) -> None:
+        if self._tree is not self._supervisors.tree:
+            self._tree = self._supervisors.tree
+            self._update_routes()  # at once, since new workers get the singletons' addresses
         self._reactor.at_end_of_round(self._reconcile)
 
     # ------------------------------------------------------------ starts and stops

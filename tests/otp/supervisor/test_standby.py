@@ -45,6 +45,12 @@ def test_a_failed_activation_is_not_retried(give_up):
     assert machine.is_standby("singleton")
 
 
+def test_a_slow_activation_does_not_delay_the_restart_of_a_sibling():
+    machine = on_standby()
+    machine.step(ACTIVATE, 0)
+    assert e.StartProcess in effects(machine, e.ProcessExited(SIBLING, "<1>", KILLED))
+
+
 def test_a_late_activation_does_not_undo_a_stop():
     machine = on_standby()
     machine.step(e.Call("stop", StopChild("singleton")), 0)

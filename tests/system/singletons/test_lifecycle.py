@@ -155,11 +155,11 @@ def test_reloads_add_and_remove_a_singleton(nodes):
     for name in "ab":
         nodes.trees[name]["children"].append(actor("added", singleton=True))
         nodes.write_tree(name)
-        run(nodes, name, "reload")
+        run(nodes, name, "reload", "tree.yaml")
         assert nodes.holder("added") == "a"
     nodes.trees["a"]["children"].pop()
     nodes.write_tree("a")
-    run(nodes, "a", "reload")
+    run(nodes, "a", "reload", "tree.yaml")
     assert nodes.holder("added", other_than="a") == "b"
 
 
