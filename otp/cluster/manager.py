@@ -367,7 +367,11 @@ class ClusterManager:
             has_lease=self._has_lease,
             age=None if self._renewed_at is None else now - self._renewed_at,
             store_error=self._session.problem,
-            moves=self._moves.counts,
+            # From 0 on, since Prometheus sees no increase in the first value of a series.
+            moves={
+                address: dict.fromkeys(REASONS, 0) | self._moves.counts.get(address, {})
+                for address in specs
+            },
             leases_lost=self._leases_lost,
             silent=self._moves.silent(now),
         )

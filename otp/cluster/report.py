@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from otp.core.cluster import ACTIVE, ClusterView, NodeReport
+from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
 from otp.core.reactor import Reactor
 from otp.core.requests import (
     GetCallStats,
@@ -151,7 +151,7 @@ class Reporter:
         self._inactive_since = {
             path: self._inactive_since.get(path, now)
             for path, state in states.items()
-            if state != ACTIVE and view.node in view.holders_of(path)
+            if state not in (ACTIVE, IDLE) and view.node in view.holders_of(path)
         }
         return tuple(path for path, at in self._inactive_since.items() if now - at >= view.lease)
 
@@ -185,7 +185,7 @@ class Reporter:
 
 
 def singleton_state(path: str, rows: Sequence[ProcessInfo]) -> str:
-    """Returns `ACTIVE`, or else the state of the singleton at this full path.
+    """Returns `ACTIVE`, `IDLE`, or else the state of the singleton at this full path.
 
     A pool or subtree is active if any of its processes is. A child with keys needs no process.
     """
@@ -196,7 +196,9 @@ def singleton_state(path: str, rows: Sequence[ProcessInfo]) -> str:
     lasting = [row for row in leaves if not _is_idle(row)]
     if not leaves:  # its supervisor is not running
         return "stopped"
-    if not lasting or any(state_name(row) in ("running", "scheduled") for row in lasting):
+    if not lasting:
+        return IDLE
+    if any(state_name(row) in ("running", "scheduled") for row in lasting):
         return ACTIVE
     return state_name(lasting[0])
 

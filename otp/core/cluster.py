@@ -11,7 +11,9 @@ import msgspec
 
 Verdict: TypeAlias = Literal["ok", "warning", "down", "unknown", "missing"]
 ACTIVE = "active"
-"""The state of a singleton that runs, waits for its schedule, or has finished its work."""
+"""The state of a singleton that runs, or waits for its schedule."""
+IDLE = "idle"
+"""The state of a singleton that has finished its work, or waits for someone to start it."""
 STALE_SHARE = 0.5
 """After this share of a lease, a report no longer counts."""
 
@@ -29,7 +31,7 @@ class NodeReport(msgspec.Struct, frozen=True, omit_defaults=True):
     warnings: tuple[str, ...] = ()
     """The first few lines of its own `otp status`."""
     singletons: dict[str, str] = {}
-    """The local state of each singleton that it declares: `ACTIVE`, or as in `otp.core.states`."""
+    """The state of each of its singletons: `ACTIVE`, `IDLE`, or as in `otp.core.states`."""
     overdue: tuple[str, ...] = ()
     """The singletons that it holds, and that have not been running for a while."""
     ordinary: tuple[str, ...] = ()

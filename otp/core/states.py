@@ -6,6 +6,7 @@ start never looks like one that a person has stopped, or like a job that waits f
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, Literal, TypeAlias
 
 import msgspec
@@ -92,8 +93,13 @@ def state_name(row: ProcessInfo, *, is_stopping: bool = False, by_request: bool 
     return "failed"
 
 
-def with_standbys(rows: list[ProcessInfo], root: str, cluster: ClusterView) -> list[ProcessInfo]:
-    """Marks the singletons that have no process only because this node does not hold them."""
+def with_standbys(
+    rows: list[ProcessInfo], root: str, cluster: ClusterView, was_started: Callable[[str], bool]
+) -> list[ProcessInfo]:
+    """Marks the singletons that have no process only because this node does not hold them.
+
+    With `autostart: false`, a node takes over only if the child at that address `was_started`.
+    """
     holders = {f"{root}/{address}": cluster.holders_of(address) for address in cluster.singletons}
 
     def marked(row: ProcessInfo) -> ProcessInfo:
@@ -101,6 +107,8 @@ def with_standbys(rows: list[ProcessInfo], root: str, cluster: ClusterView) -> l
         if nodes is None or cluster.node in nodes:
             return row
         if row.state != "undefined" or row.paused or row.kept:
+            return row
+        if not (row.autostart or row.next_start or was_started(row.path.partition("/")[2])):
             return row
         holder = ", ".join(nodes)
         return msgspec.structs.replace(row, status="standby", holder=holder, next_start=0.0)

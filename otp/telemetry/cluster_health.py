@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from otp.core.cluster import ACTIVE, ClusterView, NodeReport
+from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
 from otp.core.states import STATES
 
 _STATE_TEXTS: dict[str, str] = {name: state.text for name, state in STATES.items()}
@@ -36,8 +36,9 @@ def not_running(
     for address in addresses:
         holders = {name: view.members.get(name, NodeReport()) for name in view.holders_of(address)}
         if not holders:
-            yield address, f"runs nowhere: {_why_unheld(view, address)}"
-        elif all(report.singletons.get(address) != ACTIVE for report in holders.values()):
+            if cause := _why_unheld(view, address):
+                yield address, f"runs nowhere: {cause}"
+        elif _states(holders.values(), address).isdisjoint((ACTIVE, IDLE)):
             name = min(holders)
             state = holders[name].singletons.get(address, "standby")
             if state == "standby":  # the report is older than the move
@@ -49,9 +50,27 @@ def not_running(
                 yield address, f"runs nowhere: {cause}; see `otp logs {address}` there"
 
 
+def is_settling(view: ClusterView) -> bool:
+    """Whether a node is still joining, or a singleton may be about to start."""
+    if not view.is_current:
+        return view.is_joining
+    if not all(report.is_known for report in view.members.values()):
+        return True
+    return any(
+        _states(view.members.values(), address) != {"stopped"}
+        for address, _ in not_running(view, view.singletons, allow_starts=False)
+    )
+
+
+def _states(reports: Iterable[NodeReport], address: str) -> set[str]:
+    return {report.singletons[address] for report in reports if address in report.singletons}
+
+
 def _why_unheld(view: ClusterView, address: str) -> str:
-    states = {report.singletons.get(address) for report in view.members.values()}
-    if states - {None} == {"stopped"}:
+    states = _states(view.members.values(), address)
+    if states - {"stopped"} == {IDLE}:  # it has `autostart: false`, so nobody expects it to run
+        return ""
+    if states == {"stopped"}:
         return f"it is stopped on every node; use `otp start {address}`"
     return f"no node holds it; see `otp logs {address}` on each node"
 

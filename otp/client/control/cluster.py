@@ -6,30 +6,31 @@ import time
 from typing import TYPE_CHECKING
 
 from otp.client.control.limits import ANSWER_SECONDS_MAX
-from otp.core.cluster import ClusterView
+from otp.core.cluster import IDLE, ClusterView
 from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import GetCluster
+from otp.telemetry.cluster_health import is_settling
 
 if TYPE_CHECKING:
     from otp.client.control_connection import ControlConnection
 
-JOIN_SECONDS_MAX = 3.0
-"""How long a check waits for the first lease of a node that has just started."""
+SETTLE_SECONDS_MAX = 3.0
+"""How long a check waits for a node to join, or for a singleton to start."""
 POLL_SECONDS = 0.05
 
 
 def cluster_of(control: ControlConnection, *, wait: bool = False) -> ClusterView | None:
     """Returns a node's view of its cluster, or None if it has none. Raises OtpError.
 
-    With `wait`, a node that has just started gets a moment to join.
+    With `wait`, the cluster gets a moment to settle, since scripts check right after a restart.
     """
-    deadline = time.monotonic() + JOIN_SECONDS_MAX
+    deadline = time.monotonic() + SETTLE_SECONDS_MAX
     while True:
         try:
             view: ClusterView | None = control.ask(GetCluster(), timeout=ANSWER_SECONDS_MAX)
         except Undecodable:  # the node is too old to have one
             return None
-        if view is None or not (wait and view.is_joining) or time.monotonic() > deadline:
+        if view is None or not (wait and is_settling(view)) or time.monotonic() > deadline:
             return view
         time.sleep(POLL_SECONDS)
 
@@ -61,7 +62,9 @@ def stop_note(view: ClusterView, address: str) -> str:
             effect = "may run on another node"
         elif holders and view.node not in holders:
             effect = f"keeps running on {', '.join(holders)}, and will not move here"
-        elif any(report.singletons.get(path, "stopped") != "stopped" for report in others):
+        elif any(
+            report.singletons.get(path, "stopped") not in ("stopped", IDLE) for report in others
+        ):
             effect = "moves to another node"
         else:
             effect = "runs nowhere now, and moves to the next node that can take it"

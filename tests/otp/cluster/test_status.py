@@ -11,7 +11,7 @@ from otp.client.control.snapshot import NodeSnapshot
 from otp.client.control.view import state_text
 from otp.cluster.report import first_lines, singleton_state
 from otp.cluster.status import judge_cluster
-from otp.core.cluster import ACTIVE, ClusterView, NodeReport
+from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
 from otp.core.release import Project
 from otp.core.requests import ProcessInfo
 from otp.core.states import has_failed_run, is_down, with_standbys
@@ -37,6 +37,10 @@ TOP = [
     ProcessInfo("a", "node", "running", 1, "", 0, 1),
     ProcessInfo("root", "supervisor", "running", 0, "", 0, 1),
 ]
+
+
+def marked(rows, view):
+    return with_standbys(rows, "root", view, lambda address: False)
 
 
 def with_holder(**changes):
@@ -102,24 +106,30 @@ def test_releases_are_compared_by_content(tmp_path):
 
 def test_a_former_holder_is_a_healthy_standby():
     job = replace(BEAT, restart="never", autostart=False, next_start=5, start_method="fork")
-    for row in with_standbys([BEAT, job], "root", VIEW):
+    for row in marked([BEAT, job], VIEW):
         assert state_text(row, 0) == "standby (runs on b)"
         assert not (is_down(row) or has_failed_run(row) or row.next_start)
         assert pickle.loads(pickle.dumps(row)) == row
     assert pickle.loads(pickle.dumps(job)) == job
     assert "holder" not in msgspec.to_builtins(BEAT)
-    assert with_standbys([BEAT], "root", replace(VIEW, node="b")) == [BEAT]
-    (cut_off,) = with_standbys([BEAT], "root", replace(VIEW, has_lease=False))
+    assert marked([BEAT], replace(VIEW, node="b")) == [BEAT]
+    (cut_off,) = marked([BEAT], replace(VIEW, has_lease=False))
     assert state_text(cut_off, 0) == "standby"
 
 
 @pytest.mark.parametrize(
     ("states", "expected"),
-    [("running failed", ACTIVE), ("finished failed", "failed"), ("finished", ACTIVE), ("", ACTIVE)],
+    [("running failed", ACTIVE), ("finished failed", "failed"), ("finished", IDLE), ("", ACTIVE)],
 )
 def test_a_subtree_is_judged_by_its_processes(states, expected):
     rows = [replace(BEAT, path=f"root/{state}", status=state) for state in states.split()]
     assert singleton_state("root", [*TOP, *rows]) == expected
+
+
+def test_nobody_misses_a_singleton_that_is_started_by_hand():
+    rows = marked([replace(BEAT, autostart=False, status="inactive")], VIEW)
+    report = replace(STANDBY, singletons={"beat": singleton_state("root/beat", rows)})
+    assert judge_cluster(replace(VIEW, members={"a": report, "b": report}, holders={})).ok
 
 
 def test_a_report_stays_small():
@@ -135,7 +145,7 @@ def test_a_stop_says_what_happens_to_the_singleton():
 
 def test_the_metrics_and_the_dashboard_of_a_standby():
     view = replace(VIEW, peers=("<c>",), moves={"beat": {"stopped": 2}})
-    rows = with_standbys([*TOP, BEAT], "root", view)
+    rows = marked([*TOP, BEAT], view)
     metrics = render_page("a", {}, rows, {}, ReportCounts(), cluster=view)
     assert 'otp_child_down{node="a",child="root/beat",type="program"} 0.0' in metrics
     assert 'otp_singleton_held{node="a",child="root/beat"} 0.0' in metrics
