@@ -18,7 +18,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 
 from otp.core import text
 from otp.core.text import did_you_mean, format_value
-from otp.core.tree import Backoff, WireChild, WireSupervisor, has_singleton
+from otp.core.tree import Backoff, WireChild, WireSupervisor, walk
 
 Schema = dict[str, Any]
 
@@ -257,9 +257,16 @@ UNDECLARED_SINGLETON = (
 )
 
 
-def added_child_problem(child: WireChild | WireSupervisor) -> str | None:
+def added_child_problem(child: WireChild | WireSupervisor, *, in_singleton: bool) -> str | None:
     """The rule for a child that a request adds to a running supervisor."""
-    return tree_problem(child) or (UNDECLARED_SINGLETON if has_singleton(child) else None)
+    if problem := tree_problem(child):
+        return problem
+    for _, spec, _ in walk(WireSupervisor("", (child,))):
+        if spec.singleton:
+            return UNDECLARED_SINGLETON
+        if in_singleton and (spec.daemon if isinstance(spec, WireChild) else spec.durable):
+            return "a daemon or a durable child cannot move with a singleton: add it elsewhere"
+    return None
 
 
 HOST_PORT = rule(

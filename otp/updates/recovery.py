@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections import Counter
 
 from otp.supervisor.spawner import ChildProcess
-from otp.updates.deploy_plan import is_dynamic, is_within, path_of, stable_seconds
+from otp.updates.deploy_plan import is_dynamic, path_of, stable_seconds
 from otp.updates.drain import serves
 from otp.updates.members import Member, members
 from otp.updates.policy import STABLE_SECONDS
-from otp.updates.singletons import standbys
 from otp.updates.steps import Steps
 from otp.updates.update import POLL_SECONDS, Update
 
@@ -68,12 +67,11 @@ class Recovery:
     def down(self) -> list[str]:
         """Returns the addresses of the children that should be running, but are not."""
         now = {member.address: member for member in self._members()}
-        moved = standbys(self._supervisors)
         return [
             address
             for address in self._before
             if not self._update.is_stopped(path_of(address))
-            and not is_within(address, moved)
+            and not self._supervisors.is_standby(address)
             and (address not in now or self._is_down(now[address]))
         ]
 

@@ -5,22 +5,18 @@ A singleton that the node holds is updated in place, like any other child.
 
 from __future__ import annotations
 
-from otp.core.tree import WireSupervisor, walk
+from otp.core.tree import walk
 from otp.spec.diff import Path
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.updates.steps import Steps, T
 
 
 def standbys(supervisors: SupervisorRunner) -> list[str]:
-    """Returns the addresses of the singletons that this node may not run now, except for keys."""
-    singletons = supervisors.singletons
-    if singletons is None:
-        return []
+    """Returns the addresses of the singletons that this node may not run now."""
     return [
         address
         for address, spec, _ in walk(supervisors.tree)
-        if spec.singleton and not (isinstance(spec, WireSupervisor) and spec.per_key)
-        if not singletons.may_start(address)
+        if spec.singleton and supervisors.is_standby(address)
     ]
 
 

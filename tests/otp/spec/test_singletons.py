@@ -121,7 +121,12 @@ def test_a_benchmark_starts_no_singleton_of_a_cluster():
 def test_a_request_cannot_add_a_singleton():
     with pytest.raises(otp.SpecError, match="added at run time"):
         otp.start_child(load(SINGLE))
-    assert added_child_problem(WireSupervisor("s", (WireChild("c", singleton=True),)))
+    assert added_child_problem(
+        WireSupervisor("s", (WireChild("c", singleton=True),)), in_singleton=False
+    )
+    daemon = WireChild("c", daemon=True)
+    assert added_child_problem(daemon, in_singleton=True)
+    assert not added_child_problem(daemon, in_singleton=False)
 
 
 def test_a_durable_child_without_a_store_gets_the_etcd_of_the_node():
