@@ -412,6 +412,7 @@ def _refused(error: SupervisorError, target: Selection) -> OtpError:
         "start_failed": f"{path} did not start: {error.detail}; see `otp logs {path}`",
         "running": f"{path} is already running; `otp restart` restarts it",
         "restarting": f"{path} is waiting for its next restart; `otp restart` starts it now",
+        "standby": f"{path} is on standby: {error.detail}",
         "not_found": f"{path} no longer exists",
         "simple_one_for_one": (
             f"{path} was started from a template; it can only be started through the Python API"
@@ -469,6 +470,8 @@ def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, fl
     for row in rows:
         below = not path or row.path == path or row.path.startswith(f"{path}/")
         remaining = STABLE_SECONDS
+        if state_name(row) == "standby":
+            continue
         if row.type == "supervisor":
             if row.state == "running" or not (below or path.startswith(f"{row.path}/")):
                 continue

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from otp.client.control.cluster import stop_note
+from otp.client.control.lifecycle import unstable
 from otp.client.control.snapshot import NodeSnapshot
 from otp.client.control.view import state_text
 from otp.cluster.report import first_lines, singleton_state
@@ -130,6 +131,10 @@ def test_nobody_misses_a_singleton_that_is_started_by_hand():
     rows = marked([replace(BEAT, autostart=False, status="inactive")], VIEW)
     report = replace(STANDBY, singletons={"beat": singleton_state("root/beat", rows)})
     assert judge_cluster(replace(VIEW, members={"a": report, "b": report}, holders={})).ok
+
+
+def test_no_command_waits_for_a_subtree_on_standby():
+    assert not unstable(marked([replace(BEAT, type="supervisor")], VIEW), "", 100)
 
 
 def test_a_report_stays_small():
