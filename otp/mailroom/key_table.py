@@ -185,15 +185,17 @@ class KeyTable:
                 return [StartKey(self.options.address, event.key)]
         return []
 
-    def withdraw(self, now: float, key: str | None = None) -> list[Envelope]:
-        """Takes out the held messages of all keys, or of a key that the node does not start."""
-        if key is None:
-            entries = list(self._keys.values())
-        elif key in self._keys and not self._keys[key].process:
-            entries = [self._keys.pop(key)]
-        else:
-            entries = []
-        return [held.envelope for entry in entries for held in entry.held.release(now)]
+    def waiting_keys(self) -> list[str]:
+        """Returns the keys that have held messages."""
+        return [key for key, entry in self._keys.items() if entry.held]
+
+    def withdraw(self, key: str, now: float) -> list[Envelope]:
+        """Takes out the held messages of a key that is moving to another node."""
+        if (entry := self._keys.get(key)) is None:
+            return []
+        if not entry.process:
+            del self._keys[key]
+        return [held.envelope for held in entry.held.release(now)]
 
     def close(self, now: float) -> list[Effect]:
         """Refuses all held messages, since the child has stopped."""

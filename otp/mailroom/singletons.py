@@ -169,6 +169,10 @@ class SingletonRoutes:
         self._outbox.report(HoldersChanged(masks, peer_boards))
         self.retry_soon()
 
+    def is_held_here(self, address: str) -> bool:
+        """Whether this node holds the singleton or key at an address."""
+        return holder_of(self._place_of(address), self._holders) == self._node
+
     def with_holder(self, address: str) -> str:
         """Adds "@NODE" to the path or name of a singleton that has a holder."""
         node = holder_of(self._place_of(address), self._holders)

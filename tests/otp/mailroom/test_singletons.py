@@ -165,14 +165,14 @@ def test_an_eviction_fails_only_calls_to_singletons_and_repeats_none(room):
     assert room.sent_to("c") == [3]
 
 
-@pytest.mark.parametrize("has_stopped", [False, True])
-def test_a_key_follows_a_slot_that_leaves_during_its_start(room, has_stopped):
+@pytest.mark.parametrize("first", ["stop", "refusal", "board"])
+def test_a_key_follows_a_slot_that_leaves_during_its_start(room, first):
     room.router.per_key.open(OpenKeys("rooms", 60, 10))
     room.hold(rooms=SLOT)
     room.send(room.caller, CAST, ROOM, ref=1)
-    if has_stopped:
+    if first == "stop":
         room.router.change_node_addresses(["rooms"], remove=True)
-    else:
+    elif first == "refusal":
         room.router.key_refused(KeyRefused("rooms", KEY))
     room.end_round()
     room.send(room.caller, CALL, f"via:rooms@a:{KEY}", ref=2)
