@@ -46,7 +46,7 @@ def test_all_kinds_of_processes_die_on_a_frozen_node(tmp_path, isolation):
     programs = [
         PROGRAM,
         program("own-session", "setsid sleep 600 & wait"),
-        program("socket", "sleep 600; true", socket=f"unix:{tmp_path}/socket"),
+        program("socket", "sleep 600; true", socket="./web.sock"),
     ]
     if os.getuid() == 0:
         programs.append(program("user", "sleep 600; true", user="65534", cwd="/"))
