@@ -52,10 +52,11 @@ class Enforcer:
             self._timer = DeadlineTimer()
             _self_test()
         except OSError as error:
+            cause, _, advice = str(error.strerror or error).partition("; ")
+            advice = advice or "run the node outside its sandbox or seccomp profile"
             raise EnforcementError(
-                f"the kernel cannot enforce the lease's deadline: {error.strerror or error}. "
-                "No singleton starts on this node. Run it outside a sandbox such as gVisor, or "
-                "allow timer_create, timer_settime and fcntl in its seccomp profile"
+                f"the kernel cannot enforce the lease's deadline: {cause}. "
+                f"To run singletons here, {advice}"
             ) from None
         self._receiver = socket.socket(fileno=fd)
         self._receiver.set_inheritable(False)

@@ -56,11 +56,14 @@ def test_all_kinds_of_processes_die_on_a_frozen_node(tmp_path, isolation):
     with three_nodes(tmp_path, ACTOR, unforked, KEYS, plain, *programs, start="") as nodes:
         nodes.trees["a"]["node"]["isolation"] = isolation
         nodes.start("a")
-        for path in ("actor", "unforked", "keys/tea"):
+        assert nodes.ref("a", "keys", key="tea").node() == "a"
+        for path in ("actor", "unforked"):
             assert nodes.ref("a", path).node() == "a"
         guarded = sleepers(nodes, "a", len(programs))
         by_name = {process.name(): process for process in family(nodes, "a")}
-        guarded += [by_name[name] for name in ("actor", "unforked", "keys/tea")]
+        guarded += [by_name["actor"], by_name["unforked"]]
+        (key,) = (name for name in by_name if name.startswith("keys/"))
+        guarded.append(by_name[key])
         with nodes.frozen("a"):
             eventually(lambda: all(map(is_dead, guarded)), within=WAIT_SECONDS_MAX)
             assert not is_dead(by_name["tail"])
