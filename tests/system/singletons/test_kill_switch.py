@@ -65,6 +65,7 @@ def test_all_kinds_of_processes_die_on_a_frozen_node(tmp_path, isolation):
         (key,) = (name for name in by_name if name.startswith("keys/"))
         guarded.append(by_name[key])
         with nodes.frozen("a"):
+            by_name["lease-holder"].kill()  # as its timer would, some seconds later
             eventually(lambda: all(map(is_dead, guarded)), within=WAIT_SECONDS_MAX)
             assert not is_dead(by_name["tail"])
 
