@@ -264,7 +264,7 @@ Warnings change the exit code only with --strict.
 With --cluster, the exit code is 3 if a node is missing, a child is down on any node, a singleton
 runs nowhere, or the record store is unreachable. Differing releases are a warning. Each node
 reports through the record store, so a change takes a few seconds to show. RELEASE is a hash of the
-Python sources and installed packages. Unlike the name in `otp ps`, it is the same in any folder.""",
+Python sources and installed packages. Unlike the name in `otp ps`, it ignores the folder.""",
 )
 PS = Command(
     arguments=(_ps_arguments, node_arguments),

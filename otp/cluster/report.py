@@ -72,6 +72,7 @@ class Reporter:
         self._durable: dict[str, Health | Exception] = {}  # by path
         self._durable_due = 0.0
         self._inactive_since: dict[str, float] = {}
+        self._last_cpu_seconds = 0.0
         reactor.after(0, self._check)
 
     def _check(self) -> None:
@@ -91,7 +92,10 @@ class Reporter:
                 pause = CHECK_SECONDS
         finally:
             used = time.thread_time() - began
-            self._reactor.after(max(pause, used / CPU_SHARE_MAX), self._check)
+            # One expensive check, such as the first with its imports, must not delay the next.
+            usual = min(used, self._last_cpu_seconds)
+            self._last_cpu_seconds = used
+            self._reactor.after(max(pause, usual / CPU_SHARE_MAX), self._check)
 
     def _latest(self, request: object) -> Any:
         """Returns the answer if it is immediate, and otherwise the previous one or None."""

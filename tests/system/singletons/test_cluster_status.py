@@ -34,7 +34,11 @@ def test_commands_follow_a_singleton_through_the_cluster(tmp_path):
 
         nodes.holder("actor")
         assert asyncio.run(from_asyncio()).nodes["b"].verdict == "missing"
-        nodes.trees["c"]["children"][0] = {"id": "actor", "command": ["sleep", "600"]}
+        nodes.trees["c"]["children"][0] = {
+            "id": "actor",
+            "command": ["sleep", "600"],
+            "restart": "never",
+        }
         nodes.start("bc")
         wait_for(lambda: all(kinds(name) == ["singleton_mismatch"] for name in "abc"))
         wait_for(lambda: nodes["b"].cluster_status().ok)
@@ -45,6 +49,10 @@ def test_commands_follow_a_singleton_through_the_cluster(tmp_path):
         assert nodes["b"].restart("actor").steps == [
             otp.ChildNews("root/actor", "standby", why="runs on a")
         ]
+
+        nodes["c"].kill("actor")
+        wait_for(lambda: "node c: root/actor: failed" in nodes["a"].cluster_status().problems)
+        assert not nodes["c"].status().ok
 
         nodes.stop("c")
         assert "moves to another node" in run("a", "stop", "actor")
