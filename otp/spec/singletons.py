@@ -86,7 +86,8 @@ def _processes(spec: Spec, above: Sequence[Supervisor]) -> Iterator[FieldProblem
         yield "update", f"`order: start_first` {overlap}: use stop_first"
     if isinstance(spec, Supervisor):
         return
-    source = next(filter(_order, (spec, *reversed(above))), spec)
+    nearest_first: list[Spec] = [spec, *reversed(above)]
+    source = next(filter(_order, nearest_first), spec)
     is_inherited = source is not spec and not is_singleton(source) and spec.command is not None
     if is_inherited and spec.schedule is None and _order(source) == "start_first":
         text = f"`order: start_first` of {format_value(source.id)} {overlap}"
