@@ -43,6 +43,7 @@ class Document(Protocol):
     def update(self, update: Callable[[Json | None], Write | None]) -> bool:
         """Atomically writes the result of `update`, unless that is None. Returns whether it did.
 
+        `update` may be called again, even with its own earlier result.
         After a `CoordinationError`, the write may have been saved, or may be saved later.
         """
 

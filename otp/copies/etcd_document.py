@@ -18,8 +18,9 @@ from etcd3gw.client import Etcd3Client
 from urllib3.exceptions import HTTPError
 
 from otp.copies.documents import Document, Json, Write
-from otp.copies.etcd import EtcdRecords, connect
+from otp.copies.etcd import MAYBE_SAVED, EtcdRecords, connect
 from otp.copies.log_user import ErrorMessages
+from otp.copies.records import CoordinationError
 from otp.spec.etcd import EtcdOptions
 
 SILENCE_SECONDS_MAX: Final = 60.0
@@ -57,6 +58,12 @@ class EtcdDocument(Document):
             notifies = write.notifies
             return write.content
 
+        try:
+            return self._records.change_value(self._key, Json, content, lambda: notifies)[0]
+        except CoordinationError as error:
+            if error.remedy != MAYBE_SAVED:
+                raise
+        # Another member has answered, so this is a failover and not an outage.
         return self._records.change_value(self._key, Json, content, lambda: notifies)[0]
 
     def take_notifications(self) -> bool:

@@ -64,6 +64,7 @@ class OtherNodes:
         self._connected, self._lost = connected, lost
         self._configured: dict[str, str] = {}
         self._connects_to_all = False
+        self._is_name_taken = False
         self._peers: dict[str, Peer] = {}
         self._incoming: dict[str, Endpoint] = {}
         self.find = self._peers.get
@@ -112,6 +113,16 @@ class OtherNodes:
         for name in self._configured:
             if name in self._peers:
                 self._peers[name].keep_connected()
+
+    def set_name_taken(self, is_taken: bool) -> None:
+        """Stops reconnecting while another node may have this one's name.
+
+        Peers keep one connection per name, so the two would disconnect each other endlessly.
+        """
+        was_taken = self._is_name_taken
+        self._is_name_taken = is_taken
+        if was_taken and not is_taken:
+            self.connect_to_all()
 
     def _add(self, name: str, address: str) -> Peer:
         self._peers[name] = self.make_peer(name, address)
@@ -184,6 +195,8 @@ class OtherNodes:
 
     def peer_disconnected(self, peer: Peer, problem: str, unsent: list[Envelope]) -> None:
         """The connection to a node was lost, or could not be opened."""
+        if self._is_name_taken:
+            peer.stop_reconnecting()
         self._lost(peer.name, unsent)
         self._close_incoming(peer.name, problem)
 

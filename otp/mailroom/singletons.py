@@ -100,6 +100,7 @@ class SingletonRoutes:
         self._route = route
         self._send_to_peer = send_to_peer
         self._fail = fail
+        self._has_joined = False
         self.owners = Owners(SingletonAddresses())
         self._place_of: Callable[[str], Place | None] = self.owners.addresses.place_of
         self._announced: dict[str, _Announcement] = {}  # by node, the latest last
@@ -116,6 +117,8 @@ class SingletonRoutes:
         """Takes the node's view of the cluster. Returns the nodes that have been evicted."""
         before = self.owners
         self.owners = owners
+        self._has_joined |= owners.session in owners.members
+        self._others.set_name_taken(not self._has_joined and self._node in owners.members.values())
         if owners.addresses != before.addresses:
             self._place_of = lru_cache(PLACES_MAX)(owners.addresses.place_of)
         if _announcement(owners) != _announcement(before):

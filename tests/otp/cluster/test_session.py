@@ -3,6 +3,7 @@
 import os
 import signal
 import sqlite3
+import sys
 import time
 from contextlib import closing
 from types import SimpleNamespace
@@ -127,3 +128,25 @@ def test_an_outage_is_reported_once_and_a_deleted_file_ends_the_session(candidat
     assert "create the folder" in error
     assert recovery == ""
     assert "deleted or replaced" in loss
+
+
+def patch_lease_holders(monkeypatch, code):
+    script = f"from otp.cluster.lease_holder import *\n{code}\nmain()"
+    monkeypatch.setattr(
+        "otp.cluster.session.python_command", lambda _, *fds: [sys.executable, "-c", script, *fds]
+    )
+
+
+def test_a_lease_holder_that_freezes_with_the_lock_is_killed(candidates, monkeypatch):
+    patch_lease_holders(
+        monkeypatch, "Rule.propose = lambda *_: signal.raise_signal(signal.SIGSTOP)"
+    )
+    assert candidates.start("a", 0.2).events == ["its lease holder was killed"]
+
+
+def test_a_node_whose_kernel_has_no_deadline_claims_nothing(candidates, monkeypatch):
+    code = "from otp.cluster import enforcer; enforcer.DeadlineTimer = lambda: os.close(-1)"
+    patch_lease_holders(monkeypatch, code)
+    candidate = candidates.start("a", NEVER)
+    assert "the kernel cannot enforce" in candidate.session.problem
+    assert not candidate.session.board.members
