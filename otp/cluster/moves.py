@@ -55,7 +55,7 @@ class Moves:
             if member is not None and member.wants.get(address, 1) > 1:
                 last.mask = 0  # empty slots go to their home, which moves no key
             elif member is None or last.mask & ~member.mask(address):
-                last.reason = last.reason or self._reason(address, other, member, now)
+                last.reason = last.reason or self._reason(address, other, board, now)
             else:
                 last.reason = ""
             if own is not None and own.mask(address) & last.mask and last.node != self._node:
@@ -71,11 +71,13 @@ class Moves:
         """Returns the seconds since each node's last renewal was first seen."""
         return {member.node: now - seen_at for member, seen_at in self._renewals.values()}
 
-    def _reason(self, address: str, session: str, member: Member | None, now: float) -> str:
-        if member is not None:
+    def _reason(self, address: str, session: str, board: Board, now: float) -> str:
+        if (member := board.members.get(session)) is not None:
             reason = member.resigned.get(address, "")
             return reason if reason in REASONS else "released"
         member, seen_at = self._renewals[session]
+        if any(other.node == member.node for other in board.members.values()):
+            return "lease_lost"  # the node has replaced its own session
         return "lease_lost" if now - seen_at >= SILENT_SHARE * member.lease else "node_stopped"
 
     def _remember(self, board: Board, now: float) -> None:

@@ -75,6 +75,7 @@ def test_a_joining_node_gets_only_empty_slots():
     ("between", "seconds", "reason"),
     [
         (board(), LEASE, "lease_lost"),
+        (Board(members={"next": Member(node="b", lease=LEASE)}), 1, "lease_lost"),
         (board(), 1, "node_stopped"),
         (board(b={"resigned": {"x": "gave_up"}}), 1, "gave_up"),
         (board(b={"resigned": {"x": "of a later version"}}), 1, "released"),

@@ -34,7 +34,7 @@ FRAGILE = {
     "give_up": "exit",
     "children": [
         sleeper("sibling"),
-        actor("leaf", singleton=True),
+        program("leaf", 86400, singleton=True),
         sleeper("replicas", replicas=2, singleton=True),
         {"id": "tree", "singleton": True, "max_restarts": 0, "children": [actor("inner")]},
     ],
@@ -167,7 +167,8 @@ def test_reloads_add_and_remove_a_singleton(nodes):
     ("number", "reason"), [(signal.SIGKILL, "killed"), (signal.SIGSTOP, "shutdown")]
 )
 def test_a_lost_lease_counts_as_no_restart_and_stops_no_sibling(nodes, number, reason):
-    holder = nodes.ref("a", "fragile/leaf").node()
+    holder = nodes.holder("leaf")
+    wait(lambda: row(nodes, holder, "fragile/leaf").status == "running")
     nodes.ref("a", "fragile/tree/inner").node()
     sibling = row(nodes, holder, "fragile/sibling").pid
     count = len(nodes.starts("leaf"))
