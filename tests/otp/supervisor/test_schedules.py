@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -28,6 +29,8 @@ BACKUP = WireChild("backup", autostart=False, schedule="0 2 * * *", timezone="UT
 
 class World:
     """A clock, a reactor and a node with one supervisor, which records what is started."""
+
+    singletons = None
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *jobs: WireChild) -> None:
         self.now = 11 * 3600 + 52 * 60 + 1.0
@@ -161,3 +164,10 @@ def test_a_random_delay_spreads_runs_and_ends_with_the_schedule(
     world.supervisor.answered(TerminateChild("often"))
     run()
     assert world.started == ["often"]
+
+
+def test_the_jobs_of_singletons_are_left_to_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(monkeypatch, msgspec.structs.replace(JOBS[1], schedule="* * * * *"))
+    assert world.at(11, 55)
+    monkeypatch.setattr(world, "singletons", SimpleNamespace(singleton_of=lambda address: address))
+    assert world.at(11, 56) == []

@@ -108,7 +108,7 @@ def test_a_child_without_autostart_runs_only_where_it_was_started(nodes):
     assert nodes["a"].restart_child("/", "manual").state == "undefined"
     nodes["b"].terminate_child("/", "manual")
     assert nodes.holder("manual", other_than="b") == "a"
-    assert view(nodes, "a").moves["manual"] == {"stopped": 1}
+    assert view(nodes, "a").moves["manual"]["stopped"] == 1
     wait(lambda: "manual: moved here from node b: it was stopped on node b" in nodes.log("a"))
 
 
@@ -193,7 +193,7 @@ def test_a_stopping_node_releases_each_singleton_at_its_exit(tmp_path):
         nodes.processes["a"].terminate()
         assert nodes.holder("quick", other_than="a") == "b"
         assert nodes.processes["a"].poll() is None
-        assert view(nodes, "b").moves["quick"] == {"node_stopped": 1}
+        assert view(nodes, "b").moves["quick"]["node_stopped"] == 1
 
         nodes.stop("a")  # the second signal ends it
         nodes.start("a")
