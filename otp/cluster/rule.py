@@ -57,6 +57,8 @@ class Rule:
         self._dead = dead
         self._last_board = last_board
         self._former_id = last_board.id
+        self._older_boards: dict[str, str] = {}
+        """By peer. An entry outlasts the connection, since the peer's singletons may still run."""
         self._expiries: dict[tuple[str, int], float] = {}
         """When each entry of the others expires, by session and beat."""
         self._first_beats: dict[str, int] = {}
@@ -167,16 +169,21 @@ class Rule:
     def _check_peers(self, board: Board, claim: Claim) -> None:
         """Two boards would each have a holder, so the nodes of the newer board stand back."""
         # After a loss of data, a peer names the former board until it has joined the new one.
-        ours = ("", board.id, self._former_id)
-        for peer_board in claim.peer_boards.values():
-            if peer_board in ours or "" < board.id < peer_board:
-                continue
-            if self.has_joined:
-                raise LeaseLost(OTHER_STORE)
-            raise Refused(
-                f"{OTHER_STORE}, so it runs no singletons; give all nodes the same root id, and "
-                "the same etcd and `prefix` or the same `records_file`"
-            )
+        ours = (board.id, self._former_id)
+        announced = {node: id for node, id in claim.peer_boards.items() if id}
+        self._older_boards = {
+            node: id
+            for node, id in (self._older_boards | announced).items()
+            if id not in ours and (not board.id or id < board.id)
+        }
+        if not self._older_boards:
+            return
+        if self.has_joined:
+            raise LeaseLost(OTHER_STORE)
+        raise Refused(
+            f"{OTHER_STORE}, such as {next(iter(self._older_boards))}; give all nodes the same "
+            "root id, and the same etcd and `prefix` or the same `records_file`, then restart them"
+        )
 
     def _may_join(self, board: Board, others: dict[str, Member], now: float) -> bool:
         """Returns False while a conflicting entry may be that of a node that has died."""

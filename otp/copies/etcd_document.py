@@ -91,7 +91,7 @@ class EtcdDocument(Document):
                 ) as watch,
             ):
                 # The first line confirms the watch. It covers changes since the previous one.
-                for line in filter(None, watch.iter_lines(chunk_size=None)):
+                for line in filter(None, watch.iter_lines(_READ_BYTES)):
                     header = msgspec.json.decode(line)["result"]["header"]
                     self._notified[endpoint] = int(header["revision"])
                     self._writer.send(b"!")

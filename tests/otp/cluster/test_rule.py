@@ -64,8 +64,11 @@ def test_of_two_boards_only_the_older_one_is_used():
     with pytest.raises(LeaseLost, match="different record store"):
         second.propose(newer, claim, 1)
     for board in (newer, Board()):
-        with pytest.raises(Refused, match="different record store"):
-            session("b2", dead=["b"], last_board=board).propose(board, claim, 1)
+        third = session("b2", dead=["b"], last_board=board)
+        for peer_boards in (claim.peer_boards, {}, {"a": ""}):  # connected, lost, restarting
+            with pytest.raises(Refused, match="different record store"):
+                third.propose(board, replace(CLAIM, peer_boards=peer_boards), 1)
+        assert third.propose(newer, replace(CLAIM, peer_boards={"a": newer.id}), 1)
 
 
 def test_a_new_node_joins_before_the_others_list_it():
