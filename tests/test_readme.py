@@ -83,7 +83,7 @@ def test_the_sessions_work_as_shown(project, session):
         line, _, shown = step.partition("\n")
         finished = threading.Event()
         with ThreadPoolExecutor(1) as pool:
-            is_deploy = line.startswith("otp restart")
+            is_deploy = "otp restart" in line
             visitor = pool.submit(requests_until, finished, address) if is_deploy else None
             try:
                 done = shell(line)

@@ -75,6 +75,8 @@ OTP: Final[Tables] = {
         "OTP_REPLICA": "With `replicas`: the number of this process, starting at 0.",
         "OTP_REPLICAS": "With `replicas`: the total number of processes. If you scale the child, "
         "processes that are already running keep the old value until they restart.",
+        "OTP_FENCE": "For [singletons](singletons.md#guarantees) and their keys: a number that is "
+        "larger after every move, and 0 without `cluster`.",
         "NOTIFY_SOCKET": "For children whose probes use `notify`: the socket to which they send "
         "messages such as `READY=1`, as under systemd.",
         "LISTEN_FDS LISTEN_PID": "For programs with a `socket` and no `{socket}` in their "

@@ -17,7 +17,7 @@ README = Path(__file__).parents[3] / "README.md"
 
 @pytest.mark.long
 def test_one_command_starts_the_server_of_a_club(tmp_path):
-    (line,) = re.findall(r"^ballot serve (.*)$", README.read_text(encoding="utf-8"), re.M)
+    (line,) = re.findall(r"`ballot serve (.*?)`", README.read_text(encoding="utf-8"))
     options = [word.replace("~", str(tmp_path)) for word in shlex.split(line)]
     with Server(tmp_path / "votes", *options) as server:
         with urlopen(server.url, timeout=SECONDS_MAX) as page:
