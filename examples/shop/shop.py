@@ -107,7 +107,7 @@ class Session(otp.Actor):
 
     basket: frozenset[int] = frozenset()
 
-    def view(self, show: str, toggle: set[int]) -> dict[str, object]:
+    def view(self, show: str, toggle: set[int]) -> dict[str, int | list[int]]:
         taken = self.otp.ref(Show, "shows", key=show).taken()
         self.basket = (self.basket ^ toggle) - taken
         return {"seats": SEATS, "taken": sorted(taken), "basket": sorted(self.basket)}

@@ -67,10 +67,10 @@ class Customers:
 
     def _shop(self, customer: int) -> None:
         choices = self._randoms[customer]
-        port = self._ports[customer % len(self._ports)]
         basket: set[int] | None = None
         seen_at = 0.0
         while not self._leaving.is_set():
+            port = choices.choice(self._ports)  # every node must show the same basket
             seat = choices.randint(1, 40)
             began = time.monotonic()
             try:

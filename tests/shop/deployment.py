@@ -131,6 +131,10 @@ class Machine:
         with self._connect() as node:
             return node.status()
 
+    def cluster_status(self) -> otp.ClusterStatus:
+        with self._connect() as node:
+            return node.cluster_status()
+
     def editions(self) -> dict[object, int]:
         """Asks each kind of actor for its edition, with enough keys to reach all shards."""
         keys = [otp.Via(child, key) for child in ("shows", "orders") for key in "abcdef"]

@@ -153,6 +153,8 @@ class Year:
             [name for name in REFUSED if name != "take-over" or not self.step.kills]
         )
         machine = self.random.choice(self.machines)
+        if bug == "take-over":
+            machine = wait_for(self._machine_with_a_customer)
         edition = self._next_edition(bug=REFUSED[bug])
         with self._accidents(machine):
             try:
@@ -162,6 +164,13 @@ class Year:
             else:
                 raise AssertionError(f"a release with the bug {bug!r} was deployed")
         self._start_nodes()
+
+    def _machine_with_a_customer(self) -> Machine | None:
+        """Finds the node that runs the first customer's session. Others may run no session."""
+        for machine in self.machines:
+            if any(row.key == "0" for row in machine.processes()):
+                return machine
+        return None
 
     def _rollback(self) -> None:
         bug = self.random.choice([*UNNOTICED.values()])
@@ -329,6 +338,9 @@ class Year:
         def is_healthy(machine: Machine) -> bool:
             status = machine.status()
             assert status.ok, f"{machine.name}: {status}"
+            if len(self.machines) > 1:  # after a kill, sessions may wait for a lease to expire
+                cluster = machine.cluster_status()
+                assert cluster.ok, f"{machine.name}: {cluster}"
             return True
 
         for machine in self.machines:
