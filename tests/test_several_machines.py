@@ -1,4 +1,4 @@
-"""The recipe and the fence of docs/otp/several-machines.md. `tests.chaos` follows its other steps."""
+"""The recipe and the fence of docs/otp/several-machines.md. `tests.chaos` follows the rest."""
 
 from __future__ import annotations
 
