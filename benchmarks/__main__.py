@@ -21,7 +21,16 @@ BENCHMARKS: Final = (
     *SOURCES,
     *("spawn_many", "call", "actors", "large", "tasks", "overload", "orphans", "dashboard"),
     *("logs", "elections", "cluster", "count", "web", "votes", "hall", "office"),
-    *("readers", "envelopes", "site_jobs", "server", "deploys", "releases", "durable"),
+    *(
+        "readers",
+        "envelopes",
+        "site_jobs",
+        "server",
+        "deploys",
+        "releases",
+        "durable",
+        "singletons",
+    ),
 )
 OPTIONS: Final = {"durable": ("--skip", "kills")}  # `recovery` has measured these
 BENCHMARK_S_MAX, BENCHMARK_S_MAX_QUICK = 7_200, 900

@@ -1,4 +1,4 @@
-"""Time from a failure until an election answers again, compared with etcd and NATS JetStream.
+"""Time from a failure until an election or a singleton answers, compared with etcd and NATS.
 
 `python -m benchmarks --recovery` also measures restarts, and prints all of it as one table. The
 peers need `etcd` and `nats-server`, and cuts need root.
@@ -25,7 +25,7 @@ from ballot.election.messages import Refused
 from ballot.requests import HOST
 from benchmarks.durable import __main__ as durable
 from benchmarks.durable.single import on_disk
-from benchmarks.recovery import cuts
+from benchmarks.recovery import cuts, singletons
 from benchmarks.recovery.election import READY_S_MAX, Election
 from benchmarks.report import (
     Results,
@@ -252,6 +252,7 @@ PARTS: Final = {
     "cuts": measure_cuts,
     "sizes": measure_sizes,
     "rolling": measure_rolling,
+    "singletons": singletons.measure,
 }
 
 

@@ -60,7 +60,7 @@ def recovery_tables(lines: Sequence[bytes]) -> dict[str, str]:
         raise ValueError(f"these figures are missing: {', '.join(missing)}")
     machine = f"\n\nMeasured with {everything.machine_of(lines)}."
     rows = everything.recovery_rows(lines)
-    of_otp = [row for row in rows if row.question.startswith(("restart", "durable"))]
+    of_otp = [row for row in rows if row.question.startswith(("restart", "durable", "singleton"))]
     return {
         "restarts": table.recovery_table(figures, table.RESTARTS) + machine,
         "restart targets": _targets(of_otp),
