@@ -5,11 +5,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 from tests.server.guest import Guest, Login
 from tests.server.image import CHECKOUT
 from tests.server.visitors import CADDY_ROOT, Vote, customers, deposit, visit
+from tests.system.singletons.witness import Start, violations
 
 SYSTEMD_GUIDE = "docs/otp/systemd-and-containers.md"
 DEPLOY_GUIDE = "docs/otp/deploy.md"
@@ -28,6 +30,21 @@ SLOW_JOB = """\
     shutdown: 10m
 """
 """It takes longer to stop than the 15 s that would be enough for `BLOG` alone."""
+CLUSTER_NODE = """\
+id: pair
+node:
+  name: {name}
+  listen: "127.0.0.1:{port}"
+  peers: {{left: "127.0.0.1:7001", right: "127.0.0.1:7002"}}
+  authkey_file: authkey
+  cluster: {{records_file: records, lease: 40s}}
+children:
+  - id: program
+    command: [/srv/ballot/.venv/bin/python, witness.py, program, infinity]
+    env: {{NAME: {name}, WITNESS_DIR: .}}
+    singleton: true
+"""
+"""The lease is long, since emulation is slow."""
 
 
 def system_unit(guest: Guest) -> None:
@@ -103,6 +120,55 @@ def stop_time(guest: Guest) -> None:
     blogger.run("systemctl --user stop blog; rm finished")
     _expect(blogger.run("systemctl --user show blog -P Result"), "success")
     blogger.run("cat >supervisors.yaml; systemctl --user start blog", stdin=BLOG)
+
+
+def singleton(guest: Guest) -> None:
+    """A singleton of two user units survives a freeze, a stop and a kill, and never runs twice.
+
+    It needs no earlier step.
+    """
+    blogger = guest.blogger
+
+    def expect_start(number: int, *nodes: str) -> None:
+        blogger.wait_until(f"test $(wc -l <pair/starts) -ge {number}")
+        starts = [Start(*json.loads(line)) for line in blogger.run("cat pair/starts").splitlines()]
+        _expect(violations(starts), [])
+        _expect(len(starts), number)
+        assert starts[-1].node in nodes, starts
+
+    def wait_for_cluster(node: str) -> None:
+        blogger.wait_until(f"otp status --cluster --name {node}")
+
+    blogger.run("systemctl --user stop left right", code=None)  # those of a run that has failed
+    blogger.run(
+        "rm -rf pair; mkdir pair; cd pair; cp /srv/ballot/tests/system/singletons/witness.py .; "
+        "touch starts; umask 077; head -c 32 /dev/urandom | base64 >authkey"
+    )
+    for name, port in (("left", 7001), ("right", 7002)):
+        blogger.run(f"cat >pair/{name}.yaml", stdin=CLUSTER_NODE.format(name=name, port=port))
+        _install(blogger, f"cd pair; otp install-service {name}.yaml --name {name}")
+        expect_start(1, "left")
+    wait_for_cluster("right")
+
+    # The signal reaches all processes of the unit, so only the kernel can kill the program.
+    blogger.run("systemctl --user kill --signal STOP left")
+    expect_start(2, "right")
+    blogger.run("systemctl --user kill --signal CONT left")
+    wait_for_cluster("right")
+
+    blogger.run("systemctl --user stop right")
+    _expect(blogger.run("systemctl --user show right -P Result"), "success")
+    expect_start(3, "left")
+    blogger.run("systemctl --user start right")
+    wait_for_cluster("right")
+
+    # systemd also kills the LeaseHolder, and restarts the node, which may win the program again.
+    blogger.run("systemctl --user kill --signal KILL --kill-whom main left")
+    expect_start(4, "left", "right")
+    wait_for_cluster("left")
+
+    blogger.run("systemctl --user disable --now left right")
+    blogger.run("flock --nonblock pair/program.lock rm -r pair")
 
 
 def ballot_serve(guest: Guest) -> None:
@@ -183,6 +249,7 @@ STEPS = {
         deploy,
         user_unit,
         stop_time,
+        singleton,
         ballot_serve,
         logout,
         reboot,
