@@ -138,6 +138,23 @@ class Machine:
         assert self._shell is not None
         return Path(f"/proc/{self._shell.pid}/root/dev/shm")
 
+    def processes(self) -> list[psutil.Process]:
+        """Its processes, beginning with the first one."""
+        assert self._shell is not None
+        return psutil.Process(self._shell.pid).children(recursive=True)
+
+    def run(self, script: str) -> subprocess.CompletedProcess[str]:
+        """Runs a shell script on the machine. `stdout` includes the errors."""
+        enter = ["nsenter", "--mount", "--net", "--pid", f"--target={self.processes()[0].pid}"]
+        return subprocess.run(
+            [*enter, "sh", "-ec", script],
+            env={**os.environ, **self._environ},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
+
     def signal(self, number: int, *, all: bool = True) -> None:
         """Sends a signal to all processes of the machine, or only to its program."""
         assert self._shell is not None

@@ -1,7 +1,7 @@
-"""Makes one of three machines with durable actors sick, again and again, under load. Needs root.
+"""Makes one of three machines with durable actors and singletons sick, again and again.
 
 It checks that calls are answered, that the status tells the truth, that everything heals, and
-finally the whole history. Then a fourth machine joins.
+finally the whole history. Then a fourth machine joins. Needs root.
 """
 
 import argparse
@@ -24,11 +24,11 @@ import otp
 from otp.copies.copy_requests import GetCopy
 from otp.durable.rows import shard_of
 from otp.telemetry.durable_health import GetHealth
-from otp.testing import eventually
 from tests.chaos.durable.bank import Account
-from tests.chaos.durable.faults import FAULTS, LASTING, let_callers_work
+from tests.chaos.durable.faults import FAULTS, LASTING, LOSSES, OF_HOLDERS, let_callers_work
 from tests.chaos.durable.history import Call, violations
-from tests.chaos.durable.testbed import Server, block, three_servers, type_in
+from tests.chaos.durable.singletons import Singletons
+from tests.chaos.durable.testbed import WITNESS_DIR, Server, block, three_servers, type_in, wait_for
 from tests.chaos.machines import DISKS, EXIT_FAILED, enter_or_skip
 
 SHARDS = 4
@@ -37,15 +37,15 @@ PAUSE_SECONDS = 0.1
 CALLS_PER_KEYS = 400
 """After this many calls, the callers move on to new keys, so that states stay small."""
 ANSWER_SECONDS_MAX = 45
-HEAL_SECONDS_MAX = 120
-
-wait_for = partial(eventually, within=HEAL_SECONDS_MAX, ignoring=(otp.OtpError,))
+LEASE_SECONDS = 8
+"""Shorter than the default, so that more faults fit into a run."""
 
 
 class Run:
     def __init__(self, seed):
         self.draw = random.Random(seed)
-        self.servers = three_servers()
+        self.servers = three_servers(LEASE_SECONDS)
+        self.singletons = Singletons(self.servers)
         self.calls = []
         self.delays = defaultdict(list)
         self.is_over = threading.Event()
@@ -105,11 +105,16 @@ class Run:
             return True
 
         wait_for(is_well, what="a status without complaints")
+        self.singletons.await_program(self.servers)
 
     def suffer(self, kind):
-        name = wait_for(lambda: self.draw.choice(self.writers()))
+        if kind in LOSSES or kind in OF_HOLDERS:
+            name = self.singletons.choose_holder(self.draw)
+        else:
+            name = wait_for(lambda: self.draw.choice(self.writers()))
         (victim,) = (one for one in self.servers if one.name == name)
         others = self.draw.sample([one for one in self.servers if one is not victim], 2)
+        key = self.singletons.start_key_on(victim)
         print(f"{time.strftime('%X')} {kind} on {victim}", flush=True)
         with FAULTS[kind](victim, others, self.draw):
             can_answer = kind.endswith(("link", "disk", "jump"))
@@ -119,12 +124,19 @@ class Run:
             for server in others if kind in LASTING else ():
                 complaints = wait_for(server.complaints, what=f"a complaint on {server}")
                 print(f"    {seconds:.1f} s; {server}: {complaints[0][:200]}", flush=True)
+            if kind in LOSSES:
+                self.singletons.await_takeover(key, others)
         self.await_health()
+        self.singletons.await_takeover(key, self.servers)
 
     def suffer_until(self, kinds, end):
         while True:
-            for kind in self.draw.sample(kinds, len(kinds)):
+            # A freeze comes first, so that even the shortest run depends on the kernel's kill.
+            shuffled = self.draw.sample(kinds, len(kinds))
+            for kind in sorted(shuffled, key=lambda kind: kind != "freeze"):
                 self.suffer(kind)
+                found = self.singletons.violations()
+                assert not found, found
                 if time.monotonic() >= end:
                     return
 
@@ -136,16 +148,20 @@ class Run:
         for _ in range(5):  # writers move to their places after the start
             let_callers_work()
         before = epochs()
+        starts = self.singletons.starts("program")
         self.is_over.wait(end - time.monotonic())
         assert epochs() == before, f"false failovers: the epochs {before} became {epochs()}"
+        assert self.singletons.starts("program") == starts, "the program has started again"
 
     def add_a_node(self):
         type_in(DISKS, block("--node d"))
-        new = Server("d")
+        new = Server("d", LEASE_SECONDS)
+        new.clock_error = self.servers[0].clock_error
         new.install(with_etcd=False)
         new.switch_on()
         wait_for(lambda: any("d" in one.complete for one in self.ask("front", GetHealth()).shards))
         self.change_all_shards([new])
+        self.singletons.await_takeover(self.singletons.start_key_on(new), [*self.servers, new])
 
     # ------------------------------------------------------------ the end
 
@@ -165,12 +181,24 @@ class Run:
         assert any(violations(self.calls, logs)), "a planted loss was not noticed"
 
 
+def find_overlap(options):
+    """Tests the check itself: without the kernel's kill, a frozen machine keeps its processes."""
+    os.environ["WITHOUT_KILL"] = "1"  # for site/sitecustomize.py
+    run = Run(options.seed)
+    run.await_health()
+    run.suffer("freeze")
+    overlaps = [text for text in run.singletons.violations() if text.startswith("overlap")]
+    assert overlaps, "the check found no overlap, although the kernel's kill was disabled"
+    print(*overlaps, "found, as expected without the kernel's kill; passed", sep="\n", flush=True)
+
+
 def run_all(options):
     print(f"seed {options.seed}", flush=True)
     run = Run(options.seed)
     run.await_health()
-    threads = ThreadPoolExecutor(CALLERS)
+    threads = ThreadPoolExecutor(CALLERS + 1)
     callers = [threads.submit(run.keep_calling, options.seed + n) for n in range(CALLERS)]
+    callers.append(threads.submit(run.singletons.keep_calling, options.seed, run.is_over))
     end = time.monotonic() + 60 * options.minutes
     if options.calm:
         run.stay_calm_until(end)
@@ -181,6 +209,8 @@ def run_all(options):
     for caller in callers:
         caller.result()
     run.check_history()
+    must_move = any(kind in LOSSES for kind in run.delays)
+    print(run.singletons.check_history(minutes=options.minutes, must_move=must_move))
     for kind, delays in sorted(run.delays.items()):
         times = f"median {statistics.median(delays):.1f} s, at most {max(delays):.1f} s"
         print(f"{len(delays)} x {kind}: all shards answered after {times}")
@@ -193,20 +223,29 @@ def main():
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
     parser.add_argument("--fault", action="append", choices=FAULTS, help="only these kinds")
     parser.add_argument("--calm", action="store_true", help="no faults, and so no failover")
+    about = "disable the kernel's kill, freeze a machine, and pass only if an overlap is found"
+    parser.add_argument("--without-kill", action="store_true", help=about)
     parser.add_argument("--logs", type=Path, metavar="DIR", help="copy the logs of all machines")
     options = parser.parse_args()
     enter_or_skip("tests.chaos.durable", cc="gcc", etcdctl="etcd-client")
     signal.signal(signal.SIGTERM, lambda *_: os._exit(EXIT_FAILED))
     code = EXIT_FAILED
     try:
-        run_all(options)
+        if options.without_kill:
+            find_overlap(options)
+        else:
+            run_all(options)
         code = 0
     except Exception:
         traceback.print_exc()
     finally:
         if options.logs is not None:
             options.logs.mkdir(parents=True, exist_ok=True)
-            for log in DISKS.glob("*.log"):
+            for log in (
+                *DISKS.glob("*.log"),
+                *WITNESS_DIR.glob("starts"),
+                *WITNESS_DIR.glob("runs"),
+            ):
                 shutil.copy(log, options.logs)
         sys.stderr.flush()
         os._exit(code)  # a caller may still wait for an answer

@@ -1,18 +1,6 @@
-"""The class on the machines. There, the link $CLOCK has the error of the time of day."""
-
-import os
-import time
+"""The durable class on the machines."""
 
 import otp
-
-
-def wrong_time(real=time.time_ns):
-    return real() + int(os.readlink(os.environ["CLOCK"])) * 10**9
-
-
-if __name__ == "bank":
-    time.time_ns = wrong_time
-    time.time = lambda: wrong_time() / 1e9
 
 
 class Account(otp.Durable):

@@ -8,13 +8,16 @@ from contextlib import contextmanager
 from functools import partial
 
 from tests.chaos import machines
-from tests.chaos.durable.testbed import block, type_in
+from tests.chaos.durable.testbed import block, type_in, wait_for
 
 WORK_SECONDS = 3.0
+NODE = "otp run"
+LEASE_HOLDER = "otp.cluster.lease_holder"
+"""Parts of the command lines of these processes."""
 
 
-def let_callers_work():
-    time.sleep(WORK_SECONDS)  # noqa: TID251 - the length of a fault, not a wait for an event
+def let_callers_work(seconds=WORK_SECONDS):
+    time.sleep(seconds)  # noqa: TID251 - the length of a fault, not a wait for an event
 
 
 @contextmanager
@@ -32,6 +35,46 @@ def freeze(victim, *_):
 
 
 @contextmanager
+def short_freeze(victim, _, draw):
+    """Ends near the deadline, so that the old holder races with the new one."""
+    with freeze(victim):
+        let_callers_work(victim.lease * draw.uniform(0.5, 1.2))
+    yield
+
+
+def signal_process(text, number, victim):
+    process = wait_for(partial(victim.find, text), what=f"`{text}` on {victim}")
+    process.send_signal(number)
+    return process
+
+
+@contextmanager
+def frozen_process(text, victim, *_):
+    """The singletons themselves keep running, until the kernel kills them."""
+    signal_process(text, signal.SIGSTOP, victim)
+    let_callers_work(victim.lease * 1.3)
+    victim.signal(signal.SIGCONT)
+    yield
+
+
+@contextmanager
+def ended_process(text, number, victim, *_):
+    process = signal_process(text, number, victim)
+    wait_for(lambda: not process.is_running(), what=f"the exit of `{text}` on {victim}")
+    yield
+
+
+@contextmanager
+def deploy(victim, others, draw):
+    version = draw.randrange(10**9)
+    for server in (victim, *others):
+        edit = f"sed -i 's/^VERSION = .*/VERSION = {version}/' witness.py"
+        done = server.run(f"cd; {edit}; otp deploy --run-dir run")
+        assert done.returncode == 0, f"the deploy on {server} failed: {done.stdout}"
+    yield
+
+
+@contextmanager
 def cut(count, victim, others, _):
     partition = machines.cut([victim], others[:count], one_way=False)
     yield
@@ -46,11 +89,18 @@ def disk(fault, victim, *_):
 
 
 @contextmanager
-def clock_jump(victim, _, draw):
-    victim.set("CLOCK", draw.choice((-7200, 7200)))
+def clock_jump(victim, others, draw):
+    jump = draw.choice((-7200, -60, 60, 7200))
+    victim.set("CLOCK", victim.clock_error + jump)
     let_callers_work()
     yield
-    victim.set("CLOCK", 0)
+    victim.set("CLOCK", victim.clock_error)
+    if jump > 0:
+        # The job may have used up its due times until then, so all clocks skip those.
+        let_callers_work()
+        for server in (victim, *others):
+            server.clock_error += jump
+            server.set("CLOCK", server.clock_error)
 
 
 def a_log(victim, draw):
@@ -115,9 +165,22 @@ LASTING = {
     "new machine": new_machine,
 }
 """During these, the status of the other machines has to complain."""
+LOSSES = ("power cut", "freeze", "cut off", "new machine")
+"""During these, the other machines have to take over the singletons."""
+OF_HOLDERS = {
+    "short freeze": short_freeze,
+    "frozen node": partial(frozen_process, NODE),
+    "frozen lease holder": partial(frozen_process, LEASE_HOLDER),
+    "killed node": partial(ended_process, NODE, signal.SIGKILL),
+    "killed lease holder": partial(ended_process, LEASE_HOLDER, signal.SIGKILL),
+    "stopped node": partial(ended_process, NODE, signal.SIGTERM),
+    "deploy": deploy,
+    "clock jump": clock_jump,
+}
+"""These and `LOSSES` hit a machine with a singleton. The others hit the writer of a shard."""
 FAULTS = {
     **LASTING,
-    "clock jump": clock_jump,
+    **OF_HOLDERS,
     "flipped bits": flipped_bits,
     "truncated file": truncated_file,
     "old folder": old_folder,

@@ -1,6 +1,7 @@
 """Three machines with TLS and etcd, set up with the commands and files of the guide.
 
-Only paths are changed. `apt` and `systemctl` do nothing, since each machine runs its own services.
+Paths and the lease are changed, and singletons are added. `apt` and `systemctl` do nothing, since
+each machine runs its own services.
 """
 
 import os
@@ -8,8 +9,11 @@ import re
 import shutil
 import subprocess
 import sys
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
+import psutil
 import yaml
 
 import otp
@@ -17,11 +21,19 @@ from otp.copies.disks import TEST_FOLDER_VARIABLE
 from otp.testing import eventually
 from tests.chaos.durable import bank
 from tests.chaos.machines import DISKS, Machine
+from tests.system.singletons import witness
+from tests.system.singletons.nodes import KEYS, PROGRAM
 
+HERE = Path(__file__).parent
 ROOT = Path(__file__).parents[3]
 GUIDE = (ROOT / "docs/otp/several-machines.md").read_text("utf-8")
 ADDRESSES = {name: f"10.0.0.{number}" for number, name in enumerate("abcd", 1)}
 INIT_SECONDS_MAX = 120
+HEAL_SECONDS_MAX = 120
+WITNESS_DIR = DISKS / "witness"
+JOB = {"id": "job", "command": ["sh", "job.sh"], "schedule": "* * * * *", "singleton": True}
+CLOCK_ERRORS = {"a": 0, "b": 20, "c": 40, "d": 0}
+"""In seconds. After a move, a due time of the job can thus arrive a second time."""
 SERVICES = """
 cd "$HOME"
 [ -f etc/default/etcd ] && while :; do
@@ -30,6 +42,8 @@ done >> etcd.log 2>&1 &
 while :; do LD_PRELOAD=../disk.so otp run bank.yaml; sleep 0.2; done
 """
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+
+wait_for = partial(eventually, within=HEAL_SECONDS_MAX, ignoring=(otp.OtpError,))
 
 
 def block(text):
@@ -54,13 +68,16 @@ def type_in(folder, commands):
 class Server(Machine):
     """A machine with a node, and perhaps a member of etcd."""
 
-    def __init__(self, name):
+    def __init__(self, name, lease):
+        self.lease = lease
+        self.clock_error = CLOCK_ERRORS[name]
         self.home = DISKS / name
         self.data = self.home / "data"
         self.run_dir = str(self.home / "run")
         environ = {"NAME": name, "HOME": str(self.home), "PATH": PATH, "NO_PROXY": "*"}
         environ |= {key: str(self.home / key) for key in ("SICK_DISK", "CLOCK", "OTP_RUNS_DIR")}
-        environ |= {TEST_FOLDER_VARIABLE: str(DISKS), "PYTHONPATH": str(ROOT)}
+        environ |= {TEST_FOLDER_VARIABLE: str(DISKS), "WITNESS_DIR": str(WITNESS_DIR)}
+        environ["PYTHONPATH"] = f"{ROOT}:{HERE / 'site'}"
         super().__init__(name, ADDRESSES[name], ["sh", "-c", SERVICES], **environ)
 
     def install(self, *, with_etcd=True):
@@ -68,11 +85,14 @@ class Server(Machine):
         (self.home / "etc/default").mkdir(parents=True)
         for file in ("ca.pem", f"{self.name}.pem", f"{self.name}.key"):
             shutil.copy(DISKS / "certs" / file, self.home)
-        shutil.copy(bank.__file__, self.home)
+        for file in (bank.__file__, witness.__file__, HERE / "job.sh"):
+            shutil.copy(file, self.home)
         tree = yaml.safe_load(block("0.0.0.0:7000")) | yaml.safe_load(block("heartbeat:"))
         tree["node"]["run_dir"] = self.run_dir
+        tree["node"]["cluster"]["lease"] = self.lease
+        tree["children"] += [PROGRAM, JOB, KEYS | {"per_key": {"idle": 2 * self.lease}}]
         (self.home / "bank.yaml").write_text(yaml.safe_dump(tree))
-        self.set("CLOCK", 0)
+        self.set("CLOCK", self.clock_error)
         if with_etcd:
             type_in(self.home, block("ETCD_NAME").replace("name=a", f"name={self.name}"))
 
@@ -80,6 +100,18 @@ class Server(Machine):
         """Changes `SICK_DISK` or `CLOCK`."""
         (new := self.home / "new").symlink_to(str(value))
         new.replace(self.home / link)
+
+    def find(self, text):
+        """Returns the highest process with this text in its command line, apart from shells."""
+        for process in self.processes():
+            with suppress(psutil.NoSuchProcess):
+                if process.name() != "sh" and text in " ".join(process.cmdline()):
+                    return process
+        return None
+
+    def runs_program(self):
+        """Whether the singleton program has recorded its start here, and is still alive."""
+        return self.find(f"sleep {PROGRAM['command'][-1]}") is not None
 
     def client(self):
         return otp.Client(f"{self.run_dir}/mailroom.sock")
@@ -92,14 +124,16 @@ class Server(Machine):
         return found if found or status.ok else ["a process is not running"]
 
 
-def three_servers():
+def three_servers(lease):
+    WITNESS_DIR.mkdir()
+    (WITNESS_DIR / "runs").touch()
     hosts = DISKS / "hosts"
     hosts.write_text("".join(f"{at} {name}.example.org\n" for name, at in ADDRESSES.items()))
     subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)  # in our namespace
     source = ROOT / "tests/otp/durable/sick_disk.c"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", DISKS / "disk.so", source], check=True)
     type_in(DISKS, block("for name in a b c; do otp certs"))
-    servers = [*map(Server, "abc")]
+    servers = [Server(name, lease) for name in "abc"]
     for server in servers:
         server.install()
         server.switch_on()
