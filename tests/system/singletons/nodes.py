@@ -103,11 +103,11 @@ class Nodes:
         """Waits until `otp status --cluster` passes on this node."""
 
         def passes() -> bool:
-            done = self.command(name, "status", "--cluster")
-            assert done.returncode == 0, done.stdout
+            status = self[name].cluster_status()
+            assert status.ok, status.problems
             return True
 
-        eventually(passes, within=WAIT_SECONDS_MAX, ignoring=(AssertionError,))
+        eventually(passes, within=WAIT_SECONDS_MAX, ignoring=(AssertionError, otp.OtpError))
 
     def write_tree(self, name: str) -> None:
         (self.folder / name / "tree.yaml").write_text(yaml.safe_dump(self.trees[name]))
