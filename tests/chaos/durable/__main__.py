@@ -200,6 +200,7 @@ def run_all(options):
     callers = [threads.submit(run.keep_calling, options.seed + n) for n in range(CALLERS)]
     callers.append(threads.submit(run.singletons.keep_calling, options.seed, run.is_over))
     end = time.monotonic() + 60 * options.minutes
+    run.singletons.make_job_due()
     if options.calm:
         run.stay_calm_until(end)
     else:

@@ -99,8 +99,7 @@ def clock_jump(victim, others, draw):
         # The job may have used up its due times until then, so all clocks skip those.
         let_callers_work()
         for server in (victim, *others):
-            server.clock_error += jump
-            server.set("CLOCK", server.clock_error)
+            server.advance_clock(jump)
 
 
 def a_log(victim, draw):

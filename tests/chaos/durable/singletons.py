@@ -1,5 +1,6 @@
 """Calls the keys, and follows the singleton program and the job through the faults."""
 
+import os
 import random
 import time
 from contextlib import suppress
@@ -47,6 +48,14 @@ class Singletons:
             what=f"the program on one of {servers}",
         )
 
+    def make_job_due(self):
+        """Skips a minute. The first fault then interrupts a run, which no node may repeat."""
+        for server in self.servers:
+            server.advance_clock(60)
+            # A recent jump would exempt the run from the check of due times.
+            os.utime(server.home / "CLOCK", (0, 0), follow_symlinks=False)
+        wait_for(partial(self.starts, "job"), what="a run of the job")
+
     def choose_holder(self, draw):
         """Returns the node of the program or, once that has moved, perhaps that of the job."""
         names = [self.await_program(self.servers).name]
@@ -79,7 +88,7 @@ class Singletons:
 
     def check_history(self, *, minutes, must_move):
         """Returns a summary. Raises AssertionError."""
-        runs = wait_for(partial(read_runs, WITNESS_DIR), what="a run of the job")
+        runs = read_runs(WITNESS_DIR)
         starts = read_starts(WITNESS_DIR)
         found = [*self.violations(), *omissions(starts, runs, minutes=minutes, must_move=must_move)]
         assert not found, found

@@ -101,6 +101,10 @@ class Server(Machine):
         (new := self.home / "new").symlink_to(str(value))
         new.replace(self.home / link)
 
+    def advance_clock(self, seconds):
+        self.clock_error += seconds
+        self.set("CLOCK", self.clock_error)
+
     def find(self, text):
         """Returns the highest process with this text in its command line, apart from shells."""
         for process in self.processes():
