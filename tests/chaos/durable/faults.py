@@ -11,7 +11,7 @@ from tests.chaos import machines
 from tests.chaos.durable.testbed import block, type_in, wait_for
 
 WORK_SECONDS = 3.0
-NODE = "otp run"
+NODE = "-m otp.node"
 LEASE_HOLDER = "otp.cluster.lease_holder"
 """Parts of the command lines of these processes."""
 
