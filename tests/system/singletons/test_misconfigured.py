@@ -26,6 +26,6 @@ def test_a_misconfigured_node_starts_no_second_copy(tmp_path):
         taken = "another node with the name 'a'"
         eventually(lambda: taken in nodes.log("c"), within=WAIT_SECONDS_MAX)
         connections = nodes.log("c").count("node b: connected")
-        with pytest.raises(AssertionError):  # a fight for the name reconnects five times a second
+        with pytest.raises(TimeoutError):  # a fight for the name reconnects five times a second
             eventually(lambda: nodes.log("c").count("b: connected") > connections + 1, within=1)
         assert len(nodes.starts("actor")) == 1
