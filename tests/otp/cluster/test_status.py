@@ -1,5 +1,6 @@
 """The verdicts on a cluster, from views that are written by hand."""
 
+import json
 import pickle
 
 import msgspec
@@ -112,7 +113,7 @@ def test_a_former_holder_is_a_healthy_standby():
         assert not (is_down(row) or has_failed_run(row) or row.next_start)
         assert pickle.loads(pickle.dumps(row)) == row
     assert pickle.loads(pickle.dumps(job)) == job
-    assert "holder" not in msgspec.to_builtins(BEAT)
+    assert json.loads(json.dumps(msgspec.structs.asdict(BEAT)))["holder"] == ""
     assert marked([BEAT], replace(VIEW, node="b")) == [BEAT]
     (cut_off,) = marked([BEAT], replace(VIEW, has_lease=False))
     assert state_text(cut_off, 0) == "standby"

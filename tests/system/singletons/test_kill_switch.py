@@ -91,7 +91,7 @@ def test_a_killed_node_releases_its_lease_early(tmp_path, isolation):
         assert nodes.holder("program", other_than="a") == "b"
 
 
-def test_without_a_cluster_only_singletons_have_a_fence_and_it_is_zero(tmp_path, otp_start):
+def test_without_a_cluster_the_fence_is_zero_and_other_children_inherit(tmp_path, otp_start):
     def child(id, **fields):
         script = f"echo ${{OTP_FENCE-none}} > {tmp_path}/{id}; exec sleep 600"
         return otp.ChildSpec(id, command=["sh", "-c", script], **fields)
@@ -106,4 +106,4 @@ def test_without_a_cluster_only_singletons_have_a_fence_and_it_is_zero(tmp_path,
         eventually((tmp_path / id).read_text, ignoring=(FileNotFoundError,)).strip()
         for id in ("alone", "below", "plain")
     ]
-    assert fences == ["0", "0", "none"]
+    assert fences == ["0", "0", "7"]
