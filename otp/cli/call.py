@@ -93,7 +93,7 @@ def _struct(tag: Any, fields: dict[str, Any]) -> Any:
         request_class: Any = msgspec.defstruct(
             name,
             [(field, Any) for field in fields],
-            bases=(Request,),
+            bases=(Request, codec.RawInput),
             tag=tag,
             frozen=True,
             rename={"type": TYPE_ARGUMENT},

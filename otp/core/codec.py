@@ -74,6 +74,7 @@ decode_exit = msgspec.msgpack.Decoder(Exit).decode
 _decode_any = msgspec.msgpack.Decoder().decode
 _decode_raised = msgspec.msgpack.Decoder(raised.Raised).decode
 _DECLARED = (Request, Message)
+_MAP_32 = b"\xdf"
 BODY_BYTES_MAX = FRAME_BYTES_MAX - 64 * 1024
 """The longest body inside a frame; the rest of the frame is for the envelope."""
 TTL_SECONDS_MAX = 365 * 24 * 3600.0
@@ -98,6 +99,27 @@ class Prepared:
     def load(self, codec: int, body: bytes) -> Any:
         """Decodes the reply."""
         raise NotImplementedError
+
+
+class RawInput:
+    """A mixin for a request that a person has typed, so that no validator has seen its values.
+
+    Its map has msgpack's longest header. Unlike an extra field, that mark is invisible to earlier
+    versions, and to requests that forbid unknown fields.
+    """
+
+    __slots__ = ()
+
+
+def is_raw_input(body: bytes | memoryview) -> bool:
+    """Whether this msgpack is that of a `RawInput`."""
+    return body[:1] == _MAP_32
+
+
+def _encode_raw_input(request: RawInput) -> bytes:
+    fields = msgspec.msgpack.decode(encode(request), type=dict[str, msgspec.Raw])
+    entries = (encode(part) for entry in fields.items() for part in entry)
+    return b"".join((_MAP_32, len(fields).to_bytes(4), *entries))
 
 
 def dump(
@@ -161,7 +183,7 @@ def _dump_undeclared(value: Any) -> tuple[int, bytes]:
 
 def _dump_declared(value: Any, would_change: msgpack_check.Check | None) -> tuple[int, bytes]:
     try:
-        body = encode(value)
+        body = _encode_raw_input(value) if isinstance(value, RawInput) else encode(value)
     except (TypeError, OverflowError):  # such as an array, or a number that is too large
         fields = msgspec.structs.asdict(value) if isinstance(value, Request) else {}
         names = value.__struct_encode_fields__ if fields else ()

@@ -152,6 +152,7 @@ class Front(GenServer):
         queue = self._shards[number].queue
         until = now + min(seconds, REPEAT_SECONDS_MAX)
         waiting = queue.add(key, body, envelope, until, now, _later_id(body))
+        waiting.call.is_trusted = not envelope.origin
         if envelope.kind == CALL:
             self._calls[envelope.frm, envelope.ref] = waiting
         else:

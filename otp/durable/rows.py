@@ -174,6 +174,7 @@ class Call(msgspec.Struct, array_like=True, gc=False):
     """One call. `body` is a map in msgpack, as for any actor. Without a key, it is an `Operation`.
 
     `repeated`: the front has sent it before, and that attempt may still arrive.
+    `is_trusted`: the caller is on the front's node, and runs as that node's user.
     """
 
     number: int
@@ -181,6 +182,7 @@ class Call(msgspec.Struct, array_like=True, gc=False):
     body: bytes
     repeated: bool = False
     is_cast: bool = False
+    is_trusted: bool = False
 
 
 class Retry(msgspec.Struct, frozen=True):

@@ -7,6 +7,7 @@ import re
 import struct
 import sys
 import typing
+from contextvars import ContextVar
 from typing import Any, Literal
 
 import msgspec
@@ -17,6 +18,8 @@ from otp.values.errors import SerializationError
 DTYPE = "otp.dtype"
 PADDING_BYTES_MAX = 64 * 1024 * 1024
 """The memory that a list of strings may gain as an array, in which all have the same width."""
+is_trusted = ContextVar("is_trusted", default=False)
+"""Lifts that limit for one conversion, and for those nested in it."""
 _PORTABLE = r"[<>|]([biuf][1248]|c8|c16|[SU]\d+|[mM]8(\[\w+\])?)"
 """The dtypes whose bytes are their whole value, and mean the same on every machine."""
 _STRUCT_CODES = {
@@ -79,7 +82,8 @@ def _read(plain: Any, item: Any) -> Any:
         flat = numpy.frombuffer(encoding.data, encoding.dtype)
         view = flat.reshape(encoding.shape, order=encoding.order)
         return view.copy(encoding.order)  # a copy is writable
-    _check_padding(plain)
+    if not is_trusted.get():
+        _check_padding(plain)
     found = numpy.array(plain)
     if found.dtype.hasobject:
         raise ValueError("expected numbers or strings")

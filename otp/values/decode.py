@@ -42,10 +42,13 @@ class _Scope(NamedTuple):
     """The fields of nested dataclasses and TypedDicts do not get their aliases."""
 
 
-def converted(plain: Any, annotation: Any, *, is_input: bool = False) -> Any:
+def converted(
+    plain: Any, annotation: Any, *, is_input: bool = False, is_trusted: bool = False
+) -> Any:
     """Returns decoded msgpack as the type of an annotation. Raises ValidationError.
 
     `is_input`: the data was written by hand, so no validator has seen it yet.
+    `is_trusted`: it is a saved state, or from the own node and user, so its size has no limit.
     """
     if older_structs.has_any:
         plain = older_structs.updated(plain, annotation)
@@ -62,7 +65,11 @@ def converted(plain: Any, annotation: Any, *, is_input: bool = False) -> Any:
             except msgspec.ValidationError:
                 if type_info_of(annotation).is_native:
                     raise
-        decoded = _decode(plain, type_info_of(annotation), _Scope(is_input))
+        token = arrays.is_trusted.set(is_trusted or arrays.is_trusted.get())
+        try:
+            decoded = _decode(plain, type_info_of(annotation), _Scope(is_input))
+        finally:
+            arrays.is_trusted.reset(token)
         return msgspec.convert(decoded, checked_as)
     except (TypeError, NameError) as error:  # msgspec does not support the annotation
         raise msgspec.ValidationError(str(error)) from None

@@ -66,7 +66,7 @@ def _object_of(cls: Any, saved: Fields) -> Any:
     for name, hint in fields_of(cls).items():
         if name in saved:
             try:
-                given[name] = converted(_decode(saved[name]), hint)
+                given[name] = converted(_decode(saved[name]), hint, is_trusted=True)
             except Exception as error:  # `__post_init__` of the user's classes can raise anything
                 raise ValueError(
                     f"{cls.__name__} cannot read the saved field {name!r} ({error}); restore the "

@@ -84,7 +84,7 @@ class Outcome(msgspec.Struct, frozen=True):
 class Methods(Protocol):
     """The interface through which a shard runs the user's durable class."""
 
-    def decode(self, body: bytes) -> Invoked:
+    def decode(self, body: bytes, *, is_trusted: bool = False) -> Invoked:
         """Decodes a call. Raises ValueError if the class does not accept it."""
 
     def run(self, key: str, state: bytes | None, call: Invoked) -> Outcome:
@@ -287,7 +287,7 @@ class ShardCommands:
         if self.guard and self.guard.refusal:
             return not_run(self.guard.refusal), False
         try:
-            invoked = self._methods.decode(call.body)
+            invoked = self._methods.decode(call.body, is_trusted=call.is_trusted)
         except ValueError as error:
             return not_run(str(error)), False
         if invoked.id and (first := self._first_answer(key, invoked, now)) is not None:

@@ -8,7 +8,9 @@ import pytest
 
 import otp
 from otp.core import pickled, pickling
+from otp.durable.classes.state import read_object
 from otp.values.decode import converted
+from tests.otp.values.samples import saved, with_field
 
 TABLE = np.arange(60_000).reshape(200, 300)
 
@@ -66,3 +68,9 @@ def test_a_short_list_cannot_become_a_huge_array():
 def test_padding_of_bytes_counts_one_byte_each(monkeypatch):
     monkeypatch.setattr("otp.values.arrays.PADDING_BYTES_MAX", 3)
     assert converted([b"abc", b""], np.ndarray).nbytes == 6
+
+
+def test_a_saved_list_becomes_an_array_whatever_its_padding(monkeypatch):
+    monkeypatch.setattr("otp.values.arrays.PADDING_BYTES_MAX", 3)
+    state = saved(with_field(list[str]), ["abc", ""])
+    assert read_object(with_field(np.ndarray), state).value.tolist() == ["abc", ""]

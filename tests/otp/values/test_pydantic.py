@@ -16,7 +16,9 @@ from pydantic.dataclasses import dataclass
 from typing_extensions import TypedDict
 
 from otp.cli.call import parse_request
+from otp.core import codec
 from otp.core.frames import MSGPACK
+from otp.core.messages import Request
 from otp.durable.classes.state import Loaded, read_object
 from otp.durable.runner import NoLimits, Runner
 from otp.values.decode import converted
@@ -264,9 +266,13 @@ def test_pending_calls_keep_invalid_values():
 )
 def test_validators_run_once_for_the_command_line_and_for_handles(load):
     def typed(text):
-        return msgspec.msgpack.encode(parse_request(["add", f"line={text}"]))
+        return codec.dump(parse_request(["add", f"line={text}"]))[1]
+
+    class Add(Request[None], frozen=True, tag="add"):
+        line: Line
 
     arguments = {"line": Line(1, 2)}
+    assert load(codec.dump(Add(**arguments))[1]) == arguments
     assert load(methods_of(Printer)["add"].dump_call(arguments, is_local=False)[1]) == arguments
     assert load(typed('{"count": 1, "cents": 2}')) == arguments
     with pytest.raises((ValueError, msgspec.ValidationError), match="greater than 0"):
