@@ -157,6 +157,9 @@ OTP: Final[Mapping[str, str]] = {
         registry keys of one process | {otp.node.registry:KEYS_MAX}
         connections from clients and other nodes | {otp.mailroom.listener:CLIENTS_MAX}
         other nodes that a node can send to | {otp.mailroom.other_nodes:PEERS_MAX}
+        the wait of a cast for a singleton that runs nowhere
+            | {otp.mailroom.singletons:CAST_WAIT_SECONDS_MAX} seconds
+        singleton jobs whose last run a cluster remembers | {otp.cluster.rule:RUNS_MAX}
     """,
     "otp durable": """
         shards of a durable child | {otp.spec.rules:SHARDS_MAX}
