@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import functools
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from otp.cluster.board import Board, Run
@@ -21,15 +21,29 @@ LATE_SECONDS_MAX: Final = 60.0
 EARLIER_RUNS_MAX: Final = 8
 """How many earlier minutes the board keeps for a job, for nodes whose clocks are far apart."""
 
+GIVEN_UP: Final = "this node is giving up the job"
+NO_HOLDER: Final = "no node could start it in time; `missed: run` would catch up"
+CLOCK_AHEAD: Final = "a later time is already recorded; check the clocks of all nodes"
+
 _next_run = functools.lru_cache(1_024)(next_run)  # every renewal asks the same
 
 
 class Jobs:
-    """Tracks the jobs that one node holds. `now` is in seconds since the epoch."""
+    """Tracks the jobs that one node holds. `now` is in seconds since the epoch.
 
-    def __init__(self) -> None:
+    `skipped` is called with a job's address and the reason when a due time gets no run.
+    """
+
+    def __init__(self, skipped: Callable[[str, str], None]) -> None:
+        self._skipped = skipped
         self._checked: dict[str, float] = {}
         self._claimed: dict[str, Run] = {}
+        self._abandoned: dict[str, Run] = {}  # their write may have succeeded
+        self._taken_over: dict[str, int] = {}
+
+    def take_over(self, addresses: Iterable[str], now: float) -> None:
+        """Notes that these jobs were ordinary ones until now, so earlier times had their runs."""
+        self._taken_over |= dict.fromkeys(addresses, int(now) // 60)
 
     def claim(
         self, jobs: Mapping[str, WireChild], board: Board, session: str, now: float
@@ -44,15 +58,39 @@ class Jobs:
             run = self._claimed.get(address)  # it stays the same until a write succeeds
             if run is None:
                 times = _Timetable(job, seed=f"{board.id} {address}")
-                run = _next_entry(times, board.runs.get(address), session, since=since, now=now)
+                last = board.runs.get(address)
+                minute = self._taken_over.pop(address, 0)
+                if last is not None and last.minute < minute:
+                    run = Run(minute, schedule=times.schedule)
+                else:
+                    run = _next_entry(times, last, session, since=since, now=now)
+                    if last is not None:
+                        self._report_skips(address, times, last, now)
             if run is not None:
                 claimed[address] = run
         self._checked = dict.fromkeys(jobs, now)
+        self._abandoned |= {at: run for at, run in self._claimed.items() if at not in claimed}
         self._claimed = claimed
         return {**claimed}
 
+    def _report_skips(self, address: str, times: _Timetable, last: Run, now: float) -> None:
+        minute = int(now) // 60
+        since = now - LATE_SECONDS_MAX
+        if minute < last.minute <= minute + CLOCK_JUMP_MINUTES_MAX:
+            due = times.latest_due(0, max(since, self._checked.get(address, since)), now)
+            if due is not None and due not in last.earlier:
+                self._skipped(address, CLOCK_AHEAD)
+        elif address not in self._checked and times.job.missed == "skip":
+            is_late = times.next_start(last.minute) <= since
+            if is_late and last.schedule == times.schedule:
+                self._skipped(address, NO_HOLDER)
+
     def granted(self, board: Board) -> list[str]:
         """Returns the jobs to start now, each only once."""
+        for address, run in self._abandoned.items():
+            if run.session and board.runs.get(address) == run != self._claimed.get(address):
+                self._skipped(address, GIVEN_UP)
+        self._abandoned = {}
         written = [
             address for address, run in self._claimed.items() if board.runs.get(address) == run
         ]
@@ -65,7 +103,7 @@ def _next_entry(
     """Returns a job's next entry, if it needs one. An entry without a session starts nothing."""
     job = times.job
     minute = int(now) // 60
-    schedule = f"{job.schedule} {job.timezone}"
+    schedule = times.schedule
     if last is None:
         return Run(minute, schedule=schedule)
     known = (*last.earlier, last.minute)
@@ -79,7 +117,7 @@ def _next_entry(
         after = max(plausible)
     if job.missed == "run" and last.schedule == schedule:
         # One run stands for all the times that were missed.
-        due = minute if times.start_time(times.next_due(after)) <= now else None
+        due = minute if times.next_start(after) <= now else None
     else:
         due = times.latest_due(after, since, now)
     if due is not None and due not in known:
@@ -94,10 +132,14 @@ class _Timetable:
 
     def __init__(self, job: WireChild, seed: str) -> None:
         self.job = job
+        self.schedule = f"{job.schedule} {job.timezone}"
         self._seed = seed
 
     def next_due(self, minute: int) -> int:
         return _next_run(self.job.schedule, self.job.timezone, minute)
+
+    def next_start(self, minute: int) -> float:
+        return self.start_time(self.next_due(minute))
 
     def start_time(self, due: int) -> float:
         """Returns when a run is claimed: after its delay, so that a move meanwhile loses no run."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Iterator
 
 from otp.cluster.placement import Local, State
 from otp.core.slots import SLOTS, slot_of
 from otp.core.tree import WireChild, WireSupervisor, walk
+from otp.spec.diff import is_job
 from otp.spec.replicas import expanded
 from otp.supervisor.events import ChildTree
 from otp.supervisor.supervisor import RunningSupervisor, SupervisorRunner
@@ -19,9 +21,20 @@ def has_keys(spec: ChildTree) -> bool:
     return isinstance(spec, WireSupervisor) and spec.per_key is not None
 
 
-def is_job(spec: ChildTree) -> bool:
+def is_scheduled(spec: ChildTree) -> bool:
     """Returns whether a child has a `schedule`, so that becoming its holder starts nothing."""
     return isinstance(spec, WireChild) and bool(spec.schedule)
+
+
+def ordinary_jobs(tree: WireSupervisor, prefix: str = "") -> Iterator[str]:
+    """Yields the addresses of the scheduled jobs that are not part of a singleton."""
+    for child in tree.children:
+        if child.singleton:
+            continue
+        if isinstance(child, WireSupervisor):
+            yield from ordinary_jobs(child, f"{prefix}{child.id}/")
+        elif child.schedule:
+            yield prefix + child.id
 
 
 class LocalSingletons:
@@ -113,18 +126,26 @@ class LocalSingletons:
         machine = parent.machine
         if id in parent.paused or machine.spec_of(id) is None or has_keys(spec):
             return "stopped"
-        if is_job(spec):
+        if is_scheduled(spec):
             return "active"
+        if is_job(spec):  # `autostart: false` has turned its schedule off
+            return "stopped"
         if machine.is_standby(id):
             return "standby"
         if machine.has_failed_start(id):
             return "start_failed"
-        return "active" if spec.autostart else "stopped"
+        return "finished" if spec.autostart else "stopped"
 
 
 def _planned_state(supervisor: RunningSupervisor, id: str) -> State | None:
     """Returns the state of a child that its supervisor runs, or is going to start."""
-    slot = supervisor.machine.upcoming(id)
+    machine = supervisor.machine
+    slot = machine.upcoming(id)
     if slot is None:
         return None
-    return "gave_up" if supervisor.machine.is_stuck(slot) else "active"
+    if machine.is_stuck(slot):
+        return "gave_up"
+    entry = machine.entry(id)
+    if machine.must_wait(id) or (entry is not None and entry.waits):
+        return "waiting"
+    return "active"

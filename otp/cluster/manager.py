@@ -15,8 +15,8 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from otp.cluster.board import Board, Claim
-from otp.cluster.jobs import Jobs
-from otp.cluster.local import LocalSingletons, has_keys, is_job
+from otp.cluster.jobs import GIVEN_UP, Jobs
+from otp.cluster.local import LocalSingletons, has_keys, is_scheduled, ordinary_jobs
 from otp.cluster.moves import REASONS, Moves
 from otp.cluster.placement import Local, Placement, State
 from otp.cluster.report import Reporter
@@ -26,6 +26,7 @@ from otp.core.frames import Failure, NodeConfig
 from otp.core.reports import NodeFault, Report, RunSkipped
 from otp.core.slots import slot_of
 from otp.core.system.kill_switch import Guard, KillSwitch
+from otp.spec.diff import is_job
 from otp.supervisor.events import Activate, ChildTree
 from otp.supervisor.schedules import run_job
 from otp.supervisor.supervisor import Respond, RunningSupervisor, SupervisorRunner
@@ -34,6 +35,8 @@ CLAIM_SECONDS_MAX: Final = 2.0
 """How long `otp start` waits for the record store, before it leaves the child as a standby."""
 REJOIN_SECONDS: Final = 0.1
 """How often a node without a lease checks whether its old processes have exited."""
+STARTABLE: Final = ("standby", "finished", "stopped", "gave_up", "start_failed")
+"""The states in which a request can start a singleton."""
 
 
 class Routes(Protocol):
@@ -89,7 +92,7 @@ class ClusterManager:
         self._report = report
         self._local = LocalSingletons(supervisors)
         self._placement = Placement(config.name, self._lease)
-        self._jobs = Jobs()
+        self._jobs = Jobs(skipped=self._skipped)
         self._moves = Moves(config.name)
         self._session = Session(config, self._reactor, self)
         self._switch = KillSwitch()
@@ -160,6 +163,7 @@ class ClusterManager:
         self._has_lease = own is not None
         if own is not None:
             self._renewed_at = now
+        self._forget_finished()
         self._placement.granted({} if own is None else own.holds)
         for move in self._moves.observe(board, self._session.id, now):
             spec = self._local.specs.get(move.address)
@@ -250,6 +254,9 @@ class ClusterManager:
                 return f"the job runs on node {member.node}; start it there"
         return "this node does not hold the job; see `otp status --cluster`"
 
+    def is_lease_ending(self) -> bool:
+        return self._placement.is_expiring or not self._has_lease
+
     def check_lease(self) -> None:
         if not self._has_lease or self._switch.is_armed:
             return
@@ -263,7 +270,7 @@ class ClusterManager:
     def gave_up(self, supervisor: RunningSupervisor, id: str) -> None:
         address = self.singleton_of(supervisor.child(id)[1])
         spec = supervisor.machine.spec_of(id)
-        if address is None or (spec is not None and is_job(spec)):
+        if address is None or (spec is not None and is_scheduled(spec)):
             return
         self._pass_on(address, "gave_up")
 
@@ -275,6 +282,7 @@ class ClusterManager:
 
     def tree_changed(self) -> None:
         if self._tree is not self._supervisors.tree:
+            self._jobs.take_over(filter(self.singleton_of, ordinary_jobs(self._tree)), time.time())
             self._tree = self._supervisors.tree
             self._update_routes()  # at once, since new workers get the singletons' addresses
         self._reactor.at_end_of_round(self._reconcile)
@@ -285,7 +293,7 @@ class ClusterManager:
         singletons = self._local.read()
         for request in self._by_hand:
             local = singletons.get(request.address)
-            if local is not None and local.state in ("standby", "stopped", "start_failed"):
+            if local is not None and local.state in STARTABLE:
                 singletons[request.address] = replace(local, state="active")
         return singletons
 
@@ -303,6 +311,14 @@ class ClusterManager:
         self._update_routes()
         if self._placement.propose(singletons, self._board, now) != self._last_claim:
             self._session.poke()
+
+    def _forget_finished(self) -> None:
+        """Makes standbys of finished singletons that the node has lost, since they may return."""
+        for address, local in self._read().items():
+            if local.state == "finished" and address not in self._placement.held:
+                parent, id = self._local.parent_of(address)
+                assert parent is not None, "it has the state"
+                parent.machine.set_standby(id)
 
     def _activate(self, address: str) -> None:
         parent, id = self._local.parent_of(address)
@@ -329,8 +345,10 @@ class ClusterManager:
         if parent is not None and id not in parent.paused and self.may_start(address):
             run_job(self._supervisors, parent, id, self._report)
         else:
-            path = self._supervisors.display_path((address,))
-            self._report(RunSkipped(path, time.time(), "this node is giving up the job"))
+            self._skipped(address, GIVEN_UP)
+
+    def _skipped(self, address: str, why: str) -> None:
+        self._report(RunSkipped(self._supervisors.display_path((address,)), time.time(), why))
 
     def _update_routes(self) -> None:
         specs = self._local.specs

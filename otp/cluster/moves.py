@@ -12,7 +12,7 @@ REASONS: Final = {
     "lease_lost": "node {} lost its lease",
     "node_stopped": "node {} was stopped or killed",
     "stopped": "it was stopped on node {}",
-    "waiting": "its supervisor did not start on node {}",
+    "waiting": "its supervisor did not start it on node {}",
     "gave_up": "it restarted too often on node {}",
     "start_failed": "it did not start on node {}",
     "released": "node {} released it",

@@ -14,16 +14,17 @@ import msgspec
 from otp.cluster.board import Board, Claim, home
 
 State: TypeAlias = Literal[
-    "standby", "active", "waiting", "stopped", "node_stopped", "gave_up", "start_failed"
+    "standby", "active", "finished", "waiting", "stopped", "node_stopped", "gave_up", "start_failed"
 ]
-"""The state of a singleton on this node. Only the first two make the node a candidate.
+"""The state of a singleton on this node. Only the first three make the node a candidate.
 
 - "standby": it starts as soon as the node holds it.
-- "active": its supervisor or its schedule decides when it runs. That includes a child that has
-  finished: the node keeps it, so that no other node runs it again.
-- "waiting": a supervisor above it is starting or restarting.
+- "active": its supervisor or its schedule decides when it runs.
+- "finished": its supervisor will not restart it. The node keeps it, so that no other node runs it
+  again. If the node loses it anyway, it becomes a standby.
+- "waiting": a supervisor above it is starting or restarting, or an earlier sibling is not ready.
 """
-CANDIDATES: Final = ("standby", "active")
+CANDIDATES: Final = ("standby", "active", "finished")
 
 
 class Local(msgspec.Struct, frozen=True):

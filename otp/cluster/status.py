@@ -77,6 +77,8 @@ def judge_cluster(view: ClusterView) -> ClusterStatus:
     for name, node in nodes.items():
         if node.verdict == "missing":
             advice = "check that it is running, has the same `cluster`, and can reach the store"
+            if singletons:
+                advice += " (without `cluster`, it runs its own copy of each child)"
             problems.append(f"node {name} is missing; {advice}")
         elif node.verdict == "unknown":
             problems.append(f"node {name} has not reported recently; see `otp status` there")

@@ -42,6 +42,12 @@ class LastRuns:
         """Notes that a job has had its time. `then` follows the write, so no crash repeats it."""
         self._save(_key(address, child), now, then)
 
+    def forget(self, address: str, child: WireChild) -> None:
+        """Drops a job that the cluster runs now. If it comes back, it has missed nothing."""
+        if _key(address, child) in self._minutes:
+            self._minutes = {k: m for k, m in self._minutes.items() if k != _key(address, child)}
+            self._file.save(self._minutes, lambda error: None)
+
     def _save(self, key: str, minute: int, then: Callable[[], None]) -> None:
         address = key.partition(" ")[0]
         others = {k: m for k, m in self._minutes.items() if k.partition(" ")[0] != address}
@@ -85,6 +91,7 @@ class Schedules:
             for child in supervisor.scheduled():
                 address = supervisor.child(child.id)[1]
                 if singletons is not None and singletons.singleton_of(address):
+                    self._last_runs.forget(address, child)
                     continue  # see `otp.cluster.jobs`
                 if child.missed == "run":
                     if self._last_runs.is_due(address, child, now) and supervisor.has_started:

@@ -43,6 +43,7 @@ from otp.updates.replace import (
     start_problem,
 )
 from otp.updates.rollout import Rollout
+from otp.updates.singletons import LEASE_ENDED, lease_has_ended
 from otp.updates.steps import Steps, UpdateAborted
 from otp.updates.update import POLL_SECONDS, Update
 
@@ -165,8 +166,18 @@ class CodeChange:
     def watching(self, rollout: Rollout) -> Iterator[None]:
         """Within the block, a crash of the new code reverts the rollout, and does not count."""
 
+        def fail(process: ChildProcess, problem: str) -> None:
+            if not self._crash:
+                self._crash = f"{process.path} {problem}"
+                self._crashed_path = process.path
+            rollout.revert()
+
         def exited(above: RunningSupervisor, _: int, process: ChildProcess, reason: Reason) -> None:
             self._update.wake_soon()
+            if lease_has_ended(self._supervisors, process.address):
+                if self.is_on_trial(rollout, process):  # so its new code is untested
+                    fail(process, LEASE_ENDED)
+                return
             if process.stopping or process.ignored:
                 return
             has_failed = reason.kind not in ("normal", "shutdown")
@@ -190,10 +201,7 @@ class CodeChange:
             if is_dynamic(above.spec) and not process.has_started:
                 return  # its caller gets the error, and may have passed a bad key or argument
             what = "exited during the trial" if process.has_started else "did not start"
-            if not self._crash:
-                self._crash = f"{process.path} {what}: {reason.text or reason}"
-                self._crashed_path = process.path
-            rollout.revert()
+            fail(process, f"{what}: {reason.text or reason}")
 
         self._older = {*self._update.spawner.processes}
         self.recovery.begin()

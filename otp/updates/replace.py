@@ -54,6 +54,7 @@ from otp.updates.policy import (
     runs_to_completion,
 )
 from otp.updates.shard_guard import ShardGuard
+from otp.updates.singletons import LEASE_ENDED, lease_has_ended
 from otp.updates.steps import RolledBack, Steps, UpdateAborted
 from otp.updates.update import POLL_SECONDS, Update
 
@@ -186,6 +187,9 @@ class ProcessReplacer:
             supervisor.recurring.discard(id)  # the new version may be a server
         if then is not None:
             yield from then
+        if ran and lease_has_ended(self._supervisors, "/".join(path)) and not answer.process:
+            untested = "" if spec is None else "; it keeps its new spec, which is not tested"
+            raise UpdateAborted(f"{self._supervisors.display_path(path)} {LEASE_ENDED}{untested}")
         if policy.start_first:
             self._progress.enter(path, "stopping the old one", _shutdown_seconds(current))
             yield from self._update.ask(path, e.AwaitStop(id))

@@ -17,6 +17,7 @@ from otp.supervisor.supervisor import RunningSupervisor
 from otp.updates.drain import serves
 from otp.updates.policy import options_of
 from otp.updates.replace import ProcessReplacer, SwapOptions
+from otp.updates.singletons import claiming
 from otp.updates.steps import RolledBack, Steps, UpdateAborted
 from otp.updates.update import POLL_SECONDS, Update
 
@@ -58,6 +59,7 @@ class Restarter:
                     yield from self._replace_key(path, keys)
                 elif not self._was_scaled_away(path):
                     steps = self._roll(path) if rolling else self._replacer.restart(path)
+                    steps = claiming(self._supervisors, path, steps)
                     yield from guarded([path], self._replacer.drainer.holding_worker(path, steps))
                 self._progress.set(done=self._progress.info.done + 1)
 

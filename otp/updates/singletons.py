@@ -10,6 +10,16 @@ from otp.spec.diff import Path
 from otp.supervisor.supervisor import SupervisorRunner
 from otp.updates.steps import Steps, T
 
+LEASE_ENDED = "was stopped because this node could not keep its lease (see `otp status --cluster`)"
+
+
+def lease_has_ended(supervisors: SupervisorRunner, address: str) -> bool:
+    """Returns whether this child needs the node's lease, and that is lost or about to be."""
+    singletons = supervisors.singletons
+    if singletons is None or singletons.singleton_of(address) is None:
+        return False
+    return singletons.is_lease_ending()
+
 
 def standbys(supervisors: SupervisorRunner) -> list[str]:
     """Returns the addresses of the singletons that this node may not run now."""
@@ -21,9 +31,9 @@ def standbys(supervisors: SupervisorRunner) -> list[str]:
 
 
 def claiming(supervisors: SupervisorRunner, path: Path, start: Steps[T]) -> Steps[T]:
-    """Tries to get a new singleton for this node before its first `start`.
+    """Tries to get a singleton that no node holds for this one, before `start`.
 
-    Otherwise it would start only after the update, which could not undo a failure.
+    Otherwise it would start only after the update, which could not report or undo a failure.
     """
     singletons = supervisors.singletons
     address = "/".join(path)

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from otp.cluster.board import Board
-from otp.cluster.jobs import Jobs
+from otp.cluster.jobs import CLOCK_AHEAD, GIVEN_UP, NO_HOLDER, Jobs
 from otp.core.tree import WireChild
 
 MIDNIGHT = 20_000 * 86_400
@@ -20,17 +20,18 @@ class Cluster:
     def __init__(self, **fields: Any) -> None:
         self.job = WireChild("job", schedule="0 * * * *", timezone="UTC", **fields)
         self.board = Board(id="board")
+        self.skips: list[str] = []
         self._holder = ""
         assert not self.runs("a", HOUR / 2)
 
     def runs(self, holder: str, at: float, *, is_written: bool = True) -> bool:
         if holder != self._holder:
             self._holder = holder
-            self._jobs = Jobs()
-        runs = self._jobs.claim({"job": self.job}, self.board, holder, MIDNIGHT + at)
+            self.jobs = Jobs(skipped=lambda address, why: self.skips.append(why))
+        runs = self.jobs.claim({"job": self.job}, self.board, holder, MIDNIGHT + at)
         if is_written:
             self.board = replace(self.board, runs=self.board.runs | runs)
-        return self._jobs.granted(self.board) == ["job"]
+        return self.jobs.granted(self.board) == ["job"]
 
 
 def test_a_due_time_runs_once_and_only_after_its_write():
@@ -45,7 +46,38 @@ def test_a_due_time_runs_once_and_only_after_its_write():
 
 @pytest.mark.parametrize(("late", "runs"), [(59, True), (60, False)])
 def test_a_run_that_falls_into_a_move_starts_within_its_minute(late, runs):
-    assert Cluster().runs("b", HOUR + late) == runs
+    cluster = Cluster()
+    assert cluster.runs("b", HOUR + late) == runs
+    assert not cluster.runs("b", HOUR + late + 1)
+    assert cluster.skips == ([] if runs else [NO_HOLDER])
+
+
+def test_a_run_that_a_fast_clock_has_passed_over_is_reported_once():
+    cluster = Cluster(missed="run")
+    assert cluster.runs("fast", 2 * HOUR)
+    assert not any(cluster.runs("b", HOUR + late) for late in (-1, 0, 1, HOUR))
+    assert cluster.skips == [CLOCK_AHEAD]
+
+
+@pytest.mark.parametrize("is_written", [True, False])
+def test_a_run_whose_write_got_no_reply_is_reported_or_left_to_the_next_holder(is_written):
+    cluster = Cluster()
+    runs = cluster.jobs.claim({"job": cluster.job}, cluster.board, "a", MIDNIGHT + HOUR)
+    cluster.jobs.claim({}, cluster.board, "a", MIDNIGHT + HOUR + 10)
+    if is_written:
+        cluster.board = replace(cluster.board, runs=runs)
+    assert not cluster.jobs.granted(cluster.board)
+    assert cluster.runs("b", HOUR + 20) != is_written
+    assert cluster.skips == ([GIVEN_UP] if is_written else [])
+
+
+@pytest.mark.parametrize("missed", ["skip", "run"])
+def test_a_job_that_becomes_a_singleton_again_repeats_no_run(missed):
+    cluster = Cluster(missed=missed)
+    cluster.jobs.take_over(["job"], MIDNIGHT + HOUR + 5)
+    assert not any(cluster.runs(node, HOUR + 6) for node in "aab")
+    assert cluster.runs("b", 2 * HOUR)
+    assert not cluster.skips
 
 
 def test_missed_runs_are_caught_up_once_in_the_cluster():

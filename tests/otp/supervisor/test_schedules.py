@@ -145,6 +145,16 @@ def test_a_missed_job_waits_until_its_supervisor_has_started(
     assert world.at(9, 1, day=1) == ["backup"]
 
 
+def test_a_job_misses_nothing_while_it_is_a_singleton(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(monkeypatch, BACKUP)
+    world.at(11, 53)
+    with monkeypatch.context() as patch:
+        patch.setattr(world, "singletons", SimpleNamespace(singleton_of=lambda address: address))
+        assert world.at(2, 0, day=1) == []
+    assert world.at(9, 0, day=1) == []
+    assert world.at(2, 0, day=2) == ["backup"]
+
+
 def test_another_schedule_begins_anew(monkeypatch: pytest.MonkeyPatch) -> None:
     World(monkeypatch, BACKUP).at(11, 53)
     hourly = msgspec.structs.replace(BACKUP, schedule="@hourly")

@@ -1,8 +1,12 @@
 """Reloads, deploys and restarts of singletons, on their holder `a` and on the standby `b`."""
 
+from concurrent.futures import ThreadPoolExecutor
+
+import psutil
 import pytest
 
 from tests.system.singletons.nodes import ACTOR, KEYS, PROGRAM, three_nodes
+from tests.system.singletons.test_lifecycle import lease_holder, wait
 
 pytestmark = pytest.mark.long
 
@@ -94,3 +98,42 @@ def test_reloads_add_change_and_remove_singletons(tmp_path):
         assert nodes.ref("a", "actor").node() == "b"
         reload("b")
         assert nodes.holder("actor") == "a"
+
+
+def test_release_folders_add_the_field_and_a_lost_lease_fails_the_trial(tmp_path):
+    with three_nodes(tmp_path, start="", lease=15) as nodes, ThreadPoolExecutor() as threads:
+        for name in "ab":
+            folder = nodes.folder / name
+            for number in "123":
+                (folder / number).mkdir()
+                code = (folder / "witness.py").read_text()
+                code = code.replace("VERSION = 1", f"VERSION = {number}")
+                (folder / number / "witness.py").write_text(code)
+            (folder / "witness.py").unlink()
+            (folder / "current").symlink_to("1")
+            nodes.trees[name]["node"]["release"] = "current"
+            nodes.trees[name]["update"] = {"stable_for": 0.1}
+            nodes.trees[name]["children"] = [actor("actor", args={"label": name})]
+        nodes.start("ab")
+        for name in "ab":
+            nodes.trees[name]["children"] = [ACTOR, PROGRAM | {"cwd": "current"}]
+            run(nodes, name, "deploy", "2")
+            assert nodes.ref(name, "actor").node() == "a"
+            assert nodes.ref(name, "actor").version() == 2
+
+        def lose_lease_during(name, label, *words):
+            count = len(nodes.starts(label))
+            output = threads.submit(run, nodes, name, *words, code=1)
+            wait(lambda: nodes.starts(label)[count:] or output.done())
+            lease_holder(nodes, name).kill()
+            assert "keep its lease" in output.result()
+
+        nodes.trees["a"]["update"] = {"stable_for": 30}
+        lose_lease_during("a", "actor", "deploy", "3")
+        assert (nodes.folder / "a" / "current").resolve().name == "2"
+        assert nodes.ref("a", "actor").version() == 2
+        nodes.stop("a")
+        nodes.holder("program", other_than="a")
+        assert psutil.Process(nodes.starts("program")[-1].pid).cwd().endswith("/b/2")
+        nodes.trees["b"]["children"][1] |= {"env": {"X": "1"}, "update": {"stable_for": 30}}
+        lose_lease_during("b", "program", "reload", "tree.yaml")
