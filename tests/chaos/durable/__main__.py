@@ -248,6 +248,8 @@ def main():
                 *WITNESS_DIR.glob("runs"),
             ):
                 shutil.copy(log, options.logs)
+            for log in DISKS.glob("*/etcd.log"):
+                shutil.copy(log, options.logs / f"{log.parent.name}-etcd.log")
         sys.stderr.flush()
         os._exit(code)  # a caller may still wait for an answer
 

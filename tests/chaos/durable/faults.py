@@ -138,6 +138,11 @@ def old_folder(victim, *_):
     yield
 
 
+def succeeds(server, commands):
+    type_in(server.home, commands)
+    return True
+
+
 @contextmanager
 def new_machine(victim, others, _):
     with power_cut(victim):
@@ -145,9 +150,12 @@ def new_machine(victim, others, _):
         commands = block("member remove").replace(
             "name=a lost=c", f"name={others[0]} lost={victim}"
         )
-        for _ in range(3):  # etcd changes its members only after 5 s of stable connections
-            let_callers_work()
-        type_in(others[0].home, commands)
+        # The removal can cost etcd its leader, so the guide says to repeat a command that fails.
+        *setup, remove, add = commands.splitlines()
+        setup.append("members=$(etcdctl member list)")
+        for test, command in (("!=", remove), ("==", add)):
+            script = "\n".join([*setup, f"[[ $members {test} *//$lost.* ]] || {command}"])
+            wait_for(partial(succeeds, others[0], script), ignoring=(AssertionError,), what=command)
         victim.install()
         type_in(victim.home, block("CLUSTER_STATE"))
 
