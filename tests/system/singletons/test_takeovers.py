@@ -2,11 +2,15 @@
 
 import os
 import signal
+from contextlib import closing, nullcontext
 
 import pytest
+from msgspec.structs import replace
 
+from otp.cluster.store import BoardStore
+from otp.core.tree import ClusterConfig
 from tests.system.singletons.nodes import three_nodes
-from tests.system.singletons.test_lifecycle import actor, program, row, view, wait
+from tests.system.singletons.test_lifecycle import actor, other, program, row, view, wait
 
 pytestmark = pytest.mark.long
 
@@ -36,7 +40,10 @@ JOB = {"id": "job", "command": ["./job"], "schedule": "0 0 29 2 *", "singleton":
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
     once = program("once", 0, singleton=True, restart="transient")
-    children = (once, CHAIN, EXITS, JOB, actor("plain", singleton=True))
+    detached = program("detached", 86400, singleton=True)
+    detached["command"] = ["setsid", "--wait", *detached["command"]]
+    missed = JOB | program("missed", 0, missed="run")
+    children = (once, detached, missed, CHAIN, EXITS, JOB, actor("plain", singleton=True))
     with three_nodes(tmp_path_factory.mktemp("take"), *children, start="") as nodes:
         for name in "ab":
             (nodes.folder / name / "job").symlink_to("/bin/true")
@@ -64,6 +71,30 @@ def test_a_job_that_cannot_start_moves(nodes):
     (nodes.folder / "a" / "job").unlink()
     assert nodes.command("a", "start", "job").returncode == 1
     wait(lambda: view(nodes, "b").moves["job"]["start_failed"])
+
+
+def test_a_missed_run_is_caught_up_or_logged(nodes):
+    def years_ago(board):
+        runs = {at: replace(run, minute=run.minute // 2) for at, run in board.runs.items()}
+        return replace(board, version=board.version + 1, runs=runs)
+
+    config = ClusterConfig(records_file=str(nodes.folder / "records"))
+    with closing(BoardStore(config, "root", while_locked=nullcontext)) as store:
+        store.change(years_ago)
+    wait(lambda: nodes.starts("missed"))
+    nodes["a"].terminate_child("/", "missed")
+    wait(lambda: "b" in view(nodes, "b").holders.get("missed", ()))
+    [holder] = view(nodes, "b").holders["job"]
+    nodes[holder].terminate_child("/", "job")
+    wait(lambda: "job: a scheduled run was skipped" in nodes.log(other(holder)))
+    assert len(nodes.starts("missed")) == 1
+
+
+def test_an_early_release_waits_for_subprocesses_in_other_sessions(nodes):
+    assert nodes.holder("detached") == "a"
+    nodes["a"].terminate_child("/", "detached")
+    assert nodes.holder("detached", other_than="a") == "b"
+    assert not nodes.starts("detached")[-1].overlaps
 
 
 def test_a_restart_reports_the_failure_of_a_singleton_that_no_node_held(nodes):
