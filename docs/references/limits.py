@@ -158,7 +158,7 @@ OTP: Final[Mapping[str, str]] = {
         connections from clients and other nodes | {otp.mailroom.listener:CLIENTS_MAX}
         other nodes that a node can send to | {otp.mailroom.other_nodes:PEERS_MAX}
         the wait of a cast for a singleton that runs nowhere
-            | {otp.mailroom.singletons:CAST_WAIT_SECONDS_MAX} seconds
+            | {otp.mailroom.singletons:CAST_WAIT_SECONDS_MAX seconds}
         singleton jobs whose last run a cluster remembers | {otp.cluster.rule:RUNS_MAX}
     """,
     "otp durable": """
