@@ -163,7 +163,7 @@ class ClusterManager:
         self._has_lease = own is not None
         if own is not None:
             self._renewed_at = now
-        self._forget_finished()
+        self._mark_standbys()
         self._placement.granted({} if own is None else own.holds)
         for move in self._moves.observe(board, self._session.id, now):
             spec = self._local.specs.get(move.address)
@@ -312,13 +312,17 @@ class ClusterManager:
         if self._placement.propose(singletons, self._board, now) != self._last_claim:
             self._session.poke()
 
-    def _forget_finished(self) -> None:
-        """Makes standbys of finished singletons that the node has lost, since they may return."""
+    def _mark_standbys(self) -> None:
+        """A finished singleton that the node has lost starts if it returns. A job never does."""
+        specs = self._local.specs
         for address, local in self._read().items():
-            if local.state == "finished" and address not in self._placement.held:
-                parent, id = self._local.parent_of(address)
-                assert parent is not None, "it has the state"
-                parent.machine.set_standby(id)
+            parent, id = self._local.parent_of(address)
+            if parent is None:
+                continue
+            if is_job(specs[address]):
+                parent.machine.set_standby(id, False)
+            elif local.state == "finished" and address not in self._placement.held:
+                parent.machine.set_standby(id, True)
 
     def _activate(self, address: str) -> None:
         parent, id = self._local.parent_of(address)

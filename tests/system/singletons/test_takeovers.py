@@ -90,6 +90,17 @@ def test_a_missed_run_is_caught_up_or_logged(nodes):
     assert len(nodes.starts("missed")) == 1
 
 
+def test_a_job_that_is_turned_off_forgets_a_refused_start(nodes):
+    [holder] = wait(lambda: view(nodes, "b").holders.get("missed"))
+    standby = other(holder)
+    nodes.command(standby, "start", "missed")
+    [job] = (child for child in nodes.trees[standby]["children"] if child["id"] == "missed")
+    job["autostart"] = False
+    nodes.write_tree(standby)
+    assert nodes.command(standby, "reload", "tree.yaml").returncode == 0
+    wait(lambda: row(nodes, standby, "missed").status != "standby")
+
+
 def test_an_early_release_waits_for_subprocesses_in_other_sessions(nodes):
     assert nodes.holder("detached") == "a"
     nodes["a"].terminate_child("/", "detached")
