@@ -84,14 +84,14 @@ class ClusterManager:
     ) -> None:
         assert config.cluster is not None
         self._config = config
-        self._lease = config.cluster.lease
+        self.lease = config.cluster.lease
         self._reactor = supervisors.reactor
         self._supervisors = supervisors
         self._tree = supervisors.tree
         self._routes = routes
         self._report = report
         self._local = LocalSingletons(supervisors)
-        self._placement = Placement(config.name, self._lease)
+        self._placement = Placement(config.name, self.lease)
         self._jobs = Jobs(skipped=self._skipped)
         self._moves = Moves(config.name)
         self._session = Session(config, self._reactor, self)
@@ -127,8 +127,8 @@ class ClusterManager:
             self._switch = KillSwitch()
             self._session.start(self._switch)
         except OSError as error:
-            self._log(f"cannot start the lease holder: {error}; trying again in {self._lease:g} s")
-            self._reactor.after(self._lease, self._join)
+            self._log(f"cannot start the lease holder: {error}; trying again in {self.lease:g} s")
+            self._reactor.after(self.lease, self._join)
 
     def _each_minute(self) -> None:
         self._session.poke()  # a job may be due
@@ -341,7 +341,7 @@ class ClusterManager:
         now = self._reactor.now()
         if not self._placement.must_stop(address, now):
             why = REASONS[reason].format(self._config.name)
-            self._log(f"{why}; leaving it to the other nodes for {self._lease:g} s", address)
+            self._log(f"{why}; leaving it to the other nodes for {self.lease:g} s", address)
         self._placement.stand_back(address, reason, now)
 
     def _run_job(self, address: str) -> None:
@@ -380,7 +380,7 @@ class ClusterManager:
                 holders.setdefault(address, {})[member.node] = mask.bit_count()
         return ClusterView(
             node=self._config.name,
-            lease=self._lease,
+            lease=self.lease,
             peers=tuple(self._config.peers),
             singletons=tuple(specs),
             keyed=tuple(address for address, spec in specs.items() if has_keys(spec)),

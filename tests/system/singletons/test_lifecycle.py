@@ -131,6 +131,19 @@ def test_restarts_are_local_until_the_supervisor_gives_up(nodes):
     assert view(nodes, other(holder)).moves["group/loop"]["gave_up"] == 1
 
 
+def test_a_crash_loop_stops_no_supervisor(tmp_path):
+    script = f"echo started >>{tmp_path}/siblings; exec sleep 86400"
+    sibling = {"id": "sibling", "command": ["sh", "-c", script]}
+    children = [sibling, program("crashes", 0, singleton=True)]
+    group = {"id": "group", "max_restarts": 1, "max_seconds": 600, "children": children}
+    with three_nodes(tmp_path, group, start="ab") as nodes:
+        # Each node gives up after two starts, so a fifth is a new attempt after a lease.
+        wait(lambda: len(nodes.starts("crashes")) >= 5)
+        wait(lambda: {start.node for start in nodes.starts("crashes")} == {"a", "b"})
+        wait(lambda: nodes.command("a", "status", "--cluster").returncode == 3)
+        assert (tmp_path / "siblings").read_text() == "started\n" * 2
+
+
 def test_restarting_the_parent_moves_nothing(nodes):
     holder = nodes.holder("leaf")
     count = len(nodes.starts("leaf"))
