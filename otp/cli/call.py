@@ -28,6 +28,7 @@ from otp.cli.command import (
 )
 from otp.client.client import Client
 from otp.client.control import view
+from otp.client.control.cluster import timeout_cause
 from otp.client.control.durable import has_keys
 from otp.client.control.node_code import ReleaseModules
 from otp.client.control.selection import Selection, find
@@ -35,7 +36,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.node import Node
 from otp.client.run_dir import socket_in
 from otp.core import codec
-from otp.core.errors import NoProcess, OtpError, Undecodable
+from otp.core.errors import CallTimeout, NoProcess, OtpError, Undecodable
 from otp.core.messages import SYSTEM_REQUESTS, Request, Via, parse_via, wire_address
 from otp.core.requests import NodeInfo
 from otp.core.text import format_value
@@ -147,6 +148,10 @@ def _replies(
             )
         else:
             yield reply
+    except CallTimeout as error:
+        if cause := timeout_cause(arguments.run_dir, error.to):
+            raise OtpError(f"{error}; {cause}") from error
+        raise
     except (OtpError, UsageError):
         raise
     except Exception as error:  # any exception that the server lists in `refuses`

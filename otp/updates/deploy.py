@@ -64,7 +64,7 @@ from otp.updates.reload import Reloader
 from otp.updates.replace import TURN_SECONDS_MAX, error_word, start_problem
 from otp.updates.rollout import Rollout
 from otp.updates.shard_guard import replaced_by
-from otp.updates.singletons import standbys
+from otp.updates.singletons import standbys, without_keys
 from otp.updates.steps import Steps, UpdateAborted
 from otp.updates.update import Update
 
@@ -175,9 +175,10 @@ class Deployer:
             is_unchanged=is_same and not (plan(before, tree) or self._code.stale(rollout))
         )
         yield from self._check_shards(rollout, changes, upgrading)
+        idle = without_keys(self._supervisors)  # now, since the deploy itself may stop keys
         if self._summary.info.dry_run:
             self._note_programs(changes)
-            self._note_standbys()
+            self._note_untested(idle)
             for change in changes.later:
                 self._note_migration(change, "would run")
             return
@@ -206,7 +207,7 @@ class Deployer:
             self._note_unapplied(tree)
             rest = f"{new.name} is deployed, but the rest of the tree is not; see `otp diff`"
             raise UpdateAborted(f"{error}; {rest}", state=error.state) from None
-        self._note_standbys()
+        self._note_untested(idle)
 
     def _plan(
         self, before: WireSupervisor, tree: WireSupervisor, *, migrate: bool = False
@@ -457,9 +458,17 @@ class Deployer:
                 f"files on disk: {self._rows(started)}; restore the files, then use `otp restart`"
             )
 
-    def _note_standbys(self) -> None:
-        addresses = standbys(self._supervisors)
-        if addresses and not self._summary.info.is_unchanged:
+    def _note_untested(self, idle: list[str]) -> None:
+        """Names the singletons on standby, and those of `idle` that still have no running key."""
+        if self._summary.info.is_unchanged:
+            return
+        if addresses := [at for at in without_keys(self._supervisors) if at in idle]:
+            paths = ", ".join(self._supervisors.display_path(path_of(at)) for at in addresses)
+            self._code.inputs.note(
+                f"not tested, since no key is running on this node: {paths}; keys get the "
+                "changes when they start here"
+            )
+        if addresses := standbys(self._supervisors):
             paths = ", ".join(self._supervisors.display_path(path_of(at)) for at in addresses)
             self._code.inputs.note(
                 f"not tested, since this node is a standby: {paths}; each gets its changes if it "

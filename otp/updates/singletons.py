@@ -30,6 +30,18 @@ def standbys(supervisors: SupervisorRunner) -> list[str]:
     ]
 
 
+def without_keys(supervisors: SupervisorRunner) -> list[str]:
+    """Returns the addresses of the `per_key` singletons that have no running key on this node."""
+    if supervisors.singletons is None:
+        return []
+    addresses = []
+    for address, spec, _ in walk(supervisors.tree):
+        keys = supervisors.at(address) if spec.singleton else None
+        if keys is not None and keys.spec.per_key and not keys.processes:
+            addresses.append(address)
+    return addresses
+
+
 def claiming(supervisors: SupervisorRunner, path: Path, start: Steps[T]) -> Steps[T]:
     """Tries to get a singleton that no node holds for this one, before `start`.
 

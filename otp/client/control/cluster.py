@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from contextlib import closing
 
+from otp.client.client import Channel
 from otp.client.control.limits import ANSWER_SECONDS_MAX
+from otp.client.control_connection import ControlConnection
+from otp.client.run_dir import socket_in
 from otp.core.cluster import IDLE, ClusterView
 from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import GetCluster
-from otp.telemetry.cluster_health import is_settling
-
-if TYPE_CHECKING:
-    from otp.client.control_connection import ControlConnection
+from otp.core.text import one_line
+from otp.telemetry.cluster_health import is_settling, lease_problem, not_running
 
 SETTLE_SECONDS_MAX = 3.0
 """How long a check waits for a node to join, or for a singleton to start."""
 POLL_SECONDS = 0.05
+CAUSE_SECONDS_MAX = 1.0
+"""How long each request for the cause of a timeout may take, since the node may be frozen."""
 
 
 def cluster_of(control: ControlConnection, *, wait: bool = False) -> ClusterView | None:
@@ -44,6 +47,26 @@ def require_cluster(control: ControlConnection) -> ClusterView:
             "or use plain `otp status`"
         )
     return view
+
+
+def timeout_cause(run_dir: str, address: str) -> str:
+    """Returns why the singleton at an address cannot reply, or "" if no cause is known."""
+    deadline = time.monotonic() + CAUSE_SECONDS_MAX
+    try:
+        with closing(Channel.to_mailroom(socket_in(run_dir, "mailroom.sock"), deadline)) as channel:
+            path = channel.singletons.path_of(address) if channel.singletons else ""
+        if not path:
+            return ""
+        with closing(ControlConnection.of(run_dir)) as control:
+            view: ClusterView | None = control.ask(GetCluster(), timeout=CAUSE_SECONDS_MAX)
+    except OtpError:
+        return ""
+    if view is None:
+        return ""
+    if problem := lease_problem(view):
+        return one_line(f"{path} is a singleton, and {problem}", None)
+    problems = [text for _, text in not_running(view, [path], allow_starts=False)]
+    return one_line(f"{path}: {problems[0]}", None) if problems else ""
 
 
 def stop_note(view: ClusterView, address: str) -> str:

@@ -2,6 +2,7 @@
 
 import os
 import pickle
+import sys
 
 import pytest
 
@@ -169,3 +170,10 @@ def test_pickles_have_the_new_fields_only_if_they_are_set():
     unforked = otp.ChildSpec("c", "a:B", fork=False)
     for spec in (plain, unforked, load(SINGLE, CLUSTER), load(below(PROGRAM))):
         assert pickle.loads(pickle.dumps(spec)) == spec
+
+
+def test_a_cluster_on_etcd_needs_the_extra(monkeypatch):
+    monkeypatch.setitem(sys.modules, "etcd3gw", None)
+    load(SINGLE, "node: {cluster: {records_file: records}}")
+    with pytest.raises(otp.SpecError, match="the extra `etcd` is not installed: pip install"):
+        load(SINGLE, CLUSTER)

@@ -49,6 +49,9 @@ def test_updates_stay_on_the_holder_and_a_standby_starts_the_new_code(tmp_path):
             nodes.start(name)
             assert {*map(nodes.holder, labels)} == {"a"}
             edit(nodes, name, "VERSION = 1", "VERSION = 2")
+        no_keys = "not tested, since no key is running on this node: root/keys;"
+        assert no_keys in run(nodes, "b", "deploy")
+        run(nodes, "b", "rollback")
         handles = [nodes.ref("b", "actor"), nodes.ref("b", "tree/inner")]
         handles += [nodes.ref("b", "keys", key=f"key{number}") for number in range(3)]
         assert {handle.add(5) for handle in handles} == {5}

@@ -1,0 +1,19 @@
+"""`otp call` says why a singleton did not reply."""
+
+import socket
+
+import pytest
+
+from tests.system.singletons.nodes import ACTOR, KEYS, three_nodes
+
+
+@pytest.mark.long
+def test_a_timeout_names_the_missing_lease(tmp_path):
+    with socket.socket() as down:  # refuses connections, since it does not listen
+        down.bind(("127.0.0.1", 0))
+        etcd = [f"http://127.0.0.1:{down.getsockname()[1]}"]
+        with three_nodes(tmp_path, ACTOR | {"name": "named"}, KEYS, etcd=etcd, start="a") as nodes:
+            for address in ("root/actor", "named", "via:keys:ann"):
+                done = nodes.command("a", "call", address, "node", "--timeout", "1")
+                assert done.returncode == 1
+                assert "is a singleton, and this node has no lease" in done.stdout
