@@ -40,6 +40,8 @@ class Jobs:
         self._claimed: dict[str, Run] = {}
         self._abandoned: dict[str, Run] = {}  # their write may have succeeded
         self._taken_over: dict[str, int] = {}
+        self._last_own: dict[str, Run] = {}
+        self._seen: dict[str, Run] = {}
 
     def take_over(self, addresses: Iterable[str], now: float) -> None:
         """Notes that these jobs were ordinary ones until now, so earlier times had their runs."""
@@ -71,6 +73,7 @@ class Jobs:
         self._checked = dict.fromkeys(jobs, now)
         self._abandoned |= {at: run for at, run in self._claimed.items() if at not in claimed}
         self._claimed = claimed
+        self._last_own |= claimed
         return {**claimed}
 
     def _report_skips(self, address: str, times: _Timetable, last: Run, now: float) -> None:
@@ -84,6 +87,16 @@ class Jobs:
             is_late = times.next_start(last.minute) <= since
             if is_late and last.schedule == times.schedule:
                 self._skipped(address, NO_HOLDER)
+
+    def ran_elsewhere(self, board: Board) -> list[str]:
+        """Returns the jobs that another node has started since the previous board."""
+        seen = self._seen
+        self._seen = board.runs
+        return [
+            address
+            for address, run in board.runs.items()
+            if run.session and run not in (seen.get(address), self._last_own.get(address))
+        ]
 
     def granted(self, board: Board) -> list[str]:
         """Returns the jobs to start now, each only once."""

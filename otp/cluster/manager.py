@@ -170,6 +170,10 @@ class ClusterManager:
             what = "keys moved" if spec is not None and has_keys(spec) else "moved"
             why = REASONS[move.reason].format(move.source)
             self._log(f"{what} here from node {move.source}: {why}", move.address)
+        for address in filter(self.singleton_of, self._jobs.ran_elsewhere(board)):
+            parent, id = self._local.parent_of(address)
+            if parent is not None and not parent.has_finished(id):
+                parent.last_exit.pop(id, None)  # the failed run is no longer the job's last
         for address in self._jobs.granted(board):
             self._run_job(address)
         for request in [request for request in self._by_hand if request.is_claimed]:
@@ -279,6 +283,9 @@ class ClusterManager:
         members = self._board.members.values()
         if any(address in member.wants and member.node != self._config.name for member in members):
             self._stand_back(address, reason)
+
+    def update_ended(self) -> None:
+        self._reporter.update_ended()
 
     def tree_changed(self) -> None:
         if self._tree is not self._supervisors.tree:

@@ -6,6 +6,7 @@ check on. So neither a slow disk nor a frozen mailroom can delay the renewal of 
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -35,11 +36,13 @@ from otp.updates.worker_call import call_worker
 
 CHECK_SECONDS = 1.0
 UNSETTLED_SECONDS = 0.2
-"""The shorter interval while the node joins its cluster, or starts a singleton."""
+"""The shorter interval while the node joins, starts a singleton, or has a problem."""
 CPU_SHARE_MAX = 0.02
 """A node with very many processes checks less often, to stay within this share of a core."""
 DURABLE_SECONDS = 5.0
 """How often a durable child is asked for its health, and how long it has to answer."""
+DURABLE_RETRY_SECONDS = 0.5
+"""The shorter interval while a durable child has a problem."""
 LINES_MAX = 5
 """The problems, and the warnings, that a report names. Every renewal stores all reports again."""
 LINE_CHARS_MAX = 200
@@ -70,10 +73,20 @@ class Reporter:
         self._comparison = LastComparison()
         self._is_comparing = False
         self._durable: dict[str, Health | Exception] = {}  # by path
-        self._durable_due = 0.0
+        self._durable_due: dict[str, float] = {}  # infinite while a call is pending
         self._inactive_since: dict[str, float] = {}
         self._last_cpu_seconds = 0.0
-        reactor.after(0, self._check)
+        self._timer = reactor.after(0, self._check)
+
+    def update_ended(self) -> None:
+        """Reports the result at once, and compares the files again."""
+        self._comparison = LastComparison()
+        self._refresh()
+
+    def _refresh(self) -> None:
+        """Checks at once, however long the current pause is."""
+        self._timer.cancel()
+        self._timer = self._reactor.after(0, self._check)
 
     def _check(self) -> None:
         began = time.thread_time()
@@ -88,14 +101,15 @@ class Reporter:
             if _outline(before) != _outline(self.current):
                 self._changed()
             is_starting = len(self._inactive_since) > len(self.current.overdue)
-            if not (view.is_joining or is_starting):
+            if not (view.is_joining or is_starting or self.current.problems):
                 pause = CHECK_SECONDS
         finally:
             used = time.thread_time() - began
             # One expensive check, such as the first with its imports, must not delay the next.
             usual = min(used, self._last_cpu_seconds)
             self._last_cpu_seconds = used
-            self._reactor.after(max(pause, usual / CPU_SHARE_MAX), self._check)
+            self._timer.cancel()  # an immediate answer may have called `_refresh`
+            self._timer = self._reactor.after(max(pause, usual / CPU_SHARE_MAX), self._check)
 
     def _latest(self, request: object) -> Any:
         """Returns the answer if it is immediate, and otherwise the previous one or None."""
@@ -180,12 +194,26 @@ class Reporter:
         }
         for path in self._durable.keys() - fronts.keys():
             del self._durable[path]
-        if fronts and self._reactor.now() >= self._durable_due:
-            self._durable_due = self._reactor.now() + DURABLE_SECONDS
-            for path, front in fronts.items():
-                keep = partial(self._durable.__setitem__, path)
+        for path in self._durable_due.keys() - fronts.keys():
+            del self._durable_due[path]
+        for path, front in fronts.items():
+            if self._reactor.now() >= self._durable_due.get(path, 0.0):
+                self._durable_due[path] = math.inf
+                keep = partial(self._durable_answered, path)
                 call_worker(self._reactor, self._run_dir, front, GetHealth(), DURABLE_SECONDS, keep)
         return len(self._durable) == len(fronts)
+
+    def _durable_answered(self, path: str, health: Health | Exception) -> None:
+        before = self._durable.get(path)
+        self._durable[path] = health
+        pause = DURABLE_SECONDS if _is_well(health) else DURABLE_RETRY_SECONDS
+        self._durable_due[path] = self._reactor.now() + pause
+        if before is None or _is_well(before) != _is_well(health):
+            self._refresh()
+
+
+def _is_well(health: Health | Exception) -> bool:
+    return isinstance(health, Health) and not (health.problems() or health.note)
 
 
 def singleton_state(path: str, rows: Sequence[ProcessInfo]) -> str:
@@ -223,4 +251,4 @@ def first_lines(lines: Sequence[str]) -> tuple[str, ...]:
 
 def _outline(report: NodeReport) -> object:
     """Leaves out the texts, since those with an age change at every check."""
-    return replace(report, problems=(), warnings=()), bool(report.problems), bool(report.warnings)
+    return replace(report, problems=(), warnings=()), len(report.problems), len(report.warnings)

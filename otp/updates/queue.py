@@ -374,6 +374,8 @@ class UpdateQueue:
         if update.kind != "restart":
             self._reloaded()
         self._outdated.intersection_update(self._ended)
+        if self._supervisors.singletons is not None:
+            self._supervisors.singletons.update_ended()
         self._begin_next()
 
     def _is_warning(self, update: Update) -> bool:

@@ -18,7 +18,6 @@ import yaml
 
 import otp
 from otp.copies.disks import TEST_FOLDER_VARIABLE
-from otp.supervisor.spawner import LEASE_LOST
 from otp.testing import eventually
 from tests.chaos.durable import bank
 from tests.chaos.machines import DISKS, Machine
@@ -122,11 +121,10 @@ class Server(Machine):
         return otp.Client(f"{self.run_dir}/mailroom.sock")
 
     def complaints(self):
-        """Returns all that `otp status --strict` objects to, apart from an interrupted job."""
+        """Returns all that `otp status --strict` objects to."""
         with otp.connect(run_dir=self.run_dir) as node:
             status = node.status()
         found = [*map(str, status.durable), *(one.text for one in status.warnings)]
-        found = [text for text in found if f"its last run failed ({LEASE_LOST})" not in text]
         return found if found or status.ok else ["a process is not running"]
 
 

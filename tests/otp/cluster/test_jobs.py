@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from otp.cluster.board import Board
+from otp.cluster.board import Board, Run
 from otp.cluster.jobs import CLOCK_AHEAD, GIVEN_UP, NO_HOLDER, Jobs
 from otp.core.tree import WireChild
 
@@ -134,3 +134,13 @@ def test_a_job_recovers_after_many_runs_in_the_future():
     assert all(cluster.runs("wrong", YEAR + hour * HOUR) for hour in range(20))
     assert not cluster.runs("a", 20.5 * HOUR)
     assert cluster.runs("a", 21 * HOUR)
+
+
+def test_only_a_new_run_of_another_node_replaces_the_last_result() -> None:
+    cluster = Cluster()
+    assert cluster.runs("a", HOUR)
+    assert cluster.jobs.ran_elsewhere(cluster.board) == []
+    assert cluster.jobs.ran_elsewhere(Board(runs={"job": Run(1)})) == []
+    later = Board(runs={"job": Run(2, "b")})
+    assert cluster.jobs.ran_elsewhere(later) == ["job"]
+    assert cluster.jobs.ran_elsewhere(later) == []  # a manual run here may have failed since
