@@ -290,7 +290,10 @@ class ElectionCopy(LogCopy):
             record.status == "active" and last == machine.copy.last and self.complete_without(away)
         ):
             self._follow(())
-            summary = msgspec.json.encode(self.ledger.projections.stats()).decode()
+            # A wake keeps the summary. Without the epoch, it could equal that of an earlier sleep:
+            # the woken record would be `record` again, and a repeated swap would undo the wake.
+            stats = msgspec.to_builtins(self.ledger.projections.stats())
+            summary = msgspec.json.encode({**stats, "sleep_epoch": record.epoch}).decode()
             asleep = replace(record, asleep=last, summary=summary)
             self._host.perform(r.SwapRecord(record, asleep))
 

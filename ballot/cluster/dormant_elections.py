@@ -19,6 +19,9 @@ TASKS_MAX: Final = 4
 """Dormant elections that one node checks or moves at the same time."""
 TASK_SECONDS_MAX: Final = 300.0
 """After this time a dormant election that has not come to rest makes room for the next one."""
+WAKE_RETRY_SECONDS: Final = 10.0
+"""A wake is repeated if its election still sleeps after this time. A writer of 0.3.0 can undo a
+wake with a repeated request to sleep."""
 EXAMINED_MAX: Final = 128
 """Dormant elections that one decision examines."""
 CHECK_SECONDS: Final = 300.0
@@ -138,7 +141,9 @@ class DormantElections:
 
     def _add_doubts(self, now: float) -> None:
         for item, (since, _) in [*self._running.items()]:
-            if now - since >= TASK_SECONDS_MAX:
+            key, task = item
+            still_sleeps = task == "wake" and key in self.records
+            if now - since >= (WAKE_RETRY_SECONDS if still_sleeps else TASK_SECONDS_MAX):
                 del self._running[item]
                 self._queue[item] = None
         if (view := self._directory.view(now)) != self._view:

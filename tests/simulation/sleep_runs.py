@@ -6,7 +6,6 @@ import itertools
 from functools import partial
 
 from ballot.actors import sleep_scheduler
-from ballot.cluster import dormant_elections
 from ballot.election import messages as m
 from ballot.requests import GetOutcome
 from otp.replication.messages import START
@@ -33,9 +32,7 @@ def run(
 ) -> Result:
     """Runs one seed. An election has five copies that are never trimmed."""
     short = Change(sleep_scheduler, "PAUSE_SECONDS_MIN", 0.05), Change(runs, "FAULTS_SECONDS", 8.0)
-    # A repeated request to sleep can undo a wake, which the manager retries only after this time.
-    retry = Change(dormant_elections, "TASK_SECONDS_MAX", 20.0)
-    with runs.changed(*short, retry, *changes):
+    with runs.changed(*short, *changes):
         world = SleepWorld(seed, tracing=tracing)
         return runs.result_of(seed, world, partial(live, world))
 

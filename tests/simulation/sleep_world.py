@@ -9,6 +9,7 @@ S3  Reads, refusals and repeated commands change neither record nor log.
 S4  When the faults end, it sleeps on the right nodes, and each of them has all of it.
 S5  An empty copy votes only when it has all that was committed before it began.
 S6  After a power failure it needs no person, whoever wants to wake it.
+S7  It falls asleep at most once in an epoch, so no repeated request undoes a wake.
 """
 
 from __future__ import annotations
@@ -187,6 +188,7 @@ class SleepWorld(World):
         self.marks: dict[MemoryStore, EntryId] = {}
         self.needs: dict[MemoryStore, int] = {}  # the entries that were committed before a copy
         self.running: Host | None = None
+        self.slept_in = 0  # the epoch of the last sleep
         self.checks = True  # False: the managers are busy with other sleepers
         super().__init__(seed, tracing=tracing)
         self.managers = {node: SleepManager(self, node) for node in NODES}
@@ -245,6 +247,9 @@ class SleepWorld(World):
         super().count_change(record)
         if record.asleep is not None:
             self.count("asleep")
+            if record.epoch == self.slept_in:
+                raise Violation(f"a wake in epoch {record.epoch} was undone")
+            self.slept_in = record.epoch
             saved = sum(self.saved_to(node) == record.asleep for node in record.members)
             if saved < majority(len(record.members)):
                 raise Violation(f"the log sleeps, but only {saved} journals have it")

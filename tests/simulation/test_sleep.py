@@ -61,6 +61,7 @@ MUTANTS = {
     [
         pytest.param(range(3), EVENTS + ANSWERS, id="quick"),
         pytest.param(range(3, 60), EVENTS + RARE_EVENTS, id="long", marks=pytest.mark.long),
+        pytest.param(range(90, 91), ("manager: wake",), id="repeated swap", marks=pytest.mark.long),
     ],
 )
 def test_sleep_keeps_every_guarantee(seeds: range, events: tuple[str, ...]) -> None:

@@ -8,6 +8,7 @@ from ballot.cluster.dormant_elections import (
     CHECK_SECONDS,
     TASK_SECONDS_MAX,
     TASKS_MAX,
+    WAKE_RETRY_SECONDS,
     DormantElections,
 )
 from ballot.cluster.topology import COPIES, embedded_members, place
@@ -121,3 +122,13 @@ def test_each_sleeper_is_checked_in_turn() -> None:
         dormant.rests(key)
         checked.append(key)
     assert sorted(checked) == sorted(records)
+
+
+def test_a_wake_that_was_undone_is_repeated_soon() -> None:
+    record = replace(ASLEEP, writer="CA-A-9", members=("CA-A-9", *MEMBERS[1:]))
+    _, dormant = known(MEMBERS[1], {KEY: record})
+    assert dormant.due(QUIET) == [(KEY, "wake")]
+    dormant.learn(KEY, replace(record, asleep=None))
+    dormant.learn(KEY, record)
+    assert dormant.due(QUIET + 1) == []
+    assert dormant.due(QUIET + WAKE_RETRY_SECONDS) == [(KEY, "wake")]
