@@ -25,6 +25,7 @@ Name: TypeAlias = Literal[
     "opening",
     "counting",
     "counted",
+    "loading",
     "final",
     "broken",
     "void",
@@ -99,6 +100,12 @@ _COUNTED = Stage(
     link=later("See the result"),
     mails=ABOUT_BALLOTS | {"result"},
 )
+_FINAL = msgspec.structs.replace(
+    _COUNTED,
+    status=later("Final result"),
+    ballot=later("Voting closed: {time}. The result is final."),
+    untimed=later("Voting has closed. The result is final."),
+)
 
 STAGES: dict[Name, Stage] = {
     "absent": Stage(
@@ -170,12 +177,11 @@ STAGES: dict[Name, Stage] = {
         passes=True,
     ),
     "counted": _COUNTED,
-    "final": msgspec.structs.replace(
-        _COUNTED,
-        status=later("Final result"),
-        ballot=later("Voting closed: {time}. The result is final."),
-        untimed=later("Voting has closed. The result is final."),
+    # A site recounts a final result to show it, for example after a restart. It stays final.
+    "loading": msgspec.structs.replace(
+        _FINAL, public=later("The result is final, and is being loaded."), passes=True
     ),
+    "final": _FINAL,
     "broken": msgspec.structs.replace(
         _COUNTED, status=later("No result"), link=later("What happened"), mails=ABOUT_BALLOTS
     ),
@@ -218,7 +224,9 @@ def stage_of(
         return STAGES["on paper"]
     if status == "open":
         return STAGES["extended" if planned and closes != planned else "open"]
-    if status in ("closed", "certified") and not is_counted:
+    if status == "certified" and not is_counted:
+        return STAGES["loading"]
+    if status == "closed" and not is_counted:
         return STAGES["counting"]
     if status == "opening" and current_installation().alone:
         return _OPENING_ALONE

@@ -16,7 +16,7 @@ from ballot.report.history import Line
 from ballot.report.html import Site
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.report.sentences import answer, rule_sentences
-from ballot.report.stages import Group, Stage
+from ballot.report.stages import STAGES, Group, Stage
 from ballot.web.base.api_types import CopyInfo, ElectionDetails, ElectionInfo, Turnout
 from ballot.web.base.responses import NOT_CONNECTED
 from ballot.web.public import TEMPLATES
@@ -30,13 +30,19 @@ PREVIEW_RESULTS_MAX = 3
 class Listed(msgspec.Struct, frozen=True):
     """An election in a list. `of` tells it from others with the same title: vote, community, day.
 
-    `won` says who has won, if it is counted: "Ann Lee wins".
+    `won` says who has won, if it is counted: "Ann Lee wins". `warning` stands below it.
     """
 
     info: ElectionInfo
     stage: Stage
     of: tuple[str, ...] = ()
     won: str = ""
+    warning: str = ""
+
+    @property
+    def placeholder(self) -> str:
+        """The text in place of a final result that the site does not have yet."""
+        return say(self.stage.public) if self.stage is STAGES["loading"] else ""
 
     @property
     def url(self) -> str:

@@ -95,7 +95,7 @@ async def _listed(
         is_lost = counts.has_lost_key(known)
         stage = STAGES["broken"] if is_lost else known.stage(is_counted=bool(won))
         of = _of(known, communities) if communities else ()
-        found.append(Listed(known.info(), stage, of, won))
+        found.append(Listed(known.info(), stage, of, won, counts.warning(known)))
     return found
 
 
@@ -124,6 +124,7 @@ async def election(
     paper = reader.paper(f"{facility}/{id}")
     if paper is not None and len(paper.questions) > 1:
         questions = [known for known in reader.elections() if known.key in paper.questions]
+        questions.sort(key=lambda known: paper.questions.index(known.key))
         found = await asyncio.gather(*(_warnings(reader, known) for known in questions))
         if any(map(counts.has_lost_key, questions)):
             found.append((lost_key_notice(),))

@@ -37,6 +37,7 @@ from ballot.web.results.count_job import (
 )
 from ballot.web.secret.key_file import KeyFileError
 from ballot.web.secret.opener import Opener
+from otp.replication.messages import RECOVERY_EPOCHS
 
 SMALL_BYTES_MAX = 10_000
 """Of a result that this process may read: it needs less than a millisecond."""
@@ -57,8 +58,11 @@ AGAIN_SECONDS = 10.0
 class StillCounting(CountError):
     """The count takes longer than a request waits."""
 
-    def __init__(self) -> None:
-        super().__init__(say("The ballots are being counted; try again in a minute."))
+    def __init__(self, status: Status) -> None:
+        if status == "certified":
+            super().__init__(say(STAGES["loading"].public))
+        else:
+            super().__init__(say("The ballots are being counted; try again in a minute."))
 
 
 class _KeptResult(msgspec.Struct, frozen=True):
@@ -79,7 +83,7 @@ class _Won(msgspec.Struct, frozen=True):
     """The cached winners for one set of ballots. None if they could not be counted.
 
     `headline` is for this `status` of the election, in the `language` of the site. A small
-    `answer` of the API is here, for others.
+    `answer` of the API is here, for others. `is_restored`: the log may have lost ballots.
     """
 
     ballots: tuple[int, ...]
@@ -90,6 +94,7 @@ class _Won(msgspec.Struct, frozen=True):
     answer: bytes = b""
     eligible: int | None = None
     language: str = ""
+    is_restored: bool = False
 
 
 class Counts:
@@ -129,7 +134,7 @@ class Counts:
         except TimeoutError:
             if kept is not None:
                 return kept.result  # such as that before an officer declared it final
-            raise StillCounting from None
+            raise StillCounting(known.stats.status) from None
 
     async def pages(self, known: KnownElection, published: Counted) -> ResultPages:
         """Returns the pages of a result in the language of the reader.
@@ -175,6 +180,19 @@ class Counts:
             return headline(shown, winners, words, is_tied=won.is_tied)
         result = msgspec.json.decode(won.answer, type=PublicAnswer).result
         return headline_with_reason(shown, result, words, won.eligible)
+
+    def warning(self, known: KnownElection) -> str:
+        """Returns the warning beside the headline of a restored result, or an empty text.
+
+        It comes from the count, so a list reads no history and starts no dormant election.
+        """
+        if (
+            known.has_result
+            and self.winners(known) is not None
+            and self._won[known.key].is_restored
+        ):
+            return say("Restored after a loss of data: ballots may be missing.")
+        return ""
 
     def is_counted(self, known: KnownElection) -> bool:
         """Returns whether there is a result with the present ballots. If not, it is counted now."""
@@ -274,15 +292,18 @@ class Counts:
         use(self._language)  # whoever has asked for this count
         counted = await run_nearest(self._reader, known, count_log)
         status = counted.status
+        # Without the answer, a headline in another language would name the uncorrected winner.
+        keeps_answer = bool(counted.correction) or len(counted.answer) <= SMALL_BYTES_MAX
         self._won[known.key] = _Won(
             ballots,
             counted.winners,
             status,
             counted.pages.headline,
             counted.is_tied,
-            counted.answer if len(counted.answer) <= SMALL_BYTES_MAX else b"",
+            counted.answer if keeps_answer else b"",
             counted.eligible,
             self._language.code,
+            is_restored=bool(counted.restores and counted.restores.events),
         )
         is_final = status == was == "certified" and version == known.stats.version
         if is_final and self._is_own(counted.count.node):
@@ -313,6 +334,7 @@ def _ballots(known: KnownElection) -> tuple[int, ...]:
         stats.validated_ballots,
         stats.invalidated_ballots,
         stats.tie_decisions,
+        known.epoch // RECOVERY_EPOCHS,  # a recovered log can have as many ballots, but others
     )
 
 

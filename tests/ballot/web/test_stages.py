@@ -42,10 +42,12 @@ STATUS: dict[Name, Figures] = {
     "opening": Figures("opening", closes=CLOSES, closed_at=CLOSED),
     "counting": Figures("closed", closes=CLOSES, closed_at=CLOSED),
     "counted": Figures("closed", closes=CLOSES, closed_at=CLOSED),
+    "loading": Figures("certified", closes=CLOSES, closed_at=CLOSED),
     "final": Figures("certified", closes=CLOSES, closed_at=CLOSED),
     "broken": Figures("closed", closes=CLOSES, closed_at=CLOSED),
     "void": Figures("voided", closes=CLOSES),
 }
+UNCOUNTED = ("counting", "loading")
 DAY = "Friday, 15 January 2027, {}:00 (UTC)"
 THERE, WAS_THERE = (
     "You have a ballot in the box.",
@@ -72,6 +74,7 @@ BALLOT_PAGE: dict[Name, tuple[str, str, str, str]] = {
     "opening": ("communities will now open the envelopes", "What happened", WAS_THERE, WAS_MISSING),
     "counting": ("The ballots are being counted", "See the result", WAS_THERE, WAS_MISSING),
     "counted": (f"Voting closed: {DAY.format(12)}.", "See the result", WAS_THERE, WAS_MISSING),
+    "loading": ("The result is final.", "See the result", WAS_THERE, WAS_MISSING),
     "final": ("The result is final.", "See the result", WAS_THERE, WAS_MISSING),
     "broken": (f"Voting closed: {DAY.format(12)}.", "What happened", WAS_THERE, WAS_MISSING),
     "void": ("This vote has been declared void.", "What happened", "", ""),
@@ -85,6 +88,7 @@ LISTS: dict[Name, tuple[str, str]] = {
     "opening": ("Results", "No result yet"),
     "counting": ("Results", "The ballots are being counted"),
     "counted": ("Results", "Voting has closed"),
+    "loading": ("Results", "Final result"),
     "final": ("Results", "Final result"),
     "broken": ("Results", "No result"),
     "void": ("Results", "Declared void"),
@@ -111,7 +115,9 @@ def page(stage: Name, present: bytes = b"", **form: str) -> str:
         elections=lambda: elections, community="MI", pages=lambda key: {}
     )
     fields = {name: [value] for name, value in form.items()}
-    vote = BallotPage(asked.key, [asked], writer_client, fields, lambda known: stage != "counting")
+    vote = BallotPage(
+        asked.key, [asked], writer_client, fields, lambda known: stage not in UNCOUNTED
+    )
     answer = asyncio.run(vote.answer(form.get("action", "")))
     return re.sub(r"<(style|script)>.*?</\1>", "", answer.content, flags=re.S)
 
@@ -147,7 +153,7 @@ def test_members_learn_whether_their_ballot_is_there(stage: Name) -> None:
 @pytest.mark.parametrize("stage", STATUS)
 def test_lists_name_the_stage(stage: Name) -> None:
     asked = known(stage)
-    listed = Listed(asked.info(), asked.stage(is_counted=stage != "counting"))
+    listed = Listed(asked.info(), asked.stage(is_counted=stage not in UNCOUNTED))
     shown = elections_page(Site("MI"), [listed], next=None, problem="")
     group, status = LISTS[stage]
     assert re.findall(r"<h2.*?>(.*?)</h2>", shown) == [group]

@@ -8,18 +8,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from msgspec.structs import replace
 
 from ballot.election.projections import Figures
 from ballot.web.audit.audited_log import CopyError, LogCopy
 from ballot.web.audit.signatures import Signer
 from ballot.web.base import jobs
-from ballot.web.base.api_types import Count
+from ballot.web.base.api_types import Count, RestoreEvent, Restores
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import CountError
 from ballot.web.base.lookup import ELECTIONS_ON_PAGE
 from ballot.web.results.count_job import Counted, counted
 from ballot.web.results.counts import AHEAD_MAX, Counts
-from otp.replication.messages import Record
+from otp.replication.messages import RECOVERY_EPOCHS, Record
+from tests.ballot.election.counting.test_motion import TIED, tied
 from tests.ballot.report.results import motion, runoff
 
 if TYPE_CHECKING:
@@ -186,3 +188,40 @@ def test_the_page_for_programs_has_a_command_for_each_address(
             continue  # the addresses of plug-ins are in another answer
         address = f"http://127.0.0.1:7480{path.format(facility='lake', id='boat')}"
         assert any(command.endswith(address) for command in local), address
+
+
+@pytest.mark.long
+def test_a_list_marks_corrected_and_restored_results(site: Site, client: Any, monkeypatch) -> None:
+    old = tied(is_old=True)
+    old.break_tie(TIED, ["yes"])
+    vote = replace(known("lake/boat", "certified"), definition=old.sealed)
+    site.elections = [vote]
+    events: list[RestoreEvent] = []
+
+    async def run(*args: object, **options: object) -> Counted:
+        count = Count("MI", "MI-A-1", 1, "", "", 0)
+        made = counted(vote.key, "certified", count, old.sealed, old.result())
+        return replace(made, restores=Restores("MI", tuple(events)))
+
+    monkeypatch.setattr(jobs, "run", run)
+    monkeypatch.setattr("ballot.web.results.counts.SMALL_BYTES_MAX", 0)
+    page = client.get("/").text
+    assert "(corrected result)" in page and "ballots may be missing" not in page
+    assert "Ergebnis)</strong>" in client.get("/?lang=de").text
+    events.append(RestoreEvent(2_000, 1_000))
+    vote.epoch += RECOVERY_EPOCHS
+    page = client.get("/").text
+    assert "ballots may be missing" in page
+
+
+@pytest.mark.long
+def test_a_final_result_stays_final_on_a_busy_site(site: Site, client: Any, monkeypatch) -> None:
+    site.elections = [known("lake/boat", "certified")]
+    monkeypatch.setattr(jobs, "run", lambda *args, **options: asyncio.Event().wait())
+    monkeypatch.setattr("ballot.web.results.counts.page_timeout", lambda: asyncio.timeout(0))
+    monkeypatch.setattr("ballot.web.results.counts.ANSWER_SECONDS_MAX", 0)
+    page = client.get("/").text
+    assert 'missing">Final result' in page  # the page polls while something is missing
+    assert "being loaded" in page and "being counted" not in page
+    with pytest.raises(CountError, match="The result is final"):
+        asyncio.run(Counts(site.reader, Signer("MI")).result(site.elections[0]))
