@@ -42,6 +42,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     - repeated: how many of them had been added or removed before
     - closes: the new closing time, in milliseconds since 1970
     - officers: those who run the election from now on
+    - new_links: the officers who got a new link, if all officers stay the same
     - reason: what the first officer wrote
     - asks_for: the kind of change that waits for a second officer
     - mail: the mail that members get, such as `invitation`
@@ -88,6 +89,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     marked: tuple[tuple[str, int], ...] = ()
     after_box: bool = False
     backup_at: int = 0
+    new_links: tuple[str, ...] = ()
 
 
 @handles_actions("_add")
@@ -100,6 +102,7 @@ class History(Projection):
         self._changes: list[Change] = []
         self._requests: dict[bytes, m.Action] = {}
         self._has_officers = False
+        self._officers: tuple[m.Officer, ...] = ()
         self._added, self._removed = set[bytes](), set[bytes]()
         self._names = dict[str, str]()
         """Of the candidates, by their ids."""
@@ -139,11 +142,17 @@ class History(Projection):
     def election_created(self, event: m.ElectionCreated) -> None:
         officers = event.definition.officers or ()
         self._has_officers = bool(officers)
+        self._officers = officers
         self._names = {each.id: each.name for each in event.definition.contest.candidates}
         self._add(event, officers=tuple(officer.name for officer in officers))
 
     def officers_changed(self, event: m.OfficersChanged) -> None:
-        self._add(event, officers=tuple(officer.name for officer in event.officers))
+        names = tuple(officer.name for officer in event.officers)
+        new_links: tuple[str, ...] = ()
+        if {*names} == {officer.name for officer in self._officers}:
+            new_links = tuple(each.name for each in event.officers if each not in self._officers)
+        self._officers = event.officers
+        self._add(event, officers=names, new_links=new_links)
 
     def voters_added(self, event: m.VotersAdded) -> None:
         self._add_members(event, self._added)

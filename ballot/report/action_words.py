@@ -84,6 +84,13 @@ def _members_changed(change: Change) -> str:
     return say_count(n, "{n} member removed", "{n} members removed")
 
 
+def _officers_changed(change: Change) -> str:
+    if change.new_links:
+        names = listing(map(visible, change.new_links))
+        return say("A new officer link was issued to {names}", names=names)
+    return say("The officers are now {names}", names=listing(map(visible, change.officers)))
+
+
 ACTION_WORDS: Final[Mapping[type[m.Command], ActionWords]] = {
     m.OpenElection: ActionWords(
         request=later("open voting now"),
@@ -158,9 +165,7 @@ ACTION_WORDS: Final[Mapping[type[m.Command], ActionWords]] = {
             "change the officers to {names}", names=listing(each.name for each in action.officers)
         ),
         asked=later("to change the officers"),
-        done=lambda change: say(
-            "The officers are now {names}", names=listing(map(visible, change.officers))
-        ),
+        done=_officers_changed,
     ),
     m.SendMails: ActionWords(
         request=lambda action, vote: say_count(

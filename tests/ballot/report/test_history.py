@@ -5,13 +5,17 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from ballot.election.history import RECOVERED, Change, History
 from ballot.election.messages import (
     EVENT_KINDS,
     AddVoters,
     CreateElection,
+    ElectionCreated,
     MailsSent,
+    Officer,
+    OfficersChanged,
     RemoveVoters,
     RequestAdded,
     VotersAdded,
@@ -134,3 +138,18 @@ def test_a_common_line_stands_after_what_each_question_had_before_it():
     changes = [(key, at, Line("", text)) for at, (key, text) in enumerate(said)]
     lines = merged_lines(changes, {"1": "Who?", "2": "Roof"})
     assert [line.text for line in lines] == ["Who? Box 1.", "Roof: Box 2.", "Closed."]
+
+
+def test_a_new_link_is_told_from_a_change_of_officers():
+    ann = Officer("Ann", b"1")
+    header = (1, 0, b"id", "Ann", b"")
+    history = History()
+    sealed = replace(definition(), officers=(ann,))
+    history.election_created(ElectionCreated(*header, "lake/boat", sealed, b""))
+    for officers in ((ann, Officer("Ben", b"2")), (Officer("Ben", b"3"), ann), (ann,)):
+        history.officers_changed(OfficersChanged(*header, officers))
+    assert [sentence(change, "UTC") for change in history.value()[1:]] == [
+        "The officers are now Ann and Ben, by Ann.",
+        "A new officer link was issued to Ben, by Ann.",
+        "The officers are now Ann, by Ann.",
+    ]
