@@ -46,6 +46,8 @@ class QuestionResult(msgspec.Struct, frozen=True):
     outcome: str = ""
     problem: str = ""
     ties: tuple[OpenTie, ...] = ()
+    is_motion: bool = False
+    warning: str = ""
 
     @property
     def needs_attention(self) -> bool:
@@ -79,6 +81,8 @@ async def vote_results(
             problem=correction(definition, signed, status, counted.eligible),
             outcome=outcome(definition, result),
             ties=tuple(_ties(definition, result)) if status == "closed" else (),
+            is_motion=definition.contest.method == "motion",
+            warning=counts.warning(known),
         )
 
     titles = question_titles(vote.sealed)

@@ -89,3 +89,28 @@ def test_only_an_older_motion_has_a_correction(board, monkeypatch, is_old):
     assert CARRIED.partition(":")[2] in page
     for text in ("(corrected result)", WHY, "The signed result reads"):
         assert (text in page) == is_old
+
+
+@pytest.mark.long
+def test_a_tied_motion_suggests_a_casting_vote(board, monkeypatch):
+    assert "casting vote" not in board.send("Ann").text.lower()
+    motion = tied(is_old=False)
+
+    async def result(counts, known):
+        return SimpleNamespace(result=motion.result(), eligible=5)
+
+    for key in board.writers:
+        board.state(key).definition = motion.sealed
+    with monkeypatch.context() as patch:
+        patch.setattr(Counts, "result", result)
+        page = board.send("Ann").text
+    assert "casting vote" in page and 'placeholder="Casting vote' in page
+    for text in ("can win", "run-off", "drawing lots", "Lots drawn", "seat"):
+        assert text not in words(page)
+
+
+@pytest.mark.long
+def test_officers_see_a_restore_before_they_declare_the_result_final(board, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(Counts, "warning", lambda counts, known: "Ballots may be missing")
+        assert_order(board.send("Ann"), "Ballots may be missing", "the result final")
