@@ -17,6 +17,7 @@ from ballot.election.counting.result import Votes
 from ballot.i18n.language import address, current, languages, say, say_count
 from ballot.i18n.numbers import number
 from ballot.installation import Installation, current_installation
+from ballot.report.description import description_html
 from ballot.report.names import visible
 
 if TYPE_CHECKING:
@@ -107,6 +108,7 @@ def environment(of: Templates = TEMPLATES) -> Environment:
         auto_reload=False,
     )
     templates.filters |= {FILTER: exact, "join": _joined, "long_words": _long_words}
+    templates.filters["description"] = lambda text: safe(description_html(text or ""))
     templates.globals |= {"say": _say, "say_count": _say_count, "number": number}
     templates.globals |= {"language": current, "all_languages": languages, "link_to": address}
     for name, text in {**of.inline(".css"), **of.inline(".js")}.items():

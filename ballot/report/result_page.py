@@ -179,6 +179,7 @@ def _document(
         paper=paper.title if paper else "",
         paper_key=paper.key if paper and len(paper.questions) > 1 else "",
         question=question,
+        wording=page.definition.about,
         status=status,
         correction=correction(page.definition, page.result, page.status, page.eligible),
         final=page.status == "certified",

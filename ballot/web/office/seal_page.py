@@ -11,7 +11,7 @@ from ballot.election.vote import Vote
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import when
 from ballot.office.clock import now_ms
-from ballot.office.draft.form import BadDraft, definitions, motion_buttons
+from ballot.office.draft.form import BadDraft, definitions, motion_buttons, texts_about
 from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
 from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.owners import counted_twice
@@ -44,10 +44,13 @@ async def seal_page(visit: Visit, problem: str = "") -> Response[Any]:
     return visit.page(
         "office_draft.html",
         steps=steps(0 if missing else 1 if not members else 2),
+        introduction=texts_about(found[0])[0] if found else "",
         questions=[
             (
                 each.title,
+                texts_about(each)[1],
                 [c.name for c in with_usual_answers(each).contest.candidates],
+                "\n".join(f"{c.name}: {c.about}" for c in each.contest.candidates if c.about),
                 conditions(each, len(members) or None),
                 method_sentences(each),
             )
