@@ -108,6 +108,8 @@ class Visit:
     ) -> None:
         self.office, self.store, self.officer, self.vote = office, office.store, officer, vote
         self._snapshot = snapshot
+        self.refused: Mapping[str, str] = {}
+        """The fields of a form that was refused, so that its page can show them again."""
 
     def renewed(self) -> Visit:
         """Returns the same with the vote as it is now. Raises NotFoundException."""
@@ -139,6 +141,7 @@ class Visit:
         """Returns a page about the vote."""
         vote, name = self.vote, self.officer.name
         values = {"title": vote.paper.title or vote.key, "new_id": lambda: new_id().hex(), **values}
+        values["refused"] = self.refused
         return self.office.page(template, status=status, officer=name, vote=vote, **values)
 
     def error_page(self, error: OfficeError, status: int = 503, **values: object) -> Response[str]:

@@ -26,6 +26,7 @@ from ballot.report.names import candidate_names, visible
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import NO_NUMBER, ButtonForm, as_struct, form_data, post_form
+from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
 from ballot.web.base.restores import restore_notice
 from ballot.web.office.buttons import COMMAND_OF_BUTTON, action_form
@@ -205,7 +206,7 @@ async def vote_page(
     return await _show(visit, counts, say(LOOK_AGAIN) if read else "")
 
 
-@post_form(VOTE_PATH, None)
+@post_form(VOTE_PATH, None, UPLOAD_BYTES_MAX)
 async def vote_form(
     request: Request[Any, Any, Any], visit: NamedDependency[Visit], counts: NamedDependency[Counts]
 ) -> Response[Any]:
@@ -227,7 +228,9 @@ async def vote_form(
             async with visit.actions() as actions:
                 await action_form(sent).send(actions, vote, visit.store.officers())
     except OfficeError as error:
-        return await _show(visit.renewed(), counts, str(error))
+        visit = visit.renewed()
+        visit.refused = {name: values[0] for name, values in sent.items()}
+        return await _show(visit, counts, str(error))
     return visit.go()
 
 

@@ -101,7 +101,7 @@ def question(number: int, definition: m.Definition, form: Form, seed: str) -> Qu
             str(each.about) if is_link(each.about) else "",
             ("1" if each.id in chosen else "")
             if kind in ("one", "some")
-            else first(form, f"q{number}.{each.id}")[:9],
+            else first(form, f"q{number}.{each.id}"),
         )
         for each in contest.candidates
     ]
@@ -115,7 +115,7 @@ def question(number: int, definition: m.Definition, form: Form, seed: str) -> Qu
     return QuestionFields(
         number,
         definition.title,
-        texts_about(definition)[1],
+        texts_about(definition)[1] if number == 1 else definition.about or "",
         kind,
         most,
         texts.hint(kind, most, len(rows)),

@@ -228,7 +228,7 @@ class BallotPage:
         for each in self.questions:
             stats = each.known.stats
             each.follow(stats.status, stats.closes, is_counted=is_counted(each.known))
-        self._code = first(form, "code")[:100]
+        self._code = first(form, "code")
         self._share = ""
         """Says how many votes this member has, as soon as the code is known."""
         self._numbers: Sequence[Number] = ()
