@@ -44,6 +44,7 @@ LEVELS: Final = {
     ONE_HOLDER: 9,
     BACKUP_RESTORED: 9,
     "contest.rules.casting_vote": 10,
+    "long_about": 11,
     **{
         name: rule.level
         for action, rule in ACTION_RULES.items()

@@ -273,6 +273,8 @@ class Definition(msgspec.Struct, frozen=True):
     """If set, only these people can run the election: see `ballot.election.officers`."""
     holders: tuple[Holder, ...] | UnsetType = UNSET
     """The communities that open the envelopes of a secret vote."""
+    long_about: bool | UnsetType = UNSET
+    """Allows an `about` of more than 2,000 characters, which version 0.3.0 would refuse."""
 
     @property
     def has_codes(self) -> bool:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from msgspec import UNSET
+
 from ballot.election import majorities
 from ballot.election import messages as m
 from ballot.election.combinations import rule_against
@@ -17,6 +19,11 @@ from ballot.election.quorum import quorum_number, ratio, share
 from ballot.election.scores import scores_to_choice
 
 ABOUT_CHARS_MAX = 2_000
+"""The description of a candidate, or of a question without `long_about`."""
+WORDING_CHARS_MAX = 20_000
+"""The wording of a question, or the introduction to a ballot paper."""
+LONG_ABOUT_CHARS_MAX = 2 * WORDING_CHARS_MAX + 3
+"""With `long_about`. The first question also holds the introduction, and three line breaks."""
 
 KIND_OF_METHOD: dict[str, m.BallotKind] = {
     "plurality": "v",
@@ -144,11 +151,13 @@ def definition_problem(definition: m.Definition) -> str | None:
 def _codes_problem(definition: m.Definition) -> str | None:
     """Checks the fields for elections with codes."""
     about = (definition.about, *(each.about for each in definition.contest.candidates))
-    if any(text and len(text) > ABOUT_CHARS_MAX for text in about):
-        return (
-            f"the description of the question or of a candidate is longer than {ABOUT_CHARS_MAX:,} "
-            "characters"
-        )
+    limit = LONG_ABOUT_CHARS_MAX if definition.long_about else ABOUT_CHARS_MAX
+    if len(definition.about or "") > limit:
+        return f"the description of the question is longer than {limit:,} characters"
+    if any(len(each.about or "") > ABOUT_CHARS_MAX for each in definition.contest.candidates):
+        return f"the description of a candidate is longer than {ABOUT_CHARS_MAX:,} characters"
+    if definition.long_about is not UNSET and not definition.about:
+        return "long_about needs a description in about"
     opens, closes, paper = definition.opens, definition.closes, definition.paper
     if not definition.has_codes and any((*about, opens, closes, definition.time_zone, paper)):
         return 'about, opens, closes, time_zone and paper need roll "codes"'

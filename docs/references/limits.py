@@ -21,9 +21,9 @@ BALLOT: Final[Mapping[str, str]] = {
             you if a ballot would be too large
         a title, a name or the contact details
             | {ballot.election.validation:NAME_CHARS_MAX} characters
-        a description of the vote, a question or a candidate
-            | {ballot.election.validation:ABOUT_CHARS_MAX} characters; the descriptions of the vote
-            and of its first question count as one
+        the wording of a question, or the introduction to a vote
+            | {ballot.election.validation:WORDING_CHARS_MAX} characters
+        the description of a candidate | {ballot.election.validation:ABOUT_CHARS_MAX} characters
         all text on the ballot paper | {ballot.office.draft.form:DRAFT_CHARS_MAX} characters
         the highest score in STAR voting | {ballot.election.validation:SCORES_MAX}
     """,

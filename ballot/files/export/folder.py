@@ -77,6 +77,7 @@ class _WithCodes(msgspec.Struct):
     paper: m.Paper | msgspec.UnsetType = msgspec.UNSET
     officers: tuple[m.Officer, ...] | msgspec.UnsetType = msgspec.UNSET
     holders: tuple[m.Holder, ...] | msgspec.UnsetType = msgspec.UNSET
+    long_about: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class _Shares(msgspec.Struct):

@@ -12,7 +12,13 @@ from msgspec import UNSET, UnsetType
 
 from ballot.election import messages as m
 from ballot.election.quorum import quorum_number, words_problem, words_warnings
-from ballot.election.validation import KIND_OF_METHOD, definition_problem, new_rules
+from ballot.election.validation import (
+    ABOUT_CHARS_MAX,
+    KIND_OF_METHOD,
+    WORDING_CHARS_MAX,
+    definition_problem,
+    new_rules,
+)
 from ballot.files.lists.people import People
 from ballot.files.lists.voters import read_credentials
 from ballot.files.reading import FileError, read_text
@@ -219,12 +225,14 @@ class PaperFile(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         several = len(self.questions) > 1
         found = {}
         for number, question in enumerate(self.questions, start=1):
-            about = [self.about if number == 1 else UNSET, question.about]
+            texts = [self.about if number == 1 else UNSET, question.about]
+            about = "\n\n".join(text for text in texts if text)
             definition = m.Definition(
                 question.title,
                 question.contest(),
                 roll="codes",
-                about="\n\n".join(text for text in about if text) or UNSET,
+                about=about or UNSET,
+                long_about=True if len(about) > ABOUT_CHARS_MAX else UNSET,
                 opens=time_ms(self.opens, zone) if self.opens else UNSET,
                 closes=time_ms(self.closes, zone) if self.closes else UNSET,
                 time_zone=zone,
@@ -256,6 +264,7 @@ def read_election_file(path: Path, notes: list[str] | None = None) -> ElectionFi
         if isinstance(file, ElectionFile):
             file.definition()
         else:
+            _check_wording(file)
             file.definitions()
     except yaml.MarkedYAMLError as error:
         line = f"{path}:{error.problem_mark.line + 1}" if error.problem_mark else str(path)
@@ -274,6 +283,16 @@ def read_election_file(path: Path, notes: list[str] | None = None) -> ElectionFi
         questions = file.questions if isinstance(file, PaperFile) else (file,)
         notes += dict.fromkeys(text for one in questions for text in words_warnings(one.rules))
     return file
+
+
+def _check_wording(file: PaperFile) -> None:
+    """Raises BadFile if the introduction or the wording of a question is too long."""
+    for text in (file.about, *(question.about for question in file.questions)):
+        if text and len(text) > WORDING_CHARS_MAX:
+            raise BadFile(
+                f"the description {text[:30]!r}... has {len(text):,} characters, but the limit is "
+                f"{WORDING_CHARS_MAX:,}; shorten it"
+            )
 
 
 def _converted(content: Any) -> ElectionFile | PaperFile:

@@ -23,6 +23,7 @@ from ballot.election.validation import (
     OFFICERS_DECIDE_TIES,
     ONE_SEAT,
     SECRET_CANDIDATES_MAX,
+    WORDING_CHARS_MAX,
     definition_problem,
     new_rules,
 )
@@ -97,6 +98,11 @@ class QuestionForm(msgspec.Struct, frozen=True, kw_only=True):
     tie: str = ""
     """Whether officers decide ties, in the same way. Else a lot does, or a motion is rejected."""
 
+    @property
+    def has_one_seat(self) -> bool:
+        """Whether only one can win. The form hides `seats` for methods that always fill one."""
+        return self.method in ONE_SEAT or self.seats in ("", "1")
+
 
 class DraftForm(msgspec.Struct, frozen=True, kw_only=True):
     """The whole form. Times are local ones, as in "2027-01-31 18:00"."""
@@ -170,7 +176,7 @@ def _texts(part: DraftForm | QuestionForm) -> dict[str, str]:
 
 def _check_lengths(part: DraftForm | QuestionForm) -> None:
     """Raises BadDraft for a field that is too long. Each field has a limit, also a new one."""
-    limits = {"about": ABOUT_CHARS_MAX, "candidates": DRAFT_CHARS_MAX}
+    limits = {"about": WORDING_CHARS_MAX, "candidates": DRAFT_CHARS_MAX}
     for name, text in _texts(part).items():
         if problem := length_problem(text, limits.get(name, NAME_CHARS_MAX)):
             raise BadDraft(problem)
@@ -200,13 +206,7 @@ def definitions(form: DraftForm, key: str) -> dict[str, Definition]:
     if questions and (several or questions[0].about):
         questions[0].about = _joined(form.about, questions[0].about or "") or msgspec.UNSET
     elif questions:
-        questions[0].about = form.about or msgspec.UNSET
-    if questions and len(questions[0].about or "") > ABOUT_CHARS_MAX:
-        text = later(
-            "Together, the words for members and the text about the first question are longer than "
-            "{n} characters. Shorten one of them."
-        )
-        raise BadDraft(say(text, n=ABOUT_CHARS_MAX - len(PAPER_END)))
+        questions[0].about = _paragraphs(form.about) or msgspec.UNSET
     file = PaperFile(
         key=key,
         title=form.title,
@@ -249,9 +249,14 @@ def _impossible(error: Exception) -> BadDraft:
     return BadDraft(say("This is not possible: {reason}.", reason=reason))
 
 
+def _paragraphs(text: str) -> str:
+    """Returns a text with single blank lines, so that none of them is taken for `PAPER_END`."""
+    return _BREAKS.sub("\n\n", text)
+
+
 def _joined(of_paper: str, of_first: str) -> str:
     """Returns both texts for the `about` of the first question: the log has no other place."""
-    return f"{_BREAKS.sub(PAPER_END[:2], of_paper)}{PAPER_END}{of_first}" if of_paper else of_first
+    return f"{_paragraphs(of_paper)}{PAPER_END}{of_first}" if of_paper else of_first
 
 
 def texts_about(definition: Definition) -> tuple[str, str]:
@@ -299,6 +304,13 @@ def with_motions(form: DraftForm, number: int) -> DraftForm:
     return msgspec.structs.replace(form, questions=(*before, *motions, *form.questions[number:]))
 
 
+def with_question_moved(form: DraftForm, number: int, *, to: int) -> DraftForm:
+    """Returns a form with a question in another position. Both are counted from 1."""
+    questions = list(form.questions)
+    questions.insert(to - 1, questions.pop(number - 1))
+    return replace(form, questions=tuple(questions))
+
+
 def form_of(sealed: Sequence[Definition], contact: str = "") -> DraftForm:
     """Returns the form that means these questions, so that a new vote can begin with them."""
     vote = Vote(sealed)
@@ -311,8 +323,9 @@ def form_of(sealed: Sequence[Definition], contact: str = "") -> DraftForm:
         time_zone=vote.time_zone,
         secret="1" if vote.is_secret else "",
         shares="1" if vote.by_share else "",
-        questions=tuple(
-            _question_form(each, "" if is_one_text else texts_about(each)[1]) for each in sealed
+        questions=(
+            _question_form(sealed[0], "" if is_one_text else of_first),
+            *(_question_form(each, each.about or "") for each in sealed[1:]),
         ),
     )
 
@@ -389,7 +402,7 @@ def _question(form: QuestionForm, title: str, *, by_share: bool = False) -> Pape
         candidates=dict[str, str | Person](candidates),
         seats=1 if one_seat else _number(form.seats or "1", SEATS_PROBLEM),
         choices=_number(form.choices, CHOICES_PROBLEM) if form.choices else None,
-        about=form.about or msgspec.UNSET,
+        about=_paragraphs(form.about) or msgspec.UNSET,
         rules=msgspec.convert(new_rules(form.method, given), Rules),
     )
 
@@ -489,7 +502,7 @@ def _candidates(form: QuestionForm) -> dict[str, Person]:
         if NOBODY.casefold() in names:
             text = later("“{name}” appears twice. Remove it from the list.")
             raise BadDraft(say(text, name=NOBODY))
-        if form.method not in ONE_SEAT and form.seats not in ("", "1"):
+        if not form.has_one_seat:
             raise BadDraft(say("“{name}” can only be offered when there is one seat.", name=NOBODY))
         found[id_of_name(NOBODY, found)] = Person(NOBODY, none_of_the_above=True)
     return found

@@ -12,6 +12,7 @@ from litestar.di import NamedDependency
 
 from ballot.election.messages import UNCHANGED, Paper
 from ballot.election.projections import Figures
+from ballot.election.validation import ONE_SEAT, WORDING_CHARS_MAX
 from ballot.election.vote import Vote
 from ballot.i18n.language import language, languages, say, use
 from ballot.i18n.machine_zone import machine_zone
@@ -28,6 +29,7 @@ from ballot.office.draft.form import (
     draft_of,
     motion_buttons,
     with_motions,
+    with_question_moved,
 )
 from ballot.office.draft.rule_menus import OTHER, SIMPLE, UNANIMOUS, USUAL, menus_of
 from ballot.report.conditions import majority_text
@@ -68,6 +70,15 @@ def _majorities() -> dict[str, str]:
     return {**usual, OTHER: say("a different majority")}
 
 
+def _moves(draft: DraftForm) -> dict[str, tuple[int, int]]:
+    """Returns the old and the new position of a question, for each button that moves one."""
+    moves = {}
+    for number in range(1, len(draft.questions)):
+        moves[f"down{number}"] = (number, number + 1)
+        moves[f"up{number + 1}"] = (number + 1, number)
+    return moves
+
+
 def _page(visit: Visit, draft: DraftForm, problem: str = "") -> Response[Any]:
     office, is_full = visit.office, len(draft.questions) >= QUESTIONS_MAX
     return visit.page(
@@ -79,6 +90,8 @@ def _page(visit: Visit, draft: DraftForm, problem: str = "") -> Response[Any]:
         majorities=_majorities(),
         menus_of=menus_of,
         nobody=NOBODY,
+        one_seat=ONE_SEAT,
+        wording_max=WORDING_CHARS_MAX,
         answers=[(answer.lower(), say(answer)) for answer in ANSWERS],
         motions=motion_buttons(draft),
         no_more=say(TOO_MANY_QUESTIONS, n=QUESTIONS_MAX) if is_full else "",
@@ -100,7 +113,7 @@ async def draft_page(visit: NamedDependency[Visit]) -> Response[Any]:
 async def draft_form(
     visit: NamedDependency[Visit], form: NamedDependency[SentDraft]
 ) -> Response[Any]:
-    """Saves the ballot paper, also an incomplete one, and adds, changes or removes questions."""
+    """Saves the ballot paper, also an incomplete one, and adds, moves or removes questions."""
     vote, author = visit.vote, visit.officer.name
     draft, action, changed = draft_of(form.texts), form.action, ""
     is_full = len(draft.questions) >= QUESTIONS_MAX
@@ -111,6 +124,10 @@ async def draft_form(
         left = [q for n, q in enumerate(draft.questions, start=1) if action != f"remove{n}"]
         draft = msgspec.structs.replace(draft, questions=tuple(left))
         changed = "#main"  # without a place, browsers keep the one of the page before
+    elif move := _moves(draft).get(action):
+        number, target = move
+        draft = with_question_moved(draft, number, to=target)
+        changed = f"#question{target}"
     elif action.startswith("motion"):
         if "title" not in form.texts:  # the page of the vote has this button, but no other field
             draft = vote.paper

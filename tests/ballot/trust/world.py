@@ -272,6 +272,8 @@ class World:
             officers=tuple(m.Officer(name, m.credential_hash(name)) for name in self.officers),
             holders=holders() if self.kind == "secret" else UNSET,
         )
+        if self.kind == "shares":  # any one kind, so that logs with both limits are audited
+            changes = {"about": "x" * 2_001, "long_about": True, **changes}
         definition = msgspec.structs.replace(definition, **changes)
         await self.officer(m.CreateElection, definition=definition)
         await self.officer(m.AddVoters, credentials=codes, shares=self.shares(len(codes)))

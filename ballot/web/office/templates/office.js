@@ -34,6 +34,15 @@ if (zone && !zone.value && zone.list) {
 }
 // A browser cannot point at a wrong field that is folded away.
 document.addEventListener("invalid", event => event.target.closest("details")?.setAttribute("open", ""), true);
+// "None of these" needs a single seat: see `QuestionForm.has_one_seat`.
+document.addEventListener("input", event => {
+  const question = event.target.closest(".question-form");
+  if (!question) return;
+  const seats = question.querySelector("[name^=seats]").value.trim();
+  const hasOneSeat = question.querySelector("[data-one-seat]:checked") || ["", "1"].includes(seats);
+  const option = question.querySelector(".for-one-seat");
+  option.hidden = !hasOneSeat && !option.control.checked;
+});
 // Votes by share cannot be secret, and new votes are.
 document.addEventListener("change", event => {
   const secret = document.querySelector("input[name=secret]");

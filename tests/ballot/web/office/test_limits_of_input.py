@@ -67,9 +67,7 @@ BEYOND = {
     "has 90,000 characters, but the limit is 256.": paper_with(contact="x" * 90_000),
     "has 257 characters, but the limit is 256.": paper_with(MOTION, MOTION, title="x" * 257),
     "has 301 characters, but the limit is 256.": paper_with(ranking(2, "x" * 300 + "{}")),
-    "longer than 1,997 characters": paper_with(
-        replace(MOTION, about="x" * 1_000), about="y" * 1_000
-    ),
+    "20,001 characters, but the limit is 20,000.": paper_with(replace(MOTION, about="x" * 20_001)),
 }
 
 
@@ -88,11 +86,11 @@ def test_a_draft_beyond_a_limit_says_so_and_can_be_changed_or_deleted(ann, sente
 @pytest.mark.parametrize("part", [DraftForm, QuestionForm])
 def test_each_field_has_a_limit(part):
     for name in {*part.__struct_fields__} - {"questions"}:
-        long = {name: "1" * 2_001}
+        long = {name: "1" * 20_001}
         if name == "candidates":
             long = {"method": "irv", name: f"Ann\n{long[name]}"}
         paper = paper_with(**long) if part is DraftForm else paper_with(replace(MOTION, **long))
-        with raises(BadDraft, "2,001", "limit"):
+        with raises(BadDraft, "20,001", "limit"):
             definitions(paper, KEY)
 
 
