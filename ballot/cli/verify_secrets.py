@@ -81,6 +81,8 @@ def secret_lines(
         )
     else:
         yield f"Each ballot is signed by its voter. {voted_again} voted again."
+    if set_aside := data.inputs.set_aside:
+        yield f"Officers have set aside {count(set_aside, 'paper ballot')}, uncounted."
     proof = None if signed.opening is UNSET else signed.opening
     holder = only_holder(data.definition)
     if data.count > on_paper:

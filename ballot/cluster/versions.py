@@ -22,6 +22,8 @@ SLEEP: Final = "record.asleep"
 """Managers ask for this level before an election sleeps: older nodes would miss its writer."""
 ONE_HOLDER: Final = "holders=1"
 """A secret vote whose envelopes a single server opens."""
+SMALL_BOX: Final = "small_box"
+"""A secret vote is sealed with this rule as soon as all nodes and sites can read it."""
 BACKUP_RESTORED: Final = "backup_restored"
 """`BackupRestored` shares its kind with `EpochStarted`, but older versions do not know its tag."""
 
@@ -45,6 +47,7 @@ LEVELS: Final = {
     BACKUP_RESTORED: 9,
     "contest.rules.casting_vote": 10,
     "long_about": 11,
+    SMALL_BOX: 11,
     **{
         name: rule.level
         for action, rule in ACTION_RULES.items()

@@ -164,6 +164,20 @@ ACTION_RULES: Final[Mapping[type[m.Command], ActionRule]] = {
         skips_questions=True,
         own_fields={"ballots": (), "given": 0},
     ),
+    m.SetBoxAside: ActionRule(
+        m.BoxSetAside,
+        level=11,
+        possible_in=("open",),
+        changes=lambda what: ("status", "closing time", *what.credentials, *what.replacements),
+        public=lambda what, names: {
+            "set_aside": what.box,
+            "members": len(what.credentials),
+            "new_codes": len(what.replacements),
+            "closes": what.closes,
+        },
+        has_private_request=True,
+        skips_questions=True,
+    ),
     m.DecideTie: ActionRule(
         m.TieDecided,
         level=5,

@@ -55,6 +55,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     - slips, slips_given: how many paper ballots were in the box, and how many members had one
     - box: the `paper_ballots.box_number` of these ballots
     - marked: each officer who has marked members as voting on paper, and how many
+    - set_aside: how many paper ballots were in a box that was too small to count
     - after_box: voting has closed because the paper ballots were counted
     - backup_at: the time of the backup that was restored, in milliseconds since 1970
     - tied, winners, how: the candidates with equal votes, who of them has won, and how officers
@@ -90,6 +91,7 @@ class Change(msgspec.Struct, frozen=True, omit_defaults=True):
     after_box: bool = False
     backup_at: int = 0
     new_links: tuple[str, ...] = ()
+    set_aside: int = 0
 
 
 @handles_actions("_add")
@@ -194,9 +196,18 @@ class History(Projection):
     def slips_counted(self, event: m.SlipsCounted) -> None:
         """Until now, ballots on paper were not public: that would show who votes when."""
         in_box = sum(number for number, _ in event.ballots)
-        marked = tuple(sorted(self._marked.items())) if self._has_officers else ()
+        marked = self._take_marked()
         box, self._has_box = box_number(event.ballots), True
         self._add(event, slips=in_box, slips_given=event.members, box=box, marked=marked)
+
+    def box_set_aside(self, event: m.BoxSetAside) -> None:
+        self._add(event, marked=self._take_marked())
+
+    def _take_marked(self) -> tuple[tuple[str, int], ...]:
+        """Returns how many members each officer has marked for this box, and starts the next."""
+        marked = tuple(sorted(self._marked.items())) if self._has_officers else ()
+        self._marked.clear()
+        return marked
 
     def epoch_started(self, event: m.EpochStarted) -> None:
         """Copies were lost, and people went on with the best log that was left, or a backup.

@@ -275,6 +275,8 @@ class Definition(msgspec.Struct, frozen=True):
     """The communities that open the envelopes of a secret vote."""
     long_about: bool | UnsetType = UNSET
     """Allows an `about` of more than 2,000 characters, which version 0.3.0 would refuse."""
+    small_box: Literal["set-aside"] | UnsetType = UNSET
+    """Lets the officers of a secret vote set aside a box with too few paper ballots to count."""
 
     @property
     def has_codes(self) -> bool:
@@ -572,6 +574,21 @@ class CountSlips(ElectionCommand, frozen=True, kw_only=True, tag="count_slips"):
     given: int
 
 
+class SetBoxAside(ElectionCommand, frozen=True, kw_only=True, tag="set_box_aside"):
+    """Sets aside a box with too few ballots for a secret count. Its members vote again.
+
+    - credentials: the hashes of the codes of all members who vote on paper
+    - replacements: the hashes of their new codes, in the same order
+    - box: how many ballots were in the box
+    - closes: the closing time from now on, in ms since 1970; 0 if the election has none
+    """
+
+    credentials: tuple[bytes, ...]
+    replacements: tuple[bytes, ...]
+    box: int
+    closes: int
+
+
 class DecideTie(ElectionCommand, frozen=True, kw_only=True, tag="decide_tie"):
     """Says who of the tied candidates has won, and how this was decided."""
 
@@ -598,6 +615,7 @@ Action: TypeAlias = (
     | WithdrawCandidate
     | CorrectName
     | CountSlips
+    | SetBoxAside
     | DecideTie
 )
 """What one officer requests and another one confirms."""
@@ -994,6 +1012,15 @@ class SlipsCounted(ElectionEvent, frozen=True, tag="sl"):
     members: int
 
 
+class BoxSetAside(ElectionEvent, frozen=True, tag="ba"):
+    """The paper ballots were set aside, and their members have new codes: see `SetBoxAside`."""
+
+    credentials: tuple[bytes, ...]
+    replacements: tuple[bytes, ...]
+    box: int
+    closes: int
+
+
 class TieDecided(ElectionEvent, frozen=True, tag="td"):
     """Officers have decided about a tie."""
 
@@ -1034,6 +1061,7 @@ Event: TypeAlias = (
     | TieDecided
     | SharesAdded
     | SharesRemoved
+    | BoxSetAside
 )
 
 EVENT_KINDS: Final[tuple[str, ...]] = tuple(dict.fromkeys(event.kind for event in get_args(Event)))

@@ -359,6 +359,9 @@ class BallotBox:
                     self.ballots.pop(each.hex(), None)
                     self.roll.discard(each.hex())
                 self.roll |= {each.hex() for each in event.added}
+            case m.BoxSetAside():
+                self.roll -= {each.hex() for each in event.credentials}
+                self.roll |= {each.hex() for each in event.replacements}
             case m.OpeningReported():
                 self.reports.append(event)
             case m.EnvelopesOpened():

@@ -176,6 +176,10 @@ class Summary(Projection):
         casted = self._now.casted_ballots + in_box
         self._change(event, casted_ballots=casted, slips=in_box, slips_counted=True)
 
+    def box_set_aside(self, event: m.BoxSetAside) -> None:
+        self._on_paper.clear()
+        self._change(event, slips=0, closes=event.closes)
+
     def tie_decided(self, event: m.TieDecided) -> None:
         self._change(event, tie_decisions=self._now.tie_decisions + 1)
 

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, TypeAlias, assert_never
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from ballot.election import candidates, opening, paper_ballots
+from ballot.election import candidates, opening, paper_ballots, small_box
 from ballot.election import messages as m
 from ballot.election.action_rules import ACTION_RULES
 from ballot.election.codes import code_hash
@@ -149,6 +149,8 @@ def _carry_out(
             return _change_candidate(state, command, header)
         case m.GiveSlips() | m.CountSlips():
             return _on_paper(state, command, header)
+        case m.SetBoxAside():
+            return _set_box_aside(state, command, header)
         case m.DecideTie():
             return _decide_tie(state, command, header)
         case m.ConfirmAction():
@@ -417,6 +419,18 @@ def _on_paper(
     return m.SlipsCounted(*header, command.ballots, state.paper_ballots.out)
 
 
+def _set_box_aside(
+    state: Election, command: m.SetBoxAside, header: EventHeader
+) -> m.Event | Problem:
+    if problem := small_box.set_aside_problem(state, command, at=header[1]):
+        return problem
+    if command.closes >= TIME_MAX:
+        return "bad_command", f"the closing time {command.closes} is out of range"
+    return m.BoxSetAside(
+        *header, command.credentials, command.replacements, command.box, command.closes
+    )
+
+
 def _decide_tie(state: Election, command: m.DecideTie, header: EventHeader) -> m.Event | Problem:
     """Counts the ballots, so that nobody decides about others than those who are tied."""
     from ballot.election.counting.tally import count  # no other command needs all methods
@@ -593,11 +607,7 @@ def evolve(state: Election, event: m.Event) -> Election:
             if paper and not state.complete and len(state.roll) == paper.codes:
                 state.complete = m.roll_hash(roll_entries(state)) == paper.codes_hash
         case m.VotersRemoved():
-            for code in event.credentials:
-                _remove_ballot(state, code.hex())
-            state.roll.difference_update(event.credentials)
-            state.removed.update(event.credentials)
-            state.roll.update(event.added)
+            _replace_codes(state, event.credentials, event.added)
             if isinstance(event, m.SharesRemoved):
                 state.shares.update(zip(event.added, event.shares, strict=True))
         case m.ElectionOpened():
@@ -620,6 +630,10 @@ def evolve(state: Election, event: m.Event) -> Election:
                 _add_choice(state, choice, number)
                 state.paper_ballots.counted += number
             state.paper_ballots.counted_at = event.at
+        case m.BoxSetAside():
+            _replace_codes(state, event.credentials, event.replacements)
+            state.paper_ballots.set_aside += event.box
+            state.closes = event.closes
         case m.TieDecided():
             state.ties = (*state.ties, event.decision)
         case m.ElectionValidated():
@@ -676,6 +690,14 @@ def _uncount(state: Election, credential: str, number: int) -> None:
         state.heads[number] -= 1
     else:
         state.counts[number] -= 1
+
+
+def _replace_codes(state: Election, old: Sequence[bytes], new: Sequence[bytes]) -> None:
+    for code in old:
+        _remove_ballot(state, code.hex())
+    state.roll.difference_update(old)
+    state.removed.update(old)
+    state.roll.update(new)
 
 
 def _remove_ballot(state: Election, credential: str) -> None:
@@ -763,6 +785,7 @@ def count_inputs(state: Election, lot: str = "") -> CountInputs:
         changes=state.candidates,
         decisions=state.ties,
         slips=state.paper_ballots.counted,
+        set_aside=state.paper_ballots.set_aside,
         shares=shares,
     )
 

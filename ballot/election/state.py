@@ -71,14 +71,16 @@ class PaperBallots(msgspec.Struct):
     """Tracks issued and counted paper ballots: see `ballot.election.paper_ballots`.
 
     - given: how many members ever got one
-    - returned: how many of them have another code now, because they gave it back
+    - returned: how many of them have another code now, because it was given back or set aside
     - counted, counted_at: how many were in the box, and when that was recorded in ms since 1970
+    - set_aside: how many were in boxes that were too small to count
     """
 
     given: int = 0
     returned: int = 0
     counted: int = 0
     counted_at: int = 0
+    set_aside: int = 0
 
     @property
     def out(self) -> int:

@@ -170,6 +170,8 @@ def _secrecy_problem(definition: m.Definition) -> str | None:
     """Checks what secret ballots need."""
     holders = definition.holders or ()
     if definition.secrecy == "named":
+        if definition.small_box:
+            return 'small_box needs secrecy "secret"'
         return 'holders need secrecy "secret"' if holders else None
     if not definition.paper or not definition.officers:  # they need roll "codes"
         return "secret ballots need codes and officers: create the vote in a browser"

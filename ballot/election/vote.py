@@ -37,6 +37,8 @@ class Vote:
         """Whether people answer each question with a code."""
         self.is_secret = {each.secrecy for each in self.questions} == {"secret"}
         """Whether the ballots of each question are in envelopes."""
+        self.can_set_box_aside = bool(first.small_box)
+        """Whether officers can set aside a box with too few paper ballots."""
         self.by_share = any(each.by_share for each in self.questions)
         """Whether members have different numbers of votes in some question."""
 

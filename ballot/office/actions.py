@@ -130,6 +130,11 @@ class VoteState(msgspec.Struct, frozen=True):
         return max(each.paper_ballots.out for each in self.questions.values())
 
     @property
+    def given(self) -> str:
+        """How many paper ballots each question has ever handed out, as a field of a form."""
+        return " ".join(str(each.paper_ballots.given) for each in self.questions.values())
+
+    @property
     def seen(self) -> str:
         """The last change of each question, as a field of a form."""
         return " ".join(str(each.changed) for each in self.questions.values())

@@ -40,12 +40,18 @@ def may_seal(vote: StoredVote, officer: str, officers: tuple[m.Officer, ...]) ->
 
 
 def freeze(
-    store: OfficeStore, key: str, revision: int, officer: str, holders: tuple[m.Holder, ...] = ()
+    store: OfficeStore,
+    key: str,
+    revision: int,
+    officer: str,
+    holders: tuple[m.Holder, ...] = (),
+    *,
+    small_box: bool = False,
 ) -> StoredVote:
     """Gives each member a code, and fixes the definitions. Raises OfficeError.
 
     `revision` is that of the page on which the officer has read what is sealed. `holders` open the
-    envelopes of a secret vote.
+    envelopes of a secret vote. With `small_box`, such a vote gets the rule of that name.
     """
     with store.change():
         vote, officers = store.vote(key), store.officers()
@@ -86,6 +92,8 @@ def freeze(
         fields = {"paper": paper, "officers": officers}
         if vote.secrecy == "secret":
             fields |= {"secrecy": "secret", "holders": holders}
+            if small_box:
+                fields |= {"small_box": "set-aside"}
         sealed = {each: replace(question, **fields) for each, question in questions.items()}
         if problem := next(filter(None, map(definition_problem, sealed.values())), None):
             raise OfficeError(say("Nothing was sealed: {reason}.", reason=translated(problem)))

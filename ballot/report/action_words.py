@@ -215,6 +215,19 @@ ACTION_WORDS: Final[Mapping[type[m.Command], ActionWords]] = {
             given=change.slips_given,
         ),
     ),
+    m.SetBoxAside: ActionWords(
+        request=lambda action, vote: say(
+            "set the ballot box aside (ballots in it: {n}, handed out: {given})",
+            n=action.box,
+            given=len(action.credentials),
+        ),
+        asked=later("to set the ballot box aside"),
+        done=lambda change: say(
+            "The ballot box was set aside uncounted (ballots in it: {n}, handed out: {given})",
+            n=change.set_aside,
+            given=change.members,
+        ),
+    ),
     m.DecideTie: ActionWords(
         request=lambda action, vote: say(
             "decide a tie: {names} ({how})",

@@ -144,12 +144,13 @@ def sentence(change: Change, time_zone: str, as_text: Callable[[int, str], str] 
         text = say("{text}, by {names}", text=text, names=listing(by))
     if change.reason:
         text = say("{text}: {more}", text=text, more=visible(change.reason))
-    if not change.reason or (change.box and not text.endswith(".")):
+    more = [*_about_box(change, values["time"])]
+    if not change.reason or (more and not text.endswith(".")):
         text = f"{text}."
-    return " ".join((text, *_about_box(change)))
+    return " ".join((text, *more))
 
 
-def _about_box(change: Change) -> Iterator[str]:
+def _about_box(change: Change, closes: str) -> Iterator[str]:
     """Yields the sentences with which officers check the ballots on paper."""
     if change.box:
         yield say("The ballot box number is {number}.", number=change.box)
@@ -160,6 +161,13 @@ def _about_box(change: Change) -> Iterator[str]:
             "{name} marked {n} members as voting on paper.",
             name=visible(name),
         )
+    if change.set_aside:
+        links = say_count(
+            change.new_codes, "{n} member received a new link", "{n} members received a new link"
+        )
+        yield f"{links}."
+        if closes:
+            yield say("Voting closes: {time}.", time=closes)
 
 
 def _values(change: Change, time: str) -> dict[str, str]:

@@ -47,7 +47,13 @@ ROUNDS_MAX: Final = 50
 READS_MAX: Final = 3
 """How often a copy is tried that cannot be read, although it shows no damage."""
 READ_PAUSE_SECONDS: Final = 0.5
-OF_PEOPLE: Final = (m.ElectionCreated, m.VotersAdded, m.VotersRemoved, m.OfficersChanged)
+OF_PEOPLE: Final = (
+    m.ElectionCreated,
+    m.VotersAdded,
+    m.VotersRemoved,
+    m.BoxSetAside,
+    m.OfficersChanged,
+)
 """The officers' file must not be ahead of a log by one of these events."""
 
 

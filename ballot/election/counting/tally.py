@@ -76,6 +76,8 @@ class CountInputs(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     """Decisions of officers about ties."""
     slips: Annotated[int, msgspec.Meta(ge=0)] = 0
     """How many of the ballots were on paper."""
+    set_aside: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """How many paper ballots were set aside. They are not among the ballots."""
     shares: Shares | None = None
 
     @property
@@ -105,6 +107,12 @@ def count(definition: m.Definition, ballots: Ballots, inputs: CountInputs = NO_I
     if on_paper:
         one, many = later("{number} ballot was on paper."), later("{number} ballots were on paper.")
         result = with_notes(result, Phrase(one if on_paper == 1 else many, number=on_paper))
+    if inputs.set_aside:
+        note = later(
+            "Paper ballots set aside uncounted to keep the vote secret: {number}. The members "
+            "concerned were given new links to vote again."
+        )
+        result = with_notes(result, Phrase(note, number=inputs.set_aside))
     return with_decision(result, inputs.decisions)
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -39,6 +39,7 @@ S = TypeVar("S", bound=msgspec.Struct)
 FORMAT = "ballot-election/1"
 FORMAT_2 = "ballot-election/2"
 FORMAT_3 = "ballot-election/3"
+FORMAT_4 = "ballot-election/4"
 MEMBERS = "members.jsonl"
 
 SAMPLE = Path(__file__).parents[2] / "sample"
@@ -78,6 +79,7 @@ class _WithCodes(msgspec.Struct):
     officers: tuple[m.Officer, ...] | msgspec.UnsetType = msgspec.UNSET
     holders: tuple[m.Holder, ...] | msgspec.UnsetType = msgspec.UNSET
     long_about: bool | msgspec.UnsetType = msgspec.UNSET
+    small_box: Literal["set-aside"] | msgspec.UnsetType = msgspec.UNSET
 
 
 class _Shares(msgspec.Struct):
@@ -232,6 +234,8 @@ def encoded(data: Dataset) -> dict[str, bytes]:
 
 def _format(data: Dataset) -> str:
     """Returns a later format for what earlier versions would count or check in a wrong way."""
+    if data.definition.small_box:
+        return FORMAT_4
     if data.definition.contest.rules.casting_vote:
         return FORMAT_3
     by_officers = data.definition.contest.rules.tie == "officers"
@@ -268,7 +272,7 @@ def _read_json(file: Path, shape: type[S], notes: list[str] | None = None) -> S:
 
 def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[str, ...]]:
     """Returns the definition for CreateElection, and notes on ignored rules."""
-    if election.format not in (FORMAT, FORMAT_2, FORMAT_3):
+    if election.format not in (FORMAT, FORMAT_2, FORMAT_3, FORMAT_4):
         raise FileError(file, None, f"format is {election.format!r}, not {FORMAT!r}")
     read = election.contest
     if read.method not in KIND_OF_METHOD:

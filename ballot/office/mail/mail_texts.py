@@ -100,6 +100,8 @@ TEMPLATES: dict[MailKind, Template] = {
             "Your old link is no longer valid. If you used it to vote, that ballot no longer "
             "counts, so please vote again."
         )
+        + "\n"
+        + later("Any paper ballot that you have already handed in will not be counted.")
         + f"\n{_LINES}",
         _SECRET,
     ),

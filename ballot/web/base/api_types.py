@@ -227,7 +227,8 @@ class HistoryChange(msgspec.Struct, frozen=True):
     - repeated: how many of the members had been added or removed before. Only elections of earlier
       versions have such changes
     - box: the number of the box that holds the paper ballots
-    - marked: with `box`, how many members each officer has marked as voting on paper
+    - marked: with `box` or `set_aside`, how many members each officer has marked as voting on paper
+    - set_aside: how many paper ballots were set aside, because they were too few for a secret count
     """
 
     election: str
@@ -246,6 +247,7 @@ class HistoryChange(msgspec.Struct, frozen=True):
     repeated: int = 0
     box: str = ""
     marked: dict[str, int] = {}
+    set_aside: int = 0
 
 
 class ElectionHistory(msgspec.Struct, frozen=True):

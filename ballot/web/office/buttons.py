@@ -56,21 +56,26 @@ class ActionForm(ButtonForm, frozen=True):
         await actions.act(kind, self.id, self.seen, reason=self.reason, **fields)
 
 
+def closing_time(typed: str, vote: StoredVote) -> int:
+    """Returns a future time from a form, in ms since 1970. Raises OfficeError."""
+    try:
+        closes = time_ms(typed, vote.whole.time_zone or machine_zone(), only_once=True)
+    except BadTime as error:
+        raise OfficeError(
+            say("This time cannot be used: {reason}.", reason=translated(problem_of(error)))
+        ) from None
+    if closes <= now_ms():
+        raise OfficeError(say("This closing time is in the past."))
+    return closes
+
+
 class ClosingTimeForm(ActionForm, frozen=True):
     """Changes when voting closes."""
 
     closes: str = ""
 
     async def send(self, actions: OfficerActions, vote: StoredVote, _: object) -> None:
-        try:
-            closes = time_ms(self.closes, vote.whole.time_zone or machine_zone(), only_once=True)
-        except BadTime as error:
-            raise OfficeError(
-                say("This time cannot be used: {reason}.", reason=translated(problem_of(error)))
-            ) from None
-        if closes <= now_ms():
-            raise OfficeError(say("This closing time is in the past."))
-        await self._act(actions, m.ExtendElection, closes=closes)
+        await self._act(actions, m.ExtendElection, closes=closing_time(self.closes, vote))
 
 
 class OfficersForm(ActionForm, frozen=True):

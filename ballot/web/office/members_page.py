@@ -62,7 +62,7 @@ class MembersForm(ButtonForm, frozen=True):
 
 
 class LinksForm(msgspec.Struct, frozen=True):
-    """Says `who` needs a link, and in which `form`. `only` is the number of a single member."""
+    """Says `who` needs a link, and in which `form`. `only` has members' numbers, with spaces."""
 
     who: str = ""
     form: str = ""
@@ -248,7 +248,7 @@ async def links(visit: NamedDependency[Visit], form: NamedDependency[LinksForm])
         member
         for member in visit.store.members(vote.key)
         if member.code and (everybody or not can_get("invitation", member))
-        if form.only in ("", str(member.number))
+        if not form.only or str(member.number) in form.only.split()
     ]
     try:
         if not vote.sealed:

@@ -11,11 +11,12 @@ from litestar.di import NamedDependency
 
 from ballot.client import new_id
 from ballot.election.candidates import present, with_names
-from ballot.election.messages import CountSlips
+from ballot.election.messages import CountSlips, SetBoxAside
 from ballot.election.paper_ballots import Kind, are_missing, needed
+from ballot.election.small_box import HANDED_OUT_MAX, leaves_time
 from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
-from ballot.i18n.numbers import listing, whole_number
+from ballot.i18n.numbers import listing, when, whole_number
 from ballot.office.actions import VoteState, mark
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
@@ -31,6 +32,13 @@ from ballot.office.paper_ballots import (
     to_field,
 )
 from ballot.office.paper_table import PaperTable
+from ballot.office.small_box import (
+    COUNT_FOLDED,
+    PARTLY_MARKED,
+    SET_ASIDE,
+    set_box_aside,
+    yet_to_vote_again,
+)
 from ballot.report.names import candidate_names, with_usual_answers
 from ballot.report.opening_status import lost_key_notice
 from ballot.web.base import jobs
@@ -39,6 +47,7 @@ from ballot.web.base.forms import ButtonForm, Files, Texts, post_form
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.in_job import JobError
 from ballot.web.office.box_words import BoxWords
+from ballot.web.office.buttons import closing_time
 from ballot.web.office.chosen_file import paper_table
 from ballot.web.office.context import Visit
 from ballot.web.office.members_page import search_text
@@ -59,11 +68,16 @@ NEEDS: dict[Kind, str] = {
 }
 
 
+class BoxTooSmall(OfficeError):
+    """Officers have tried to count a box that they can only set aside."""
+
+
 class PaperBallotsForm(ButtonForm, frozen=True):
     """Marks a `member`, or enters the `box`: `texts` has its totals, and `files` its tables.
 
     `in_person` is sent in place of `member` if a member takes the ballot despite having a proxy.
     A table always leads to a `preview`. After it, `texts` also has the ballots that were read.
+    A box that is set aside has `folded` ballots, and can move the time at which voting `closes`.
     """
 
     find: str = ""
@@ -71,6 +85,8 @@ class PaperBallotsForm(ButtonForm, frozen=True):
     in_person: str | None = None
     box: str = ""
     given: str = ""
+    folded: str = ""
+    closes: str = ""
     preview: bool = False
     texts: Texts = msgspec.field(default_factory=dict)
     files: Files = msgspec.field(default_factory=dict)
@@ -197,7 +213,14 @@ async def _page(
         advice=advice(vote, view, members),
         questions=_questions(vote, view),
         is_asked=view.waits(CountSlips),
-        given=" ".join(str(each.paper_ballots.given) for each in view.questions.values()),
+        is_aside_asked=view.waits(SetBoxAside),
+        set_aside=say(SET_ASIDE) if vote.whole.can_set_box_aside else "",
+        count_folded=say(COUNT_FOLDED),
+        may_be_small=out <= HANDED_OUT_MAX,
+        is_small=out < SECRET_BALLOTS_MIN,
+        needs_time=not leaves_time(view.closes, now_ms()),
+        closes=when(view.closes, vote.whole.time_zone),
+        voting_again=yet_to_vote_again(view, members),
         typed=typed or {},
         handed=handed,
         lost_key=lost_key_notice() if await is_key_lost(visit.office, vote) else "",
@@ -230,6 +253,10 @@ async def paper_ballots_form(
             return await _page(visit, handed=member)
         if form.action == "count":
             return await _count(visit, form)
+        if form.action == "set-aside":
+            return await _set_aside(visit, form)
+    except BoxTooSmall as error:
+        return await _page(visit, problem=str(error), typed={"folded": form.box})
     except OfficeError as error:
         problem = str(error)
         again = (value or "").rpartition(" ")[2]
@@ -249,21 +276,31 @@ async def _mark(visit: Visit, value: str, seen: str, *, in_person: bool) -> Memb
     return changes.end_proxy(number) if in_person else member
 
 
+async def _set_aside(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
+    """Sets the box aside, and returns to the desk, which prints the links. Raises OfficeError."""
+    box = number_of(form.folded, say("Ballots in the box"))
+    closes = closing_time(form.closes, visit.vote) if form.closes else 0
+    click = Click(form.id, form.seen, form.reason)
+    async with visit.actions() as actions:
+        await set_box_aside(
+            visit.store, actions, visit.vote, click, box=box, given=form.given, closes=closes
+        )
+    return visit.go("/slips")
+
+
 async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
     """Enters the ballots of all questions, or shows how uploads were read. Raises OfficeError."""
     office, officer, vote = visit.office, visit.officer, visit.vote
     view, members = await visit.read_state()
     if half := [m.name for m in members if m.code and len(view.on_paper(m.code)) > 1]:
-        text = later(
-            "These members are marked as voting on paper for only some of the questions: {names}. "
-            "Mark them again or issue them a new link."
-        )
-        raise OfficeError(say(text, names=listing(half[:5])))
+        raise OfficeError(say(PARTLY_MARKED, names=listing(half[:5])))
     if not (questions := _questions(vote, view)):
         raise OfficeError(say("There are no paper ballots left to enter."))
     if not form.box:
         raise OfficeError(say("Enter the number of ballots that were in the box."))
     box, keys = number_of(form.box, say("Ballots in the box")), [*vote.sealed]
+    if vote.whole.can_set_box_aside and 0 < box < SECRET_BALLOTS_MIN:
+        raise BoxTooSmall(f"{say(NEEDS['slips'])} {say(SET_ASIDE)}")
     given = [whole_number(each, DIGITS_MAX) for each in form.given.split()]
     if len(given) != len(keys) or None in given:
         raise OfficeError(

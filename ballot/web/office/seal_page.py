@@ -6,6 +6,7 @@ from typing import Any
 
 from litestar import Response
 
+from ballot.cluster.versions import SMALL_BOX
 from ballot.election.messages import Definition, ElectionClosed
 from ballot.election.vote import Vote
 from ballot.i18n.language import say, say_count
@@ -102,5 +103,8 @@ async def seal(visit: Visit, revision: int) -> None:
         if not vote.sealed:
             await check_draft(cluster, vote)
             opening = await office.holders() if vote.secrecy == "secret" else ()
-            vote = freeze(office.store, vote.key, revision, officer.name, opening)
+            small_box = vote.secrecy == "secret" and await office.can_read(SMALL_BOX)
+            vote = freeze(
+                office.store, vote.key, revision, officer.name, opening, small_box=small_box
+            )
         await create(office.store, vote, cluster, own)

@@ -20,6 +20,7 @@ from ballot.office.actions import LOOK_AGAIN, NOT_CLOSED, Missing, VoteState
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.mail.to_officers import told
+from ballot.office.small_box import yet_to_vote_again
 from ballot.office.turnout import quorum_sentences, turnout_sentences
 from ballot.report.action_words import ACTION_WORDS
 from ballot.report.names import candidate_names, visible
@@ -105,6 +106,7 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         invited=office.store.has_mail(vote.key, "invitation"),
         candidates=_candidates(vote, view),
         can_use_paper=not conflict({"shares": vote.whole.by_share, "paper ballots": True}),
+        voting_again=yet_to_vote_again(view, members),
         is_over=view.awaits_paper_ballots(now_ms()),
         results=() if broken else results,
         can_withdraw=vote.secrecy == "named" or view.status == "sealed",

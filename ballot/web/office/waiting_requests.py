@@ -20,6 +20,7 @@ from ballot.i18n.language import ENGLISH, current, later, say, say_count, speaki
 from ballot.office.actions import Request, VoteState
 from ballot.office.database import Member, StoredVote
 from ballot.office.members.duplicates import added_twice
+from ballot.office.small_box import COUNT_FOLDED, SET_ASIDE, box_problem
 from ballot.report.action_words import REVEALS_BALLOT, candidates_in_words
 from ballot.report.names import question_titles, visible
 from ballot.report.sentences import answer
@@ -158,6 +159,11 @@ class _Words:
                     return say("This time has already passed.")
                 case m.CountSlips() if action.given != status.paper_ballots.given:
                     return say("More members have been given a paper ballot since then.")
+                case m.SetBoxAside():
+                    if len(action.credentials) != status.paper_ballots.out:
+                        return say("More members have been given a paper ballot since then.")
+                    if problem := box_problem(self._view, action.box, action.closes, now):
+                        return problem
                 case m.WithdrawCandidate() if is_secret and status.status == "open":
                     return say("A candidate cannot withdraw once a secret vote has opened.")
                 case m.RemoveVoters() if self._has_voted_since(key, action):
@@ -184,6 +190,14 @@ class _Words:
                 return self._added(action)
             case m.RemoveVoters():
                 return self._removed(action)
+            case m.SetBoxAside():
+                found = self._removed(action)
+                found.summary.append(say(SET_ASIDE))
+                if action.closes:
+                    time = current().when(action.closes, self._vote.whole.time_zone)
+                    found.summary.append(say("Voting closes: {time}.", time=time))
+                found.cautions.append(say(COUNT_FOLDED))
+                return found
             case m.ValidateBallot() | m.InvalidateBallot():
                 known = {hashed.hex(): member for hashed, (member, _) in self._codes.items()}
                 member = known.get(action.credential)
@@ -223,10 +237,11 @@ class _Words:
         found.cautions += added_twice(self._members, new)
         return found
 
-    def _removed(self, action: m.RemoveVoters) -> Details:
+    def _removed(self, action: m.RemoveVoters | m.SetBoxAside) -> Details:
         found, foreign = Details(), 0
         new_codes = dict(zip(action.credentials, action.replacements, strict=False))
-        shares = dict(zip(action.credentials, action.shares or (), strict=False))
+        new_shares = action.shares if isinstance(action, m.RemoveVoters) else ()
+        shares = dict(zip(action.credentials, new_shares or (), strict=False))
         for hashed in action.credentials:
             member, _ = self._codes.get(hashed, (None, ""))
             facts, owner = [], None
@@ -254,7 +269,11 @@ class _Words:
                     "the count."
                 )
                 found.warnings.append(say(text, name=_name(member)))
-            if member and self._view.has_any_ballot(member.code):
+            if (
+                member
+                and isinstance(action, m.RemoveVoters)
+                and self._view.has_any_ballot(member.code)
+            ):
                 facts.append(say("This member has already voted, and that ballot will not count."))
             found.members.append(_line(_name(member) if member else _strangers(1), facts))
         found.warnings += [_foreign_links(foreign)] if foreign else []

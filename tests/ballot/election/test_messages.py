@@ -21,6 +21,7 @@ from ballot.election.messages import (
     BallotInvalidated,
     BallotReplaced,
     BallotValidated,
+    BoxSetAside,
     Candidate,
     CandidateWithdrawn,
     CastBallot,
@@ -76,6 +77,7 @@ from ballot.election.messages import (
     Retry,
     Rules,
     SendMails,
+    SetBoxAside,
     SharesAdded,
     SharesRemoved,
     SkipCommunity,
@@ -152,6 +154,9 @@ COMMANDS: dict[str, Command] = {
     "remove_shares": RemoveVoters(**COMMON, credentials=(HASH,), replacements=(ID,), shares=(1,)),
     "give_slips": GiveSlips(**COMMON, credentials=(HASH,)),
     "count_slips": CountSlips(**COMMON, ballots=((2, SLIP),), box=2, given=3),
+    "set_box_aside": SetBoxAside(
+        **COMMON, credentials=(HASH,), replacements=(ID,), box=1, closes=9
+    ),
     "decide_tie": DecideTie(**COMMON, decision=DECISION),
     "report_backup": ReportDownload(**COMMON, members=3, locked=True),
 }
@@ -188,6 +193,7 @@ EVENTS: dict[str, Event] = {
     "shares_removed": SharesRemoved(*STAMP, (HASH,), (ID,), 1, (85_250,)),
     "slips_given": SlipsGiven(*STAMP, (HASH,)),
     "slips_counted": SlipsCounted(*STAMP, ((2, SLIP),), 3),
+    "box_set_aside": BoxSetAside(*STAMP, (HASH,), (ID,), 1, 9),
     "tie_decided": TieDecided(*STAMP, DECISION),
 }
 ANSWERS: dict[str, Answer] = {
@@ -572,6 +578,17 @@ GOLDEN = {
     "slips_counted": (
         "98a2736c07cf0000018bcfe56800c410000102030405060708090a0b0c0d0e0fa26d65c410000000"
         "0000000000000000000000000091920292a1769191a16103"
+    ),
+    "set_box_aside": (
+        "89a474797065ad7365745f626f785f6173696465aa636f6d6d616e645f6964c41000010203040506"
+        "0708090a0b0c0d0e0fa36b6579a3662f31a56163746f72a26d65b065787065637465645f76657273"
+        "696f6ec0ab63726564656e7469616c7391c41000000000000000000000000000000000ac7265706c"
+        "6163656d656e747391c410000102030405060708090a0b0c0d0e0fa3626f7801a6636c6f73657309"
+    ),
+    "box_set_aside": (
+        "9aa2626107cf0000018bcfe56800c410000102030405060708090a0b0c0d0e0fa26d65c410000000"
+        "0000000000000000000000000091c4100000000000000000000000000000000091c4100001020304"
+        "05060708090a0b0c0d0e0f0109"
     ),
     "tie_decided": (
         "97a2746407cf0000018bcfe56800c410000102030405060708090a0b0c0d0e0fa26d65c410000000"

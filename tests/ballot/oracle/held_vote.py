@@ -22,7 +22,7 @@ from ballot.office.paper_table import read_table
 from ballot.web.office.new_list import read_list
 from ballot.web.secret.key_file import load_key, new_key, public_part
 from tests.ballot import secret
-from tests.ballot.samples import AT, KEY, accept, command
+from tests.ballot.samples import AT, KEY, accept, command, decided
 
 
 @cache
@@ -61,6 +61,7 @@ class HeldVote(secret.Vote):
         self.is_secret = bool(draft.secret)
         if self.is_secret:
             sealed = replace(sealed, secrecy="secret", holders=secret.holders())
+            sealed = replace(sealed, small_box=UNSET if is_old else "set-aside")
         self.sealed = sealed
         entries = self._hashes(*roll)
         if sealed.by_share:
@@ -126,6 +127,22 @@ class HeldVote(secret.Vote):
             changes = self.state.candidates
             found += read_table("box.csv", table.encode(), self.sealed, changes).ballots
         self.officer(m.CountSlips, ballots=found, box=size, given=self.state.paper_ballots.given)
+
+    def set_aside(self, size, members, successors):
+        """Tries to set the box aside, and returns whether the rules allow it."""
+        action = command(
+            m.SetBoxAside,
+            actor="Ann",
+            seen=self.state.changed,
+            credentials=self._hashes(*members),
+            replacements=self._hashes(*successors),
+            box=size,
+            closes=0,
+        )
+        if isinstance(decided(self.state, action, self.at), m.Refused):
+            return False
+        self.do(action)
+        return True
 
     def invalidate(self, member):
         """Declares the ballot of a member invalid."""

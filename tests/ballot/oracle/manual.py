@@ -44,6 +44,11 @@ def allows_proxies(form, proxies):
     return not form["proxies"] or most <= int(form["proxies"])
 
 
+def allows_setting_aside(form, in_box, handed_out):
+    """Returns whether officers may set a box aside instead of counting it."""
+    return bool(form["secret"]) and in_box in (1, 2, 3, 4) and in_box <= handed_out < 10
+
+
 def candidates(form):
     """Returns everything that a ballot can choose."""
     return form["candidates1"].split() + ([NOBODY] if form["none1"] else [])

@@ -84,6 +84,7 @@ class Meeting:
 
     def __init__(self, seed):
         self.random = Random(seed)
+        self.tellers = Random(f"tellers {seed}")
         self.form = random_form(self.random)
         self.method = self.form["method1"]
         self.is_old = self.random.random() < 0.25
@@ -96,6 +97,7 @@ class Meeting:
         self.online = {}
         self.paper = {}
         self.table = ""
+        self.set_aside = 0
 
     def hold(self):
         """Runs the vote until its result can be counted."""
@@ -112,6 +114,7 @@ class Meeting:
         paper_rate = 0 if self.form["shares"] else random.choice((0, 0.4))
         for _ in range(random.randint(3, 2 * len(self.roll))):
             self._step(paper_rate)
+        self._set_boxes_aside()
         while self.form["secret"] and len(self.online) < SECRET_MIN:
             self._vote_online(self._join())
         while self.form["secret"] and 0 < len(self.paper) < SECRET_MIN:
@@ -210,6 +213,23 @@ class Meeting:
             return {name: rank for rank, names in enumerate(marks, start=1) for name in names}
         return marks if self.method == "star" else dict.fromkeys(marks, 1)
 
+    def _set_boxes_aside(self):
+        """Officers try it with any box. Its members then vote online, on paper, or not at all."""
+        while self.paper and self.tellers.random() < 0.7:
+            size = self.tellers.randint(0, len(self.paper) + 1)
+            successors = [f"{member}-again" for member in self.paper]
+            is_allowed = manual.allows_setting_aside(self.form, size, len(self.paper))
+            is_done = self.vote.set_aside(size, self.paper, successors)
+            assert is_done == (is_allowed and not self.is_old), f"setting {size} ballots aside"
+            if not is_done:
+                return
+            self.set_aside += size
+            for member, successor in zip(self.paper, successors, strict=True):
+                self.roll[successor] = self.roll.pop(member)
+            self.paper = {}
+            for member in successors[self.tellers.randint(0, 1) :]:
+                self.tellers.choice((self._vote_online, self._vote_on_paper))(member)
+
     def _enter_box(self):
         filled = [marks for marks in self.paper.values() if marks]
         totals = Counter(blank=len(self.paper) - len(filled))
@@ -247,6 +267,8 @@ class Meeting:
         result = self.vote.result()
         turnout = sum(weight for weight, _ in ballots) * (1000 if self.form["shares"] else 1)
         assert result.ballots == turnout, f"{result.ballots} ballots instead of {turnout}"
+        noted = re.findall(r"set aside\D*(\d+)", " ".join(result.notes))
+        assert sum(map(int, noted)) == self.set_aside, f"{noted} instead of {self.set_aside} aside"
         if self.method != "motion":
             self._compare_election(result, manual.winners(self.form, ballots, self.standing))
             return

@@ -52,6 +52,8 @@ CANDIDATES = ("a", "b", "c")
 MARKS = (b"\1\0\0", b"\0\1\0", b"\0\0\1")
 CODES = [new_code(bytes([number]) * 10) for number in range(1, 25)]
 VOTERS, ABSENT, IN_HALL, NEW, STRANGERS = CODES[:7], CODES[7], CODES[8:13], CODES[13:20], CODES[20:]
+AFTER_BOX = [new_code(bytes([number]) * 10) for number in range(101, 106)]
+"""The new codes of `IN_HALL`, if their box is set aside."""
 MINUTE = 60_000
 ROUNDS_MAX = 20
 hashed = cache(code_hash)
@@ -80,6 +82,7 @@ class World:
         self.writer = dice.choice(NAMES)
         self.away = dice.choice([""] * 6 + [*NAMES]) if self.kind == "secret" else ""
         self.in_hall = IN_HALL if self.kind != "shares" and dice.random() < 0.3 else []
+        self.has_small_box = self.kind == "secret" and random.Random(f"box {seed}").random() < 0.5
         rules = m.Rules(tie="lot" if self.kind == "shares" else dice.choice(["lot", "officers"]))
         candidates = tuple(m.Candidate(id, id) for id in CANDIDATES)
         self.contest = m.Contest("q", "plurality", candidates, rules)
@@ -271,6 +274,7 @@ class World:
             paper=m.Paper(KEY, (KEY,), len(codes), m.roll_hash(entries)),
             officers=tuple(m.Officer(name, m.credential_hash(name)) for name in self.officers),
             holders=holders() if self.kind == "secret" else UNSET,
+            small_box="set-aside" if self.kind == "secret" else UNSET,
         )
         if self.kind == "shares":  # any one kind, so that logs with both limits are audited
             changes = {"about": "x" * 2_001, "long_about": True, **changes}
@@ -321,6 +325,19 @@ class World:
             else:
                 await self.officer(m.ReportDownload, members=8, locked=True)
 
+    async def set_box_aside(self):
+        await self.officer(
+            m.SetBoxAside,
+            credentials=self.hashes(*self.in_hall),
+            replacements=self.hashes(*AFTER_BOX),
+            box=4,
+            closes=AT + 95 * MINUTE,
+        )
+        self.expected |= dict.fromkeys(self.in_hall)
+        self.in_hall = []
+        for code in AFTER_BOX:
+            await self.cast(code)
+
     async def close(self):
         box = Counter(choice_of(self.contest, self.dice.choice(MARKS)) for _ in self.in_hall)
         if box:
@@ -344,6 +361,8 @@ class World:
         await self.seal()
         await self.open()
         await self.change_things()
+        if self.in_hall and self.has_small_box:
+            await self.set_box_aside()
         await self.close()
         await self.open_envelopes()
         if self.kind == "named" and self.dice.random() < 0.3:
