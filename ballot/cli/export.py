@@ -48,8 +48,8 @@ async def _export(session: ConsoleSession, arguments: argparse.Namespace) -> Non
     data = counted.exported(folder, key)
     save(data)
     next_ = f"next: ballot count {shlex.quote(str(folder))}"
-    answer = {"ballots": data.count, "folder": str(folder)}
-    session.show(answer, f"wrote {count(data.count, 'ballot')}; {next_}")
+    answer = {"ballots": data.turnout, "folder": str(folder)}
+    session.show(answer, f"wrote {count(data.turnout, 'ballot')}; {next_}")
 
 
 async def _closed_election(session: ConsoleSession, key: str) -> CountedLog:

@@ -360,7 +360,7 @@ def _lines(
     replaced = "" if final else " A later vote may have replaced this result."
     yield f"Counted on {time_text(at * 1000, '')}.{replaced}"
     shares = data.inputs.shares
-    number = sum(shares.members.values()) if shares else data.count
+    number = sum(shares.members.values()) if shares else data.turnout
     recounted = f"{numbered(number, 'ballot')} recounted from this file"
     if why:
         yield (

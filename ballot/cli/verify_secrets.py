@@ -44,7 +44,7 @@ def secret_problems(data: Dataset, signed: SignedCounts, voters: bytes | None) -
     except msgspec.DecodeError as error:
         yield f"voters.jsonl: {error}"
         return
-    if problem := voters_problem(election, lines, data.count - data.inputs.slips):
+    if problem := voters_problem(election, lines, data.turnout - data.inputs.slips):
         yield f"voters.jsonl: {problem}"
     elif signed.opening is not UNSET:
         try:
@@ -85,7 +85,7 @@ def secret_lines(
         yield f"Officers have set aside {count(set_aside, 'paper ballot')}, uncounted."
     proof = None if signed.opening is UNSET else signed.opening
     holder = only_holder(data.definition)
-    if data.count > on_paper:
+    if data.turnout > on_paper:
         yield from (note for note in signed.result.notes if note not in counted.notes)
         yield from _who_has_opened(proof, holder)
     yield from _changes_of_roll(data, proof)

@@ -18,6 +18,8 @@ from ballot.installation import CallAddress
 from ballot.requests import NodeInfo
 
 REPORT_OF_BALLOTS: Final = "report_opening.report.ballots"
+PAPER_TOTALS: Final = "contest.rules.paper_totals"
+"""A question with several marks is sealed with this rule if all nodes and sites can read it."""
 SLEEP: Final = "record.asleep"
 """Managers ask for this level before an election sleeps: older nodes would miss its writer."""
 ONE_HOLDER: Final = "holders=1"
@@ -48,6 +50,7 @@ LEVELS: Final = {
     "contest.rules.casting_vote": 10,
     "long_about": 11,
     SMALL_BOX: 11,
+    PAPER_TOTALS: 11,
     **{
         name: rule.level
         for action, rule in ACTION_RULES.items()

@@ -162,7 +162,7 @@ ACTION_RULES: Final[Mapping[type[m.Command], ActionRule]] = {
         changes=lambda what: ("status", "closing time"),
         has_private_request=True,  # ballots on paper are not public before their count
         skips_questions=True,
-        own_fields={"ballots": (), "given": 0},
+        own_fields={"ballots": (), "given": 0, "totals": msgspec.UNSET},
     ),
     m.SetBoxAside: ActionRule(
         m.BoxSetAside,

@@ -37,6 +37,7 @@ COMMANDS: Final[dict[type[m.Event], type[m.Command]]] = {
     m.EnvelopeCasted: m.CastEnvelope,
     m.EnvelopesOpened: m.RecordOpening,
     m.SlipsGiven: m.GiveSlips,
+    m.TotalsCounted: m.CountSlips,
 }
 """The command of each event. It gets the fields that both have, and those of `_missing_fields`."""
 REQUESTS: Final = (m.ActionRequested, m.RequestAdded)
@@ -163,7 +164,7 @@ def _missing_fields(state: Election, event: m.Event) -> dict[str, Any]:
         return {"locked": True}
     if isinstance(event, m.SlipsCounted):
         return {
-            "box": sum(number for number, _ in event.ballots),
+            "box": event.box,
             "given": state.paper_ballots.given,
         }
     if isinstance(event, m.VotersRemoved):

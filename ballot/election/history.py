@@ -195,10 +195,10 @@ class History(Projection):
 
     def slips_counted(self, event: m.SlipsCounted) -> None:
         """Until now, ballots on paper were not public: that would show who votes when."""
-        in_box = sum(number for number, _ in event.ballots)
         marked = self._take_marked()
-        box, self._has_box = box_number(event.ballots), True
-        self._add(event, slips=in_box, slips_given=event.members, box=box, marked=marked)
+        totals = event.totals if isinstance(event, m.TotalsCounted) else None
+        box, self._has_box = box_number(event.ballots, totals), True
+        self._add(event, slips=event.box, slips_given=event.members, box=box, marked=marked)
 
     def box_set_aside(self, event: m.BoxSetAside) -> None:
         self._add(event, marked=self._take_marked())

@@ -152,6 +152,9 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     quorum or majority has settled the motion. The officers' form sets this rule, and a program that
     creates such a vote must set it too. Without it, the signed result of a tie can be wrong, and
     pages show a correction. It has no effect on other votes."""
+    paper_totals: bool | UnsetType = UNSET
+    """Plurality and approval: officers may enter paper ballots that have several marks as each
+    candidate's total. The officers' pages set this rule when they seal such a question."""
 
 
 class Contest(msgspec.Struct, frozen=True):
@@ -334,6 +337,15 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The voter's marks."""
     precinct: str | None = None
     """The precinct in which the ballot was cast, if known."""
+
+
+class Totals(msgspec.Struct, frozen=True):
+    """Paper ballots of which only the sums are known: see `ballot.election.paper_totals`."""
+
+    ballots: int
+    """The number of these ballots. None of them is blank or invalid."""
+    votes: tuple[tuple[str, int], ...]
+    """The id and the total of each candidate who has votes, sorted by id."""
 
 
 # --- answers -----------------------------------------------------------------------------------
@@ -567,11 +579,13 @@ class CountSlips(ElectionCommand, frozen=True, kw_only=True, tag="count_slips"):
     - ballots: each choice, with its number
     - box: how many ballots were in the box
     - given: `PaperBallots.given`, as the officer has seen it
+    - totals: the rest of the box, with the rule `paper_totals`
     """
 
     ballots: tuple[tuple[int, Choice], ...]
     box: int
     given: int
+    totals: Totals | UnsetType = UNSET
 
 
 class SetBoxAside(ElectionCommand, frozen=True, kw_only=True, tag="set_box_aside"):
@@ -1011,6 +1025,25 @@ class SlipsCounted(ElectionEvent, frozen=True, tag="sl"):
     ballots: tuple[tuple[int, Choice], ...]
     members: int
 
+    @property
+    def box(self) -> int:
+        """The number of ballots in the box."""
+        return sum(number for number, _ in self.ballots)
+
+
+class TotalsCounted(SlipsCounted, frozen=True, tag="tc"):
+    """All paper ballots were entered: some as `totals`, and only the others as `ballots`."""
+
+    totals: Totals
+
+    @property
+    def box(self) -> int:
+        """The number of ballots in the box."""
+        return super().box + self.totals.ballots
+
+
+TotalsCounted.kind = SlipsCounted.kind
+
 
 class BoxSetAside(ElectionEvent, frozen=True, tag="ba"):
     """The paper ballots were set aside, and their members have new codes: see `SetBoxAside`."""
@@ -1058,6 +1091,7 @@ Event: TypeAlias = (
     | NameCorrected
     | SlipsGiven
     | SlipsCounted
+    | TotalsCounted
     | TieDecided
     | SharesAdded
     | SharesRemoved

@@ -22,7 +22,9 @@ from typing import Final, Literal
 import msgspec
 
 from ballot.election import messages as m
+from ballot.election.candidates import present
 from ballot.election.envelopes import short_number
+from ballot.election.paper_totals import totals_problem
 from ballot.election.state import Election, PaperBallots
 from ballot.election.validation import SECRET_BALLOTS_MIN, Problem, choice_problem
 
@@ -44,16 +46,18 @@ def are_missing(on_paper: PaperBallots) -> bool:
     return on_paper.out > 0 and not on_paper.counted_at
 
 
-def box_number(ballots: Iterable[tuple[int, m.Choice]]) -> str:
+def box_number(ballots: Iterable[tuple[int, m.Choice]], totals: m.Totals | None = None) -> str:
     """Returns the number of a box: a short hash of its ballots, in whatever order they come.
 
     Officers see it when they enter the ballots. The history shows it, too, so they notice if the
     log has other ones.
     """
-    totals = Counter[bytes]()
+    numbers = Counter[bytes]()
     for number, choice in ballots:
-        totals[msgspec.msgpack.encode(choice)] += number
-    return short_number(hashlib.sha256(msgspec.msgpack.encode(sorted(totals.items()))).digest())
+        numbers[msgspec.msgpack.encode(choice)] += number
+    if totals:
+        numbers[msgspec.msgpack.encode(("totals", totals.votes))] = totals.ballots
+    return short_number(hashlib.sha256(msgspec.msgpack.encode(sorted(numbers.items()))).digest())
 
 
 def cast_problem(state: Election, voter: str, at: int) -> Problem | None:
@@ -102,6 +106,10 @@ def count_problem(state: Election, command: m.CountSlips) -> Problem | None:
             "it and check again",
         )
     total = sum(number for number, _ in command.ballots)
+    if command.totals:
+        if reason := totals_problem(present(definition, state.candidates).contest, command.totals):
+            return "bad_ballot", str(reason)
+        total += command.totals.ballots
     if any(number < 1 for number, _ in command.ballots) or total != command.box:
         in_box = "1 ballot was" if command.box == 1 else f"{command.box:,} ballots were"
         entered = "1 was" if total == 1 else f"{total:,} were"

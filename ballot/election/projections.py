@@ -172,7 +172,7 @@ class Summary(Projection):
         self._change(event, slips=self._now.slips + len(event.credentials))
 
     def slips_counted(self, event: m.SlipsCounted) -> None:
-        in_box = sum(number for number, _ in event.ballots)
+        in_box = event.box
         casted = self._now.casted_ballots + in_box
         self._change(event, casted_ballots=casted, slips=in_box, slips_counted=True)
 

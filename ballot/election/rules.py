@@ -416,6 +416,8 @@ def _on_paper(
         return m.SlipsGiven(*header, command.credentials)
     if problem := paper_ballots.count_problem(state, command):
         return problem
+    if command.totals:
+        return m.TotalsCounted(*header, command.ballots, state.paper_ballots.out, command.totals)
     return m.SlipsCounted(*header, command.ballots, state.paper_ballots.out)
 
 
@@ -628,7 +630,9 @@ def evolve(state: Election, event: m.Event) -> Election:
         case m.SlipsCounted():
             for number, choice in event.ballots:
                 _add_choice(state, choice, number)
-                state.paper_ballots.counted += number
+            if isinstance(event, m.TotalsCounted):
+                state.paper_totals = event.totals
+            state.paper_ballots.counted += event.box
             state.paper_ballots.counted_at = event.at
         case m.BoxSetAside():
             _replace_codes(state, event.credentials, event.replacements)
@@ -718,7 +722,8 @@ def _evolve_opening(state: Election, event: m.Event) -> None:
         _add_choice(state, choice_of(state.definition.contest, marks))
     if event.complete:
         report = opening.agreed(state.opening, "outer")
-        opened = sum(state.counts) - state.paper_ballots.counted
+        in_totals = state.paper_totals.ballots if state.paper_totals else 0
+        opened = sum(state.counts) + in_totals - state.paper_ballots.counted
         unopened = report.envelopes - opened if report is not None else 0
         if unopened > 0:
             _add_choice(state, INFORMAL, unopened)
@@ -786,6 +791,7 @@ def count_inputs(state: Election, lot: str = "") -> CountInputs:
         decisions=state.ties,
         slips=state.paper_ballots.counted,
         set_aside=state.paper_ballots.set_aside,
+        totals=state.paper_totals,
         shares=shares,
     )
 

@@ -138,6 +138,8 @@ class Election(msgspec.Struct):
     paper_ballots: PaperBallots = msgspec.field(default_factory=PaperBallots)
     ties: tuple[m.TieDecision, ...] = ()
     """The decisions of officers, the oldest first."""
+    paper_totals: m.Totals | None = None
+    """The paper ballots that are not in `counts`, because only their sums are known."""
 
     @property
     def from_browsers(self) -> int:

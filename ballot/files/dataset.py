@@ -52,6 +52,11 @@ class Dataset(msgspec.Struct, frozen=True):
     groups: tuple[BallotGroup, ...] = ()
 
     @property
+    def turnout(self) -> int:
+        """The number of all ballots: `count`, and those of which only the totals are known."""
+        return self.count + (self.inputs.totals.ballots if self.inputs.totals else 0)
+
+    @property
     def present(self) -> Definition:
         """The definition with the candidates as they are now, for people."""
         return present(self.definition, self.inputs.changes)
@@ -89,6 +94,8 @@ def ballots(dataset: Dataset, *, seed: int = 0) -> Iterator[Ballot]:
     """
     import random  # slow to load, and not needed for a count
 
+    if dataset.inputs.totals:
+        raise FileError(dataset.path, None, "has totals of paper ballots, which cannot be cast")
     if dataset.count > BALLOTS_MAX:
         raise FileError(dataset.path, None, f"has more than {BALLOTS_MAX:,} ballots to cast")
     order = array("I")

@@ -45,5 +45,8 @@ def with_withdrawals(data: Dataset, withdrawn: Sequence[str]) -> Dataset:
         changes = replace(changes, withdrawn=(*changes.withdrawn, id))
     if changes == data.inputs.changes:
         return data
+    if data.inputs.totals:
+        note = "Totals do not show which paper ballots are blank now, so there may be more of them."
+        data = replace(data, notes=(*data.notes, note))
     # result.json belongs to the count with these candidates, so it is not compared.
     return replace(data, inputs=replace(data.inputs, changes=changes), expected=None)

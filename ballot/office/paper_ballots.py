@@ -11,10 +11,11 @@ from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
-from ballot.election.messages import Choice, Contest, Definition
+from ballot.election.messages import Choice, Contest, Definition, Totals
 from ballot.election.paper_ballots import box_number
+from ballot.election.paper_totals import allows_totals, totals_problem
 from ballot.election.validation import KIND_OF_METHOD, choice_problem
-from ballot.i18n.language import later, say, say_count
+from ballot.i18n.language import later, say, say_count, translated
 from ballot.i18n.numbers import whole_number
 from ballot.office.database import OfficeError
 from ballot.report.names import candidate_names, with_usual_answers
@@ -37,10 +38,14 @@ class EnteredBoxes:
     def __init__(self) -> None:
         self._numbers: dict[tuple[str, str], dict[str, str]] = {}
 
-    def enter(self, vote: str, officer: str, ballots: Mapping[str, Ballots]) -> None:
-        """Keeps the numbers for these ballots of each question."""
+    def enter(
+        self, vote: str, officer: str, ballots: Mapping[str, Ballots], totals: Mapping[str, Totals]
+    ) -> None:
+        """Keeps the numbers for these ballots and totals of each question."""
         self._numbers.pop((vote, officer), None)
-        self._numbers[vote, officer] = {key: box_number(each) for key, each in ballots.items()}
+        self._numbers[vote, officer] = {
+            key: box_number(each, totals.get(key)) for key, each in ballots.items()
+        }
         if len(self._numbers) > BOXES_KEPT_MAX:
             del self._numbers[next(iter(self._numbers))]
 
@@ -79,24 +84,78 @@ def from_totals(definition: Definition, totals: Mapping[str, str]) -> Ballots:
             "Upload a spreadsheet with one ballot per row."
         )
         raise OfficeError(say(text, title=title))
+    return tuple(
+        (number, Choice("x" if id in OTHERS else KIND_OF_METHOD[contest.method], ((id,),)))
+        for id, number in _numbers(definition, totals).items()
+    )
+
+
+def _numbers(definition: Definition, totals: Mapping[str, str]) -> dict[str, int]:
+    """Returns the typed totals that are not 0. Raises OfficeError."""
+    title = definition.title
     names = candidate_names(with_usual_answers(definition).contest)
-    found = []
+    found = {}
     for id, text in totals.items():
-        choice = Choice("x" if id in OTHERS else KIND_OF_METHOD[contest.method], ((id,),))
         name = names[id].full if id in names else say(OTHERS.get(id, id))
         if number := number_of(text, say("“{title}”, {name}", title=title, name=name)):
-            found.append((number, choice))
-    return tuple(found)
+            found[id] = number
+    return found
 
 
-def check_box(sealed: Mapping[str, Definition], box: int, ballots: Mapping[str, Ballots]) -> None:
+def with_uploaded(
+    definition: Definition, typed: Mapping[str, str], uploaded: Mapping[str, int]
+) -> dict[str, str]:
+    """Fills the fields of the form with the totals of a spreadsheet. Raises OfficeError.
+
+    A candidate who has withdrawn has no field, and so gets no votes.
+    """
+    if any(uploaded.get(id, n) != n for id, n in _numbers(definition, typed).items()):
+        text = later(
+            "The totals that you typed for “{title}” differ from those in the spreadsheet. Use "
+            "only one of the two."
+        )
+        raise OfficeError(say(text, title=definition.title))
+    return {id: str(uploaded.get(id, text)) for id, text in typed.items()}
+
+
+def box_content(
+    definition: Definition, box: int, typed: Mapping[str, str], read: Ballots
+) -> tuple[Ballots, Totals | None]:
+    """Returns the known ballots of a question, and the totals of the rest. Raises OfficeError.
+
+    `definition` has the candidates who stand now, and `read` the ballots of a spreadsheet.
+    """
+    if not allows_totals(definition.contest):
+        return from_totals(definition, typed) + read, None
+    ballots = from_totals(definition, {id: typed[id] for id in OTHERS if id in typed}) + read
+    votes = sorted((id, n) for id, n in _numbers(definition, typed).items() if id not in OTHERS)
+    rest = box - sum(number for number, _ in ballots)
+    if not votes or rest < 0:  # `check_box` compares these ballots with the box
+        return ballots, None
+    totals = Totals(rest, tuple(votes))
+    if problem := totals_problem(definition.contest, totals):
+        reason = say("“{title}”: {reason}.", title=definition.title, reason=translated(problem))
+        advice = say("Check the totals, and the numbers of blank and invalid ballots.")
+        raise OfficeError(f"{reason} {advice}")
+    return ballots, totals
+
+
+def check_box(
+    sealed: Mapping[str, Definition],
+    box: int,
+    ballots: Mapping[str, Ballots],
+    totals: Mapping[str, Totals] | None = None,
+) -> None:
     """Raises OfficeError if a question cannot have these ballots, or has others than the box."""
     for key, found in ballots.items():
         title = sealed[key].title
         for _, choice in found:
             if problem := choice_problem(sealed[key].contest, choice):
                 raise OfficeError(say("“{title}”: {reason}.", title=title, reason=problem[1]))
-        if (total := sum(number for number, _ in found)) != box:
+        total = sum(number for number, _ in found)
+        if totals and key in totals:
+            total += totals[key].ballots
+        if total != box:
             differs = say_count(
                 box,
                 "{n} ballot was in the box, but “{title}” has {total}.",

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from ballot.election.candidates import present
 from ballot.election.messages import UNKNOWN_CANDIDATE, CandidateChanges, Choice, Definition
+from ballot.election.paper_totals import allows_totals
 from ballot.election.scores import choice_to_scores, scores_to_choice
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.files.dataset import OVERVOTED, Dataset
@@ -34,7 +35,8 @@ from ballot.files.tables.roles import FEW, HEAD_ROWS_MAX, Reading, SourceTable
 from ballot.files.tables.table import READINGS_MAX, likeliest_reading
 from ballot.i18n.language import current, language, later, say, say_count, speaking
 from ballot.i18n.numbers import listing
-from ballot.office.paper_ballots import Ballots, most_choices, nameless_file
+from ballot.office.paper_ballots import OTHERS, Ballots, most_choices, nameless_file
+from ballot.office.tally_sheet import read_totals
 from ballot.report.names import candidate_names, with_usual_answers
 
 SEATS = 99
@@ -54,11 +56,13 @@ class PaperTable(msgspec.Struct, frozen=True):
 
     - rows: ballots with their row numbers, if each row is one. Of a huge table, it is a sample
     - ignored: the headings of the columns that are no part of the ballots
+    - totals: the numbers by candidate or `OTHERS`, if the table has those in place of ballots
     """
 
     ballots: Ballots
     rows: tuple[tuple[int, Choice], ...] = ()
     ignored: tuple[str, ...] = ()
+    totals: dict[str, int] = {}
 
 
 def read_table(
@@ -89,6 +93,7 @@ class _SealedReader:
         # For the general reader, a motion has no answers but Yes, No and Abstain.
         self._method = "plurality" if self._kind == "v" else self._contest.method
         self._ids = _ids(definition, changes, code)
+        self._code = code
         self._standing = {each.id for each in present(definition, changes).contest.candidates}
 
     def read(self) -> PaperTable:
@@ -97,8 +102,11 @@ class _SealedReader:
             seats = SEATS if self._contest.method == "plurality" else self._contest.seats
             data = load_election(self._file, method=self._method, seats=seats, told=SETTLED)
             return PaperTable(self._ballots(data))
+        filled = [each for each in read_sheets(self._file, EXPECTED[self._kind], []) if each.end]
+        if allows_totals(self._contest) and (totals := self._totals(filled)):
+            return PaperTable((), totals=totals)
         errors: list[FileError] = []
-        for sheets, told in self._layouts():
+        for sheets, told in self._layouts(filled):
             try:
                 reading = self._reading(sheets, told)
                 table = self._table(reading, told)
@@ -110,11 +118,26 @@ class _SealedReader:
             return table
         raise errors[0]
 
+    def _totals(self, sheets: list[Sheet]) -> dict[str, int] | None:
+        """Returns the tellers' totals, unless the file has ballots or several sheets with names."""
+        named = [
+            sheet
+            for sheet in sheets
+            if any(key(cell) in self._ids for row in sheet.rows[:HEAD_ROWS_MAX] for cell in row)
+        ]
+        if len({sheet.name for sheet in named}) != 1:
+            return None
+        labels: dict[str, str] = {}
+        for spoken in (current(), language(self._code)):
+            with speaking(spoken):
+                labels |= {key(say(text)): id for id, text in OTHERS.items()}
+        found = (read_totals(sheet.rows, labels | self._ids) for sheet in named)
+        return next(filter(None, found), None)
+
     # --- where the ballots are -----------------------------------------------------------------
 
-    def _layouts(self) -> Iterator[tuple[list[Sheet], ReadOptions]]:
+    def _layouts(self, sheets: list[Sheet]) -> Iterator[tuple[list[Sheet], ReadOptions]]:
         """Yields the layouts to try, the most certain one first."""
-        sheets = [each for each in read_sheets(self._file, EXPECTED[self._kind], []) if each.end]
         if self._kind == "r" and len(self._standing) < len(self._contest.candidates):
             self._ids = self._shared_with_withdrawn(sheets) | self._ids
         names = {

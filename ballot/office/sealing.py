@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from ballot.client import CommandTimeout, Elections
 from ballot.election import messages as m
 from ballot.election.codes import CODE_BYTES, new_code
+from ballot.election.paper_totals import with_totals_rule
 from ballot.election.validation import SECRET_BALLOTS_MIN, definition_problem
 from ballot.i18n.language import later, say, translated
 from ballot.office.actions import NO_ANSWER, SECONDS_MAX
@@ -47,11 +48,13 @@ def freeze(
     holders: tuple[m.Holder, ...] = (),
     *,
     small_box: bool = False,
+    paper_totals: bool = False,
 ) -> StoredVote:
     """Gives each member a code, and fixes the definitions. Raises OfficeError.
 
     `revision` is that of the page on which the officer has read what is sealed. `holders` open the
     envelopes of a secret vote. With `small_box`, such a vote gets the rule of that name.
+    With `paper_totals`, questions with several marks get the rule of that name.
     """
     with store.change():
         vote, officers = store.vote(key), store.officers()
@@ -68,6 +71,8 @@ def freeze(
             questions = definitions(vote.paper, key)
         except BadDraft as error:
             raise OfficeError(str(error)) from None
+        if paper_totals:
+            questions = {each: with_totals_rule(question) for each, question in questions.items()}
         members = [replace(member, code=random_code()) for member in store.members(key)]
         if not members:
             raise OfficeError(say("The member list is empty."))
@@ -110,6 +115,14 @@ async def check_versions(cluster: Elections, what: m.Command | m.Definition | st
     if refused is not None:
         text = later("{reason}. Contact the administrator.")
         raise OfficeError(say(text, reason=refused.text))
+
+
+def can_use_totals(vote: StoredVote) -> bool:
+    """Returns whether the rule `paper_totals` matters to a draft. If not, no node is asked."""
+    with suppress(BadDraft):  # `freeze` says what is wrong
+        questions = definitions(vote.paper, vote.key).values()
+        return any(with_totals_rule(each) != each for each in questions)
+    return False
 
 
 async def check_draft(cluster: Elections, vote: StoredVote) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from functools import cache
+from functools import cache, partial
 from hashlib import sha256
 from typing import Annotated, Final, TypeAlias
 
@@ -79,6 +79,8 @@ class CountInputs(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     set_aside: Annotated[int, msgspec.Meta(ge=0)] = 0
     """How many paper ballots were set aside. They are not among the ballots."""
     shares: Shares | None = None
+    totals: m.Totals | None = None
+    """Further ballots, of which only the sums are known. They are included in `slips`."""
 
     @property
     def salt(self) -> bytes:
@@ -113,6 +115,9 @@ def count(definition: m.Definition, ballots: Ballots, inputs: CountInputs = NO_I
             "concerned were given new links to vote again."
         )
         result = with_notes(result, Phrase(note, number=inputs.set_aside))
+    if inputs.totals:
+        text = later("Paper ballots entered as totals, not one by one: {number}.")
+        result = with_notes(result, Phrase(text, number=inputs.totals.ballots))
     return with_decision(result, inputs.decisions)
 
 
@@ -128,6 +133,10 @@ def _count(
     if method is None:
         known = ", ".join(METHODS)
         raise LookupError(f"unknown method {definition.contest.method!r}; use {known}")
+    if inputs.totals:
+        if method is not most_votes:
+            raise LookupError(f"the method {definition.contest.method!r} cannot count totals")
+        method = partial(most_votes, totals=inputs.totals)
     known_quorum = with_known_quorum(definition, inputs.eligible)
     lot = inputs.lot
     text = cache(lambda: lot or ballots_hash(ballots))  # the hash takes as long as a count
@@ -166,12 +175,14 @@ def ballots_hash(ballots: Ballots) -> str:
 # --- one round: the most votes -----------------------------------------------------------------
 
 
-def most_votes(definition: m.Definition, ballots: Ballots, lot_seed: LotSeed) -> Result:
+def most_votes(
+    definition: m.Definition, ballots: Ballots, lot_seed: LotSeed, totals: m.Totals | None = None
+) -> Result:
     """Plurality and approval: the candidates with the most votes win.
 
     A ballot may choose up to `choices_limit` candidates.
     """
-    result = _with_tally(definition, ballots)
+    result = _with_tally(definition, ballots, totals)
     winners, ties = _fill_seats(definition.contest, result.tally or {}, lot_seed)
     if ties and definition.contest.rules.tie == "officers":
         (tie,) = ties
@@ -181,7 +192,9 @@ def most_votes(definition: m.Definition, ballots: Ballots, lot_seed: LotSeed) ->
     return msgspec.structs.replace(result, winners=winners, ties=ties)
 
 
-def _with_tally(definition: m.Definition, ballots: Ballots) -> Result:
+def _with_tally(
+    definition: m.Definition, ballots: Ballots, totals: m.Totals | None = None
+) -> Result:
     """Returns a result without winners, but with the votes of each candidate."""
     contest = definition.contest
     tally = {candidate.id: 0 for candidate in contest.candidates}
@@ -192,6 +205,14 @@ def _with_tally(definition: m.Definition, ballots: Ballots) -> Result:
         if category == "votes":
             for candidate in choice.marks[0]:
                 tally[candidate] += n
+    if totals:
+        standing = {id: votes for id, votes in totals.votes if id in tally}
+        for candidate, votes in standing.items():
+            tally[candidate] += votes
+        # After a later withdrawal, only those ballots count as blank that must be blank.
+        valid = min(totals.ballots, sum(standing.values()))
+        categories["votes"] += valid
+        categories["blank"] += totals.ballots - valid
     return msgspec.structs.replace(empty_result(definition, categories), tally=tally)
 
 

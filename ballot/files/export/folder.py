@@ -1,6 +1,6 @@
 """Reads and writes an election in a directory.
 
-    election.json           candidates and rules (format ballot-election/1 to 3: see `_format`)
+    election.json           candidates and rules (format ballot-election/1 to 4: see `_format`)
     ballots.jsonl[.gz]      one JSON object per line: a ballot, and the number of identical ones
     members.jsonl           by share: the same with numbers of members, since the other has votes
     result.json             optional: the expected result
@@ -21,6 +21,7 @@ from ballot.election import messages as m
 from ballot.election.candidates import changes_problem
 from ballot.election.counting.tally import NO_INPUTS, CountInputs, Shares
 from ballot.election.opening import only_holder
+from ballot.election.paper_totals import totals_problem
 from ballot.election.validation import (
     KIND_NAMES,
     KIND_OF_METHOD,
@@ -125,6 +126,12 @@ def load(
     if method is not None and method != election.contest.method:
         election.contest.method = method
         election.contest.rules |= new_rules(method, {})
+    is_limit_lower = (
+        election.contest.method == "plurality" and 0 < (seats or 0) < election.contest.seats
+    )
+    if election.totals and is_limit_lower and election.contest.max_choices is msgspec.UNSET:
+        problem = "totals do not show which ballots have too many marks for fewer seats"
+        raise FileError(file, None, f"{problem}; count it without --seats")
     election.contest.seats = seats or election.contest.seats
     definition, ignored = _definition(file, election)
     name = election.ballots.file
@@ -234,7 +241,7 @@ def encoded(data: Dataset) -> dict[str, bytes]:
 
 def _format(data: Dataset) -> str:
     """Returns a later format for what earlier versions would count or check in a wrong way."""
-    if data.definition.small_box:
+    if data.definition.small_box or data.definition.contest.rules.paper_totals:
         return FORMAT_4
     if data.definition.contest.rules.casting_vote:
         return FORMAT_3
@@ -302,6 +309,11 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
         reason := changes_problem(definition, election.changes)
     ):
         raise FileError(file, None, f"changes: {reason}")
+    if totals := election.totals:
+        if reason := totals_problem(contest, totals):
+            raise FileError(file, None, f"totals: {reason}")
+        if totals.ballots > election.slips or election.shares:
+            raise FileError(file, None, "totals: they cover more ballots than were on paper")
     return definition, notes
 
 

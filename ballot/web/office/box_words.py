@@ -44,13 +44,19 @@ class BoxWords:
         self._contest = with_usual_answers(definition).contest
         self._names = whole_names(self._contest)
 
-    def summary(self, ballots: Ballots) -> list[str]:
+    def summary(self, ballots: Ballots, totals: m.Totals | None) -> list[str]:
         """Returns the totals, and how many ballots do not count in full."""
         invalid = sum(n for n, choice in ballots if _is_invalid(choice))
-        lines = [self._totals(without_invalid(ballots)), say("Invalid ballots: {n}", n=invalid)]
+        lines = [
+            self._totals(without_invalid(ballots), totals),
+            say("Invalid ballots: {n}", n=invalid),
+        ]
         if irregular := sum(n for n, choice in ballots if self._is_irregular(choice)):
             text = later("Ballots that skip a rank, or repeat a rank or a name: {n}")
             lines.append(say(text, n=irregular))
+        if totals:
+            text = later("Paper ballots entered as totals, not one by one: {number}.")
+            lines.append(say(text, number=totals.ballots))
         return lines
 
     def grouped(self, ballots: Ballots) -> list[str]:
@@ -60,7 +66,7 @@ class BoxWords:
             for n, each in sorted(ballots, key=lambda each: -each[0])
         ]
 
-    def preview(self, ballots: Ballots, table: PaperTable) -> BoxPreview:
+    def preview(self, ballots: Ballots, table: PaperTable, totals: m.Totals | None) -> BoxPreview:
         """Describes all `ballots`, and how those among them were read that come from a table."""
         wrong = tuple((n, c) for n, c in table.ballots if _is_invalid(c) or self._is_irregular(c))
         choices = {choice for _, choice in wrong}
@@ -71,7 +77,7 @@ class BoxWords:
         if (more := len(faulty) - FAULTY_ROWS_MAX) > 0:
             faulty[FAULTY_ROWS_MAX:] = [say("and {n} more", n=more)]
         first = first or self.grouped(table.ballots[:FIRST_ROWS])
-        return BoxPreview(self._title, self.summary(ballots), first, faulty, table.ignored)
+        return BoxPreview(self._title, self.summary(ballots, totals), first, faulty, table.ignored)
 
     def _row(self, line: int, choice: m.Choice) -> str:
         return say("Row {n}: {choice}", n=line, choice=self._marks(choice))
@@ -97,9 +103,9 @@ class BoxWords:
             return bool(ids) and not choice.marks[0]
         return any(len(rank) != 1 for rank in choice.marks)
 
-    def _totals(self, ballots: Ballots) -> str:
+    def _totals(self, ballots: Ballots, sums: m.Totals | None) -> str:
         """Returns what officers can count by hand: votes, points, or marks at the first rank."""
-        totals = Counter[str]()
+        totals = Counter(dict(sums.votes if sums else ()))
         others = Counter[str]()
         for count, choice in ballots:
             if choice.kind == "x":

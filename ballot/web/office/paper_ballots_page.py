@@ -11,8 +11,9 @@ from litestar.di import NamedDependency
 
 from ballot.client import new_id
 from ballot.election.candidates import present, with_names
-from ballot.election.messages import CountSlips, SetBoxAside
+from ballot.election.messages import CountSlips, SetBoxAside, Totals
 from ballot.election.paper_ballots import Kind, are_missing, needed
+from ballot.election.paper_totals import allows_totals
 from ballot.election.small_box import HANDED_OUT_MAX, leaves_time
 from ballot.election.validation import SECRET_BALLOTS_MIN
 from ballot.i18n.language import later, say, say_count
@@ -24,12 +25,13 @@ from ballot.office.member_changes import Click, MemberChanges
 from ballot.office.paper_ballots import (
     OTHERS,
     Ballots,
+    box_content,
     check_box,
     from_field,
-    from_totals,
     number_of,
     takes_totals,
     to_field,
+    with_uploaded,
 )
 from ballot.office.paper_table import PaperTable
 from ballot.office.small_box import (
@@ -108,12 +110,15 @@ class BoxQuestion(msgspec.Struct, frozen=True):
     """A question whose ballots are entered. `totals` are the fields for numbers of ballots.
 
     `needs_table`: they do not say what is on all ballots.
+    `has_sums`: a ballot can be in the totals of several candidates.
     """
 
     number: int
     title: str
     totals: tuple[tuple[str, str], ...]
     needs_table: bool
+    has_sums: bool
+    has_withdrawals: bool
 
 
 def _state(view: VoteState, member: Member) -> str:
@@ -155,10 +160,20 @@ def _questions(vote: StoredVote, view: VoteState) -> list[BoxQuestion]:
         if status.status != "open" or not are_missing(status.paper_ballots):
             continue
         contest = with_usual_answers(present(sealed, status.candidates)).contest
-        has_totals = takes_totals(sealed.contest)
+        has_sums = allows_totals(sealed.contest)
+        has_totals = takes_totals(sealed.contest) or has_sums
         names = [(id, name.full) for id, name in candidate_names(contest).items() if has_totals]
         others = [(id, say(text)) for id, text in OTHERS.items()]
-        found.append(BoxQuestion(number, sealed.title, (*names, *others), not has_totals))
+        found.append(
+            BoxQuestion(
+                number,
+                sealed.title,
+                (*names, *others),
+                needs_table=not has_totals,
+                has_sums=has_sums,
+                has_withdrawals=bool(status.candidates.withdrawn),
+            )
+        )
     return found
 
 
@@ -307,29 +322,36 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
             say("Something has changed since you opened this page. Check it and try again.")
         )
     ballots: dict[str, Ballots] = {}
+    totals: dict[str, Totals] = {}
     tables: dict[str, PaperTable] = {}
     fields = {name: text for name, text in form.texts.items() if name not in ("action", "preview")}
     for question in questions:
         key = keys[question.number - 1]
         sealed, file = vote.sealed[key], form.files.get(f"table{question.number}")
         ids = [id for id, _ in question.totals]
-        totals = {id: form.texts.get(f"total{question.number}.{id}", "") for id in ids}
-        ballots[key] = from_totals(sealed, totals)
+        typed = {id: form.texts.get(f"total{question.number}.{id}", "") for id in ids}
+        candidates = view.questions[key].candidates
+        standing = present(sealed, candidates)
+        read: Ballots = ()
         if file is not None:
-            candidates = view.questions[key].candidates
             table = file.filename, await file.read(), sealed, candidates, vote.paper.language
             try:
                 tables[key] = await jobs.run(paper_table, *table)
             except JobError as error:
                 raise OfficeError(str(error)) from None
-            ballots[key] += tables[key].ballots
-            fields[f"read{question.number}"] = to_field(tables[key].ballots)
+            read = tables[key].ballots
+            fields[f"read{question.number}"] = to_field(read)
+            typed = with_uploaded(standing, typed, tables[key].totals)
+            fields |= {f"total{question.number}.{id}": text for id, text in typed.items()}
         elif checked := fields.get(f"read{question.number}"):
-            ballots[key] += from_field(checked)
-        elif question.needs_table and sum(number for number, _ in ballots[key]) < box:
+            read = from_field(checked)
+        ballots[key], sums = box_content(standing, box, typed, read)
+        if sums:
+            totals[key] = sums
+        if question.needs_table and not read and sum(number for number, _ in ballots[key]) < box:
             text = later("Choose a spreadsheet with the ballots for “{title}”.")
             raise OfficeError(say(text, title=sealed.title))
-    check_box(vote.sealed, box, ballots)
+    check_box(vote.sealed, box, ballots, totals)
     if vote.secrecy == "secret":  # else some questions would close, and others not
         for key in ballots:
             others = view.from_browsers(key)
@@ -350,21 +372,25 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
         previews = []
         for key, found in ballots.items():
             words = BoxWords(with_names(vote.sealed[key], view.questions[key].candidates))
-            previews.append(words.preview(found, tables.get(key, PaperTable(()))))
+            previews.append(words.preview(found, tables.get(key, PaperTable(())), totals.get(key)))
         return visit.page("office_box_preview.html", view=view, previews=previews, fields=fields)
     if not view.waits(CountSlips):  # a writer can record the box, and never answer
-        office.boxes.enter(vote.key, officer.name, ballots)
+        office.boxes.enter(vote.key, officer.name, ballots, totals)
     async with visit.actions() as actions:
         await actions.act(
             CountSlips,
             form.id,
             form.seen,
-            lambda key: {"ballots": ballots[key], "given": given[keys.index(key)]},
+            lambda key: {
+                "ballots": ballots[key],
+                "given": given[keys.index(key)],
+                "totals": totals.get(key, msgspec.UNSET),
+            },
             only=ballots,
             box=box,
             reason=form.reason,
         )
-    office.boxes.enter(vote.key, officer.name, ballots)
+    office.boxes.enter(vote.key, officer.name, ballots, totals)
     return visit.go()
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from litestar import Response
 
-from ballot.cluster.versions import SMALL_BOX
+from ballot.cluster.versions import PAPER_TOTALS, SMALL_BOX
 from ballot.election.messages import Definition, ElectionClosed
 from ballot.election.vote import Vote
 from ballot.i18n.language import say, say_count
@@ -18,7 +18,7 @@ from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.owners import counted_twice
 from ballot.office.members.proxies import by_proxy
 from ballot.office.members.share_column import total
-from ballot.office.sealing import check_draft, create, freeze, may_seal
+from ballot.office.sealing import can_use_totals, check_draft, create, freeze, may_seal
 from ballot.report.conditions import conditions
 from ballot.report.names import with_usual_answers
 from ballot.report.sentences import method_sentences
@@ -104,7 +104,14 @@ async def seal(visit: Visit, revision: int) -> None:
             await check_draft(cluster, vote)
             opening = await office.holders() if vote.secrecy == "secret" else ()
             small_box = vote.secrecy == "secret" and await office.can_read(SMALL_BOX)
+            totals = can_use_totals(vote) and await office.can_read(PAPER_TOTALS)
             vote = freeze(
-                office.store, vote.key, revision, officer.name, opening, small_box=small_box
+                office.store,
+                vote.key,
+                revision,
+                officer.name,
+                opening,
+                small_box=small_box,
+                paper_totals=totals,
             )
         await create(office.store, vote, cluster, own)

@@ -299,8 +299,13 @@ class _Words:
             assert isinstance(action, m.CountSlips)
             words = BoxWords(self.sealed[key])
             title = question_titles(self.sealed)[key] if len(self.sealed) > 1 else ""
-            summary = [_number_line(box_number(action.ballots)), *words.summary(action.ballots)]
-            found.boxes.append(Box(title, summary, words.grouped(without_invalid(action.ballots))))
+            totals = action.totals or None
+            number = box_number(action.ballots, totals)
+            summary = [_number_line(number), *words.summary(action.ballots, totals)]
+            listed = without_invalid(action.ballots)
+            if totals and all(choice.kind == "x" for _, choice in listed):
+                listed = ()  # the blank ones alone would look like the whole box
+            found.boxes.append(Box(title, summary, words.grouped(listed)))
         return found
 
 

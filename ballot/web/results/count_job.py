@@ -70,6 +70,7 @@ class Counted(msgspec.Struct, frozen=True):
     - status, opening: those of the election in the counted log
     - due: the closing time, if voting closed as scheduled
     - restores: where the counted log may have lost ballots
+    - has_totals: whether some paper ballots were entered as totals
     """
 
     count: api_types.Count
@@ -87,6 +88,7 @@ class Counted(msgspec.Struct, frozen=True):
     due: int = 0
     restores: api_types.Restores | UnsetType = UNSET
     correction: bytes = b""
+    has_totals: bool = False
 
     @property
     def result(self) -> PublicResult:
@@ -138,6 +140,7 @@ def count_log(log: AuditedLog) -> Counted:
     made = counted(copy.key, state.status, how, definition, result, log.closed_at, inputs.eligible)
     restores = api_types.Restores(copy.community, tuple(log.restores))
     made = replace(made, opening=state.opening, due=log.due, restores=restores)
+    made = replace(made, has_totals=inputs.totals is not None)
     ballots = ballots_counted(state)
     if len(ballots) > DIFFERENT_MAX:  # no site exports them
         return made

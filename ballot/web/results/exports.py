@@ -12,7 +12,7 @@ from ballot.web.audit.signatures import SignedCount, signatures_fit
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection
 from ballot.web.base.jobs import SharedWork
 from ballot.web.results.count_job import Counted
-from ballot.web.results.counts import Counts
+from ballot.web.results.counts import Counts, NoResult
 from ballot.web.results.export_job import BallotFile, ballot_file
 from ballot.web.results.other_sites import OtherSites
 
@@ -48,6 +48,12 @@ class Exports:
         An export contains the counts of this site and of the `others`.
         """
         result, counts = await self._result(known), {}
+        if result.has_totals and file != "export.zip":
+            # A table would have to make up ballots, or be recounted to a wrong result.
+            raise NoResult(
+                "The paper ballots were entered as totals, so there is no table of all ballots. "
+                "Use export.zip, which has these totals and the other ballots, or results.csv."
+            )
         restores = result.restores
         if others is not None:
             answers = await others.ask(known.key, known.stats.version, again=True)

@@ -9,9 +9,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from ballot.election import messages as m
+from ballot.election.candidates import present
 from ballot.election.codes import code_hash, new_code
 from ballot.election.counting.tally import count
 from ballot.election.opening import STEPS
+from ballot.election.paper_totals import with_totals_rule
 from ballot.election.rules import ballots_counted, count_inputs
 from ballot.election.state import Election
 from ballot.election.validation import numbers_to_choice
@@ -49,7 +51,7 @@ def link_holders(form, members, proxies):
 class HeldVote(secret.Vote):
     """A sealed vote, secret or not. `roll` has the weight of each member by name.
 
-    With `is_old`, it is sealed as versions without the rule `casting_vote` sealed it.
+    With `is_old`, it is sealed as versions without `casting_vote` and `paper_totals` sealed it.
     """
 
     def __init__(self, form, roll, *, is_old=False):
@@ -58,6 +60,8 @@ class HeldVote(secret.Vote):
         if is_old:
             rules = replace(sealed.contest.rules, casting_vote=UNSET)
             sealed = replace(sealed, contest=replace(sealed.contest, rules=rules))
+        else:
+            sealed = with_totals_rule(sealed)
         self.is_secret = bool(draft.secret)
         if self.is_secret:
             sealed = replace(sealed, secrecy="secret", holders=secret.holders())
@@ -122,11 +126,22 @@ class HeldVote(secret.Vote):
 
     def enter_box(self, size, totals, table):
         """Enters the paper ballots: totals, and a spreadsheet unless it is empty."""
-        found = paper_ballots.from_totals(self.sealed, {id: str(n) for id, n in totals.items()})
+        changes = self.state.candidates
+        standing = present(self.sealed, changes)
+        typed = {id: str(n) for id, n in totals.items()}
+        rows = ()
         if table:
-            changes = self.state.candidates
-            found += read_table("box.csv", table.encode(), self.sealed, changes).ballots
-        self.officer(m.CountSlips, ballots=found, box=size, given=self.state.paper_ballots.given)
+            read = read_table("box.csv", table.encode(), self.sealed, changes)
+            typed = paper_ballots.with_uploaded(standing, typed, read.totals)
+            rows = read.ballots
+        found, sums = paper_ballots.box_content(standing, size, typed, rows)
+        self.officer(
+            m.CountSlips,
+            ballots=found,
+            totals=sums or UNSET,
+            box=size,
+            given=self.state.paper_ballots.given,
+        )
 
     def set_aside(self, size, members, successors):
         """Tries to set the box aside, and returns whether the rules allow it."""

@@ -60,6 +60,25 @@ def marks_limit(form):
     return int(form["choices1"] or usual)
 
 
+def tellers_totals(form, papers, standing):
+    """Returns what tellers write down for ballots with crosses: votes, blank and invalid ones."""
+    totals = dict.fromkeys([*standing, "blank", "informal"], 0)
+    for marks in papers:
+        left = {*marks} & {*standing}
+        for name in ["informal"] if len(left) > marks_limit(form) else left or ["blank"]:
+            totals[name] += 1
+    return totals
+
+
+def possible_totals(names, limit, ballots):
+    """Returns the votes of `names` in every box of so many valid ballots that are not blank."""
+    papers = [marks for marks in product((0, 1), repeat=len(names)) if 1 <= sum(marks) <= limit]
+    found = {(0,) * len(names)}
+    for _ in range(ballots):
+        found = {tuple(map(sum, zip(*pair, strict=True))) for pair in product(found, papers)}
+    return found
+
+
 # --- motions -----------------------------------------------------------------------------------
 
 

@@ -230,7 +230,18 @@ class Meeting:
             for member in successors[self.tellers.randint(0, 1) :]:
                 self.tellers.choice((self._vote_online, self._vote_on_paper))(member)
 
+    def _enter_totals(self):
+        totals = manual.tellers_totals(self.form, self.paper.values(), self.standing)
+        if self.random.random() < 0.5:
+            self.table = "Candidate,Votes\n" + "".join(f"{id},{n}\n" for id, n in totals.items())
+            totals = dict.fromkeys(totals, "")
+        self.vote.enter_box(len(self.paper), totals, self.table)
+
     def _enter_box(self):
+        has_crosses = self.method in ("plurality", "approval") and not self.is_old
+        if has_crosses and manual.marks_limit(self.form) > 1 and self.random.random() < 0.6:
+            self._enter_totals()
+            return
         filled = [marks for marks in self.paper.values() if marks]
         totals = Counter(blank=len(self.paper) - len(filled))
         if self.method == "motion":
@@ -269,6 +280,10 @@ class Meeting:
         assert result.ballots == turnout, f"{result.ballots} ballots instead of {turnout}"
         noted = re.findall(r"set aside\D*(\d+)", " ".join(result.notes))
         assert sum(map(int, noted)) == self.set_aside, f"{noted} instead of {self.set_aside} aside"
+        if self.method in ("plurality", "approval") and not self.form["shares"]:
+            right = manual.tellers_totals(self.form, (marks for _, marks in ballots), self.standing)
+            others = {"blank": result.blank, "informal": result.informal + result.overvoted}
+            assert result.tally | others == right, f"{result.tally | others} instead of {right}"
         if self.method != "motion":
             self._compare_election(result, manual.winners(self.form, ballots, self.standing))
             return

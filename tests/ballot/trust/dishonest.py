@@ -53,6 +53,7 @@ def likely(world):
         "shares": [m.VOTE, 9 * m.VOTE],
         "community": NAMES,
         "candidate": CANDIDATES,
+        "votes": [*CANDIDATES, 1, 2, 3, 5, 6],
         "mail": m.MAILS,
         "credential": [code.hex() for code in codes],
         "ballots": [b"", 0, 1, 5, *state.present.values()],
@@ -212,7 +213,8 @@ class Dishonest(World):
                     raise
                 return None
         # Without the lot: the writer can steer it, as the documents say.
-        return made.basis.ballots, made.eligible, self.state.candidates, self.state.ties
+        ballots = made.basis.ballots, self.state.paper_totals
+        return ballots, made.eligible, self.state.candidates, self.state.ties
 
     def named_ballots(self):
         choices = [*self.state.choices]

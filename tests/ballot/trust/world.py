@@ -86,6 +86,9 @@ class World:
         rules = m.Rules(tie="lot" if self.kind == "shares" else dice.choice(["lot", "officers"]))
         candidates = tuple(m.Candidate(id, id) for id in CANDIDATES)
         self.contest = m.Contest("q", "plurality", candidates, rules)
+        if self.in_hall and random.Random(f"totals {seed}").random() < 0.5:
+            rules = msgspec.structs.replace(rules, paper_totals=True)
+            self.contest = msgspec.structs.replace(self.contest, rules=rules, max_choices=2)
         self.state, self.log, self.entries, self.now = Election(), [], [], AT
         self.shown = Projections({SUMMARY: Summary, HISTORY: History})
         self.expected = {}
@@ -340,7 +343,11 @@ class World:
 
     async def close(self):
         box = Counter(choice_of(self.contest, self.dice.choice(MARKS)) for _ in self.in_hall)
-        if box:
+        if box and self.contest.rules.paper_totals:
+            size = box.total()
+            totals = m.Totals(size, (("a", size - 1), ("b", 2), ("c", 1)))
+            await self.officer(m.CountSlips, ballots=(), totals=totals, box=size, given=size)
+        elif box:
             ballots = tuple((number, choice) for choice, number in box.items())
             await self.officer(m.CountSlips, ballots=ballots, box=box.total(), given=box.total())
         elif self.dice.random() < 0.5:

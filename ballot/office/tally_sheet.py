@@ -1,0 +1,94 @@
+"""Reads a tellers' spreadsheet that has each candidate's total instead of single ballots.
+
+The general reader takes each vote in such a table for a ballot, and invalid ballots for blank ones.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from itertools import zip_longest
+
+from ballot.files.sheets.cells import key
+from ballot.files.tables.headings import COUNT_HEADINGS, is_sum, meaning_of
+from ballot.i18n.numbers import whole_number
+from ballot.office.paper_ballots import NUMBER_CHARS_MAX, OTHERS
+
+Rows = Sequence[Sequence[str]]
+
+ROWS_MAX = 2_000
+"""A longer table has single ballots."""
+USUAL_LABELS = {
+    f"{word}{noun}": id
+    for id, words in (
+        ("blank", ("blank", "blanks", "abstain", "abstentions")),
+        ("informal", ("invalid", "informal", "spoilt", "spoiled", "rejected")),
+    )
+    for word in words
+    for noun in ("", " ballots", " papers", " votes")
+}
+
+
+def read_totals(rows: Rows, ids: Mapping[str, str]) -> dict[str, int] | None:
+    """Returns the totals by candidate or `OTHERS`, or None if the table has another layout.
+
+    `ids` has the id for the `key` of each name.
+    """
+    if len(rows) > ROWS_MAX:
+        return None
+    ids = {**USUAL_LABELS, **ids}
+    if totals := _beside_names(rows, ids):
+        return totals
+    first = next((i for i, row in enumerate(rows) if any(key(cell) in ids for cell in row)), 0)
+    if len(rows) - first != 2:
+        return None
+    totals = _beside_names([*zip_longest(*rows[first:], fillvalue="")], ids)
+    # A single row of ones below the names is a ballot.
+    return totals if totals and max(totals.values()) > 1 else None
+
+
+def _beside_names(rows: Rows, ids: Mapping[str, str]) -> dict[str, int] | None:
+    """Reads a column of names and a column of numbers."""
+    columns = [*zip_longest(*rows, fillvalue="")]
+    named = [j for j, cells in enumerate(columns) if any(key(cell) in ids for cell in cells)]
+    if len(named) != 1:
+        return None
+    names = columns[named[0]]
+    first = next(i for i, name in enumerate(names) if key(name) in ids)
+    headings = {
+        j: cells[first - 1] if first else ""
+        for j, cells in enumerate(columns)
+        if j != named[0] and any(cells[first:])
+    }
+    column = _votes_column(headings, named[0])
+    if column is None:
+        return None
+    numbers = columns[column]
+    if any(cell.isdecimal() for cell in numbers[:first]):
+        return None  # this is no heading, but a misspelled name or a ballot with several names
+    totals = Counter[str]()
+    for name, cell in zip(names[first:], numbers[first:], strict=True):
+        id = ids.get(key(name))
+        if id is None and (is_sum(name) or not cell):
+            continue
+        votes = whole_number(cell or "0", NUMBER_CHARS_MAX)
+        is_repeated = id in totals and key(headings[column]) not in COUNT_HEADINGS
+        if id is None or votes is None or is_repeated:
+            return None
+        totals[id] += votes
+    return dict(totals) if totals.keys() - OTHERS.keys() else None
+
+
+def _votes_column(headings: Mapping[int, str], names: int) -> int | None:
+    """Returns the only column that can have the totals. Numbers before `names` may count rows."""
+    sums = [j for j, text in headings.items() if meaning_of(text) == "sum"]
+    counts = [
+        j
+        for j, text in headings.items()
+        if key(text) in COUNT_HEADINGS or (j > names and meaning_of(text) == "count")
+    ]
+    if clear := sums + counts:
+        return clear[0] if len(clear) == 1 else None
+    if [*headings] == [names + 1] and not meaning_of(headings[names + 1]):
+        return names + 1
+    return None
