@@ -13,7 +13,7 @@ from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import number, percent
 from ballot.report.conditions import conditions
 from ballot.report.names import Name
-from ballot.report.rounds import last_tally, standing
+from ballot.report.rounds import last_tally, percent_base, standing
 from ballot.report.sankey import colours
 from ballot.report.sentences import Threshold, motion_threshold, threshold
 
@@ -66,7 +66,7 @@ def bars(definition: Definition, result: Result, names: Mapping[str, Name]) -> B
     tally = result.rounds[0].tally if is_stv else last_tally(result)
     if not tally:
         return None
-    cast = result.ballots if result.method == "approval" else sum(tally.values())
+    cast = percent_base(result, tally)
     need = threshold(result)
     most = max(*tally.values(), need.votes if need else 0, 1)
     # All votes are the full width, unless every bar would be short.

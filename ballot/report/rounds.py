@@ -44,3 +44,12 @@ def standing(result: Result) -> list[str]:
         last[id] = 1, votes
     rest = sorted((id for id in last if id not in result.winners), key=lambda id: last[id])
     return [*result.winners, *reversed(rest)]
+
+
+def percent_base(result: Result, tally: Mapping[str, Votes]) -> Votes:
+    """Returns what counts as 100% of a tally. A ballot with several votes counts once."""
+    if result.method == "approval":
+        return result.ballots
+    if result.method == "plurality":
+        return result.votes
+    return sum(tally.values())

@@ -14,7 +14,7 @@ from ballot.files.sheets.cells import without_formulas
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import exact, percent
 from ballot.report.names import Name, printable
-from ballot.report.rounds import round_name, standing
+from ballot.report.rounds import percent_base, round_name, standing
 
 ROW_CHARS = 76
 """The characters that all figures of a row may have, so that the table needs no scrolling."""
@@ -172,14 +172,17 @@ def tally_table(result: Result, names: Mapping[str, Name]) -> Table | None:
     """Returns the votes of each candidate, for methods that count them once."""
     if not result.tally:
         return None
-    approval = result.method == "approval"
-    cast = result.ballots if approval else sum(result.tally.values())
+    cast = percent_base(result, result.tally)
     rows = []
     for id in standing(result):
         votes = Cell(exact(result.tally[id]), "won" if id in result.winners else "")
         share = Cell(percent(result.tally[id], cast))
         rows.append(TableRow(names[id].full, names[id].party, (votes, share)))
-    share_of = say("Of all ballots") if approval else say("Of all votes")
+    share_of = say("Of all votes")
+    if result.method == "approval":
+        share_of = say("Of all ballots")
+    elif cast < sum(result.tally.values()):
+        share_of = say("Of ballots with a vote")
     heads = (say("Candidate"), say("Votes"), share_of)
     return Table(say("Votes for each candidate"), heads, tuple(rows))
 
