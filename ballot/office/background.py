@@ -1,4 +1,4 @@
-"""A site's background tasks: sending emails, polling turnout and status, and deleting old votes."""
+"""A site's background tasks: sending emails, polling turnout and status, and archiving votes."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ async def run_office(
     connect: Callable[[], Elections | None],
     sender: MailSender | None,
 ) -> None:
-    """Sends mails, sees who has voted, and forgets old votes, until it is cancelled.
+    """Sends mails, sees who has voted, and archives old votes, until it is cancelled.
 
     `connect` returns a new client with the token of the cluster, or None while no node runs on this
     machine. Without a `sender`, mails wait in the store.

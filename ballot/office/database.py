@@ -6,7 +6,8 @@ everybody, so only its owner may.
 
 A row that cannot be read is skipped: `problems` names it, and everything else goes on.
 
-The site deletes names and codes when they are not needed any more: see `forget`.
+The site deletes names and codes when they are not needed any more, and moves the rest of the vote
+to the archive: see `forget`.
 """
 
 from __future__ import annotations
@@ -118,6 +119,7 @@ class StoredVote(msgspec.Struct, frozen=True, kw_only=True):
     - reminded_until: until when reminders are done: see `ballot.office.draft.reminders`
     - mailings: those that the cluster has not recorded yet, as far as the site knows
     - ended_proxies: in a list from an earlier vote, the members whose proxy is no member any more
+    - archived_at: when the site deleted its members and mails
     """
 
     key: str
@@ -140,6 +142,22 @@ class StoredVote(msgspec.Struct, frozen=True, kw_only=True):
     candidates: dict[str, m.CandidateChanges] = {}
     counts_slips: bool = False
     ended_proxies: tuple[str, ...] = ()
+    archived_at: Time = 0
+
+    @property
+    def names_expire_at(self) -> int:
+        """When the site deletes the members and mails, or 0 if that is not known yet."""
+        deadlines = []
+        if self.ended_at:
+            deadlines.append(self.ended_at + KEPT_AFTER_END_MS)
+        if closed := self.closed_at or self.closes:  # the cluster may have lost an open vote
+            deadlines.append(closed + KEPT_AFTER_CLOSE_MS)
+        return min(deadlines, default=0)
+
+    @property
+    def held_at(self) -> int:
+        """When voting ended. A site that was off has noticed the scheduled close only later."""
+        return min(filter(None, (self.closes, self.closed_at, self.ended_at)), default=0)
 
     @property
     def whole(self) -> Vote:
@@ -308,6 +326,12 @@ create table tries (at integer not null, urgent integer not null);
 """
 """`tries` has the mails of the last hour, also those of deleted votes."""
 SINCE_FORMAT_3 = "alter table officers add column email text not null default '';"
+ARCHIVE_TABLE = """
+create table if not exists archive (
+  key text primary key, content blob not null, needs_vacuum integer not null
+)
+"""
+"""Optional in format 3: version 0.3.0 ignores this table, so a site can still be rolled back."""
 
 T = TypeVar("T", StoredVote, Member, Mail)
 
@@ -340,6 +364,7 @@ class OfficeStore:
             self._db.execute("pragma secure_delete = on")
             with self.change():
                 self._prepare()
+                self._db.execute(ARCHIVE_TABLE)
             self._mails("state = 'unreadable'")  # names them
         except (OSError, sqlite3.Error) as error:
             reason = getattr(error, "strerror", None) or error
@@ -452,11 +477,11 @@ class OfficeStore:
     # ------------------------------------------------------------ votes
 
     def votes(self) -> list[StoredVote]:
-        """Returns all votes by key."""
+        """Returns all votes by key, except archived ones."""
         return self._all(StoredVote, "select key, content from votes order by key")
 
     def vote(self, key: str) -> StoredVote | None:
-        """Returns a vote, or None."""
+        """Returns a vote, or None if it is unknown or archived."""
         query = "select key, content from votes where key = ?"
         return next(iter(self._all(StoredVote, query, key)), None)
 
@@ -614,19 +639,49 @@ class OfficeStore:
                 name = "Vote" if kind is StoredVote else kind.__name__
                 self.problems[f"{name} {id}"] = f"cannot be read: {error}"
 
-    # ------------------------------------------------------------ the end
+    # ------------------------------------------------------------ the archive
+
+    def archived_votes(self) -> list[StoredVote]:
+        """Returns the archived votes, the newest first, except those restored from a backup."""
+        query = "select key, content from archive where key not in (select key from votes)"
+        return sorted(self._all(StoredVote, query), key=lambda vote: (-vote.held_at, vote.key))
+
+    def archived_vote(self, key: str) -> StoredVote | None:
+        """Returns an archived vote, or None if there is none, or it was restored from a backup."""
+        query = """select key, content from archive
+            where key = ? and key not in (select key from votes)"""
+        return next(iter(self._all(StoredVote, query, key)), None)
 
     def forget(self, now: int) -> list[str]:
-        """Deletes votes whose names and codes nobody needs any more. Returns their keys.
+        """Deletes expired members and mails, and archives their votes. Returns the votes' keys.
 
-        That is 21 days after the vote was final or void, and 90 days after its close in any case.
+        It needs no answer from the elections. Raises OfficeError; the next call then continues.
         """
-        old = [vote.key for vote in self.votes() if _is_over(vote, now)]
-        for key in old:
-            self.delete(key)
-        self._write("delete from sessions where until <= ?", now)
+        with self.change():
+            expired = [vote for vote in self.votes() if 0 < vote.names_expire_at <= now]
+            for vote in expired:
+                content = msgspec.json.encode(_archived(vote, now))
+                self._write("insert or replace into archive values (?, ?, 1)", vote.key, content)
+                self.delete(vote.key)
+            self._write("delete from sessions where until <= ?", now)
+        self._vacuum()
         self._empty_log()
-        return old
+        return [vote.key for vote in expired]
+
+    def _vacuum(self) -> None:
+        """Rewrites the file if a vote has been archived since the last time.
+
+        `secure_delete` overwrites a row, but not stale copies in unused space, such as those that a
+        connection without this setting has left.
+        """
+        if self._db.execute("select 1 from archive where needs_vacuum limit 1").fetchall():
+            try:
+                self._db.execute("vacuum")
+            except sqlite3.Error as error:
+                raise OfficeError(
+                    f"cannot clear deleted names from {self.file}: {error}; check the free space"
+                ) from None
+            self._write("update archive set needs_vacuum = 0 where needs_vacuum")
 
 
 def _row(mail: Mail) -> tuple[str, int, int, bytes]:
@@ -663,7 +718,18 @@ def hash_text(code: str) -> str:
     return (code_hash(code) or b"").hex()
 
 
-def _is_over(vote: StoredVote, now: int) -> bool:
-    ended = 0 < vote.ended_at <= now - KEPT_AFTER_END_MS
-    closed = vote.closed_at or vote.closes  # the cluster may have lost the vote before its close
-    return ended or 0 < closed <= now - KEPT_AFTER_CLOSE_MS
+def _archived(vote: StoredVote, now: int) -> StoredVote:
+    """Returns what the archive keeps of a vote. Any other field could name a member."""
+    return StoredVote(
+        key=vote.key,
+        paper=vote.paper,
+        sealed=vote.sealed,
+        candidates=vote.candidates,
+        guests=vote.guests,
+        is_home=vote.is_home,
+        closes=vote.closes,
+        closed_at=vote.closed_at,
+        ended_at=vote.ended_at,
+        is_void=vote.is_void,
+        archived_at=now,
+    )

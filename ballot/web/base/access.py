@@ -5,13 +5,15 @@ and to the path of a vote only the officers of this vote. So a new route needs n
 It gets the dependency `officer`, and with the path of a vote also `visit`. A route that everybody
 may open says so with the option `needs_officer=False`. With `reads_state=True`, it also asks for
 the ballots of the members, and `visit.read_state` returns this answer instead of asking again.
+
+An archived vote has no members. Only routes with the option `archive` get it: see `ArchiveAccess`.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 from urllib.parse import urlsplit
 
 import msgspec
@@ -41,6 +43,10 @@ from ballot.web.base.responses import go
 
 VOTE_PATH: Final = "/office/{facility:str}/{id:str}"
 """The path of each page about one vote begins with this."""
+NAMES_DELETED = later("The members' names, addresses and codes have been deleted from this vote.")
+
+ArchiveAccess: TypeAlias = Literal["nobody", "own officers", "all officers"]
+"""Who may use a route once its vote is archived. All officers may see only what is public."""
 
 
 class SignedInOfficer(msgspec.Struct, frozen=True):
@@ -54,6 +60,8 @@ class SignedInOfficer(msgspec.Struct, frozen=True):
         """Returns whether a vote is one of this officer, or of the officer's community."""
         if self.only is not None:
             return vote.key in self.only
+        if vote.archived_at and vote.is_home:
+            return True
         hashed = credential_hash(self.token)
         return not vote.guests or hashed in {guest.token for guest in vote.guests}
 
@@ -154,16 +162,25 @@ class OfficeAccess:
         """Brings the store up to date before an officer gets a sealed vote."""
 
     async def admitted(
-        self, officer: SignedInOfficer, key: str, *, reads_state: bool = False
+        self,
+        officer: SignedInOfficer,
+        key: str,
+        *,
+        reads_state: bool = False,
+        archive: ArchiveAccess = "nobody",
     ) -> tuple[StoredVote, VoteSnapshot | None]:
         """Returns a vote if this is one of its officers now. No route gets a vote in another way.
 
         Each question of a sealed vote is asked; with `reads_state`, the snapshot is returned, too.
         Raises NotFoundException, and NotAdmitted, also if a question does not answer.
         """
-        vote, snapshot = self.vote(key), None
+        vote = self.store.archived_vote(key) or self.vote(key)
+        snapshot = None
         if not officer.sees(vote):
             raise NotFoundException(say("You are a guest on this site for a different vote."))
+        if vote.archived_at:
+            await self._check_archive_access(officer, vote, archive)
+            return vote, None
         if not vote.sealed:
             return vote, None
         try:
@@ -178,6 +195,18 @@ class OfficeAccess:
             raise NotAdmitted(officer, vote, error) from None
         await self.catch_up(vote)
         return self.vote(key), snapshot  # as it is after the wait
+
+    async def _check_archive_access(
+        self, officer: SignedInOfficer, vote: StoredVote, access: ArchiveAccess
+    ) -> None:
+        if access == "all officers":
+            return
+        if access != "own officers":
+            raise NotFoundException(say(NAMES_DELETED))
+        try:
+            await self.ask(officer, vote)
+        except OfficeError as error:
+            raise NotAdmitted(officer, vote, error) from None
 
 
 async def check_access(request: Request[Any, Any, Any]) -> None:
@@ -194,7 +223,10 @@ async def check_access(request: Request[Any, Any, Any]) -> None:
     if "facility" in (parts := request.path_params):
         key = f"{parts['facility']}/{parts['id']}"
         request.scope["auth"] = await office.admitted(
-            officer, key, reads_state=opt.get("reads_state", False)
+            officer,
+            key,
+            reads_state=opt.get("reads_state", False),
+            archive=opt.get("archive", "nobody"),
         )
 
 
@@ -221,7 +253,8 @@ async def officer_of(office: OfficeAccess, token: str) -> SignedInOfficer | None
     if (name := office.store.officer(token)) is not None:
         return SignedInOfficer(name, token)
     hashed = credential_hash(token)
-    votes = [v for v in office.store.votes() if hashed in {guest.token for guest in v.guests}]
+    stored = (*office.store.votes(), *office.store.archived_votes())
+    votes = [v for v in stored if hashed in {guest.token for guest in v.guests}]
 
     async def name_in(vote: StoredVote) -> str | OfficeError | None:
         try:

@@ -2,8 +2,8 @@
 
 Start with `context`, which all routes share, and `home`, the list of votes. A vote is prepared on
 `draft_page`, `list_page` and `seal_page`. It is then run from `vote_page`, which combines
-`buttons`, `waiting_requests`, `vote_problems` and `vote_results`. The logic behind the pages is in
-`ballot.office`.
+`buttons`, `waiting_requests`, `vote_problems` and `vote_results`. `archive_page` replaces it once
+the names are deleted. The logic behind the pages is in `ballot.office`.
 """
 
 from ballot.report.html import Templates

@@ -19,16 +19,16 @@ from ballot.report.minutes import MinutesQuestion, minutes, question
 from ballot.report.names import question_titles
 from ballot.report.sentences import answer, result_status
 from ballot.report.stages import AFTER_CLOSE
-from ballot.web.base.access import VOTE_PATH
+from ballot.web.base.access import NAMES_DELETED, VOTE_PATH
 from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, download
-from ballot.web.office.context import Office, Visit
+from ballot.web.office.context import Visit
 from ballot.web.office.exact_results import ExactResults
 from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import vote_history
 from ballot.web.results.other_sites import OtherSites
 
 
-@get(f"{VOTE_PATH}/minutes", include_in_schema=False, reads_state=True)
+@get(f"{VOTE_PATH}/minutes", include_in_schema=False, reads_state=True, archive="own officers")
 async def minutes_file(
     visit: NamedDependency[Visit],
     exact: NamedDependency[ExactResults],
@@ -39,7 +39,7 @@ async def minutes_file(
     With `names`, it lists who took part. Beside exact shares, that can show their choices.
     """
     office, vote = visit.office, visit.vote
-    answers = await asyncio.gather(*(_question(office, exact, key) for key in vote.sealed))
+    answers = await asyncio.gather(*(_question(visit, exact, key) for key in vote.sealed))
     if not answers:
         raise ServiceUnavailableException(AFTER_CLOSE)
     if (history := await vote_history(office.reader, vote.sealed)) is None:
@@ -50,24 +50,24 @@ async def minutes_file(
     if len({*voters}) > 1:
         pairs = zip(question_titles(vote.sealed).values(), voters, strict=True)
         eligible = " ".join(answer(title, text) for title, text in pairs)
-    view, members = await visit.read_state()
-    voted = [member for member in members if view.has_any_ballot(member.code)]
-    online = sentences(member for member in voted if view.has_ballot(member.code))
-    on_paper = sentences(member for member in voted if not view.has_ballot(member.code))
+    if vote.archived_at:
+        names = False
+        eligible = f"{eligible} {say(NAMES_DELETED)}"  # or they would imply that nobody had a proxy
+    participants, proxies = await _participants(visit)
     text = minutes(
         vote.paper.title,
         found,
         history,
         eligible=eligible,
-        proxies=[*online, *(say("{names} (on paper)", names=each) for each in on_paper)],
+        proxies=proxies,
         about=texts_about(next(iter(vote.sealed.values())))[0],
-        voters=[member.name for member in voted] if names else (),
+        voters=participants if names else (),
     )
     name = f"{vote.key}-with-names.html" if names else f"{vote.key}.html"
     return download(text, name, MediaType.HTML, NO_CACHE)
 
 
-@get(f"{VOTE_PATH}/export/{{number:int}}", include_in_schema=False)
+@get(f"{VOTE_PATH}/export/{{number:int}}", include_in_schema=False, archive="own officers")
 async def export_file(
     visit: NamedDependency[Visit], exact: NamedDependency[ExactResults], number: FromPath[int]
 ) -> Response[Any]:
@@ -81,13 +81,28 @@ async def export_file(
     return download(content, f"{key}.zip", "application/zip", NO_CACHE)
 
 
-async def _question(office: Office, exact: ExactResults, key: str) -> tuple[MinutesQuestion, str]:
+async def _participants(visit: Visit) -> tuple[list[str], list[str]]:
+    """Returns the names of those who took part, and sentences about their proxies."""
+    if visit.vote.archived_at:
+        return [], []
+    view, members = await visit.read_state()
+    voted = [member for member in members if view.has_any_ballot(member.code)]
+    online = sentences(member for member in voted if view.has_ballot(member.code))
+    on_paper = sentences(member for member in voted if not view.has_ballot(member.code))
+    proxies = [*online, *(say("{names} (on paper)", names=each) for each in on_paper)]
+    return [member.name for member in voted], proxies
+
+
+async def _question(visit: Visit, exact: ExactResults, key: str) -> tuple[MinutesQuestion, str]:
     """Returns the result of a question, and a sentence on how many members could vote."""
-    known = office.reader.election(key)
+    known = visit.office.reader.election(key)
     if known is None or not known.has_result:
         raise ServiceUnavailableException(NOT_CONNECTED if known is None else AFTER_CLOSE)
     result, eligible, shares = await exact.result(known)
-    status, about = result_status(known.stats.status), texts_about(known.sealed)[1]
+    status = result_status(known.stats.status)
+    about = known.sealed.about or ""
+    if key == next(iter(visit.vote.sealed)):  # only the first question includes the introduction
+        about = texts_about(known.sealed)[1]
     found, n = question(known.present, result, status, eligible, about), eligible or 0
     if shares is None:
         return found, say_count(n, "{n} member could vote.", "{n} members could vote.")

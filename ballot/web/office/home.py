@@ -24,7 +24,6 @@ from litestar.exceptions import NotFoundException
 from ballot.election.candidates import present
 from ballot.election.combinations import conflict
 from ballot.election.messages import Officer
-from ballot.election.vote import Vote
 from ballot.i18n.language import current, later, say, say_count
 from ballot.office.database import OfficeError, StoredVote
 from ballot.office.draft.form import (
@@ -39,11 +38,19 @@ from ballot.office.draft.form import (
 from ballot.office.members.member_list import mail_address
 from ballot.office.members.proxies import carried_over
 from ballot.office.sealing import may_seal
-from ballot.web.base.access import NotSignedIn, SignedInOfficer, officer_of, sign_in, signed_in
-from ballot.web.base.cluster_reader import ClusterReader
+from ballot.web.base.access import (
+    NAMES_DELETED,
+    NotAdmitted,
+    NotSignedIn,
+    SignedInOfficer,
+    officer_of,
+    sign_in,
+    signed_in,
+)
 from ballot.web.base.forms import post_form
 from ballot.web.base.fresh import page_timeout
 from ballot.web.base.responses import go
+from ballot.web.office.archive_page import archived_status, held_text, sealed_status
 from ballot.web.office.context import Office
 from ballot.web.office.vote_problems import is_key_lost
 from ballot.web.results.counts import Counts
@@ -93,16 +100,27 @@ async def _home(office: Office, officer: SignedInOfficer, problem: str = "") -> 
         if is_lost:
             status = WITHOUT_KEY
         elif vote.sealed:
-            status = _sealed_status(office.reader, vote)
+            status = sealed_status(office.reader, vote) or PREPARED
         else:
             status = _draft_status(vote, officer.name, officers)
         said = f"{say(status)}. {request}" if request else say(status)
         rows.append((vote.key, vote.paper.title or vote.key, said))
+    archived = [
+        (
+            vote.key,
+            vote.paper.title or vote.key,
+            archived_status(office.reader, vote),
+            held_text(vote),
+        )
+        for vote in office.store.archived_votes()
+        if officer.sees(vote)
+    ]
     return office.page(
         "office.html",
         officer=officer.name,
         officers=[each.name for each in officers],
         rows=rows,
+        archived=archived,
         problem=problem,
         email=office.store.officer_emails().get(officer.name, ""),
         is_guest=officer.only is not None,
@@ -118,15 +136,6 @@ async def _is_lost(office: Office, vote: StoredVote) -> bool:
             return await is_key_lost(office, vote)
     except TimeoutError:
         return False
-
-
-def _sealed_status(reader: ClusterReader, vote: StoredVote) -> str:
-    """Returns the status of the question that is behind the others."""
-    found = [known for known in map(reader.known, vote.sealed) if known and known.definition]
-    if len(found) < len(vote.sealed):
-        return PREPARED
-    status = Vote.status(known.stats.status for known in found)
-    return next(known for known in found if known.stats.status == status).stage().status
 
 
 def _draft_status(vote: StoredVote, officer: str, officers: tuple[Officer, ...]) -> str:
@@ -218,9 +227,7 @@ async def office_form(
     is_usual = reads == (office.language or "en")
     draft = DraftForm(title=title, secret="1", language=office.language if is_usual else reads)
     try:
-        copied, _ = await office.admitted(officer, form.copy)
-    except NotFoundException:
-        copied = None
+        copied = await _vote_to_copy(office, officer, form)
     except OfficeError as error:
         return await _home(office, officer, str(error))
     if copied is not None:
@@ -246,6 +253,24 @@ async def office_form(
         office.store.save(msgspec.structs.replace(vote, members_by=by) if members else vote)
         office.store.replace_members(key, members)
     return go(f"/office/{key}/paper")
+
+
+async def _vote_to_copy(
+    office: Office, officer: SignedInOfficer, form: HomeForm
+) -> StoredVote | None:
+    """Returns the vote that a new one starts from, if any. Raises OfficeError."""
+    try:
+        vote, _ = await office.admitted(officer, form.copy, archive="all officers")
+    except NotFoundException:
+        return None
+    except NotAdmitted as error:
+        if form.members or not error.vote.ended_at:
+            raise
+        return error.vote  # every officer may copy the questions of a finished vote
+    if vote.archived_at and form.members:
+        advice = say("Copy only its questions, and then add your current member list.")
+        raise OfficeError(f"{say(NAMES_DELETED)} {advice}")
+    return vote
 
 
 async def _run_off(office: Office, counts: Counts, vote: StoredVote) -> tuple[QuestionForm, ...]:
@@ -274,7 +299,7 @@ def _new_key(office: Office, title: str) -> str:
 
     On a site that lists no votes, only who has the link knows the key: nobody can guess it.
     """
-    taken = {vote.key for vote in office.store.votes()}
+    taken = {vote.key for vote in (*office.store.votes(), *office.store.archived_votes())}
     taken |= {known.key for known in office.reader.elections()}
     name = id_of_name(title, ())
     if not office.reader.installation.lists_votes:

@@ -30,6 +30,7 @@ from ballot.web.base.forms import NO_NUMBER, ButtonForm, as_struct, form_data, p
 from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
 from ballot.web.base.restores import restore_notice
+from ballot.web.office.archive_page import archive_page
 from ballot.web.office.buttons import COMMAND_OF_BUTTON, action_form
 from ballot.web.office.context import Office, Visit
 from ballot.web.office.home import steps
@@ -91,6 +92,7 @@ async def _sealed(visit: Visit, counts: Counts, problem: str = "") -> Response[A
         quorums=quorum_sentences(vote.sealed.values(), voted, valid),
         closes=when(view.closes, zone),
         opens=when(vote.whole.opens, zone) if view.status == "sealed" else "",
+        names_expire=when(vote.names_expire_at, zone) if vote.closed_at else "",
         zone=zone,
         waiting=waiting,
         asked=[action for action, kind in ASKED_WITH.items() if view.waits(kind)],
@@ -198,11 +200,13 @@ async def _show(visit: Visit, counts: Counts, problem: str = "") -> Response[Any
         return visit.error_page(error, problem=problem, is_missing=is_missing)
 
 
-@get(VOTE_PATH, include_in_schema=False, reads_state=True)
+@get(VOTE_PATH, include_in_schema=False, reads_state=True, archive="all officers")
 async def vote_page(
     visit: NamedDependency[Visit], counts: NamedDependency[Counts], read: FromQuery[str] = ""
 ) -> Response[Any]:
     """The state of the vote, and the next step. `read`: the revision of the list just checked."""
+    if visit.vote.archived_at:
+        return await archive_page(visit, counts)
     if read and (visit.vote.sealed or whole_number(read) == visit.vote.revision):
         return visit.go()
     return await _show(visit, counts, say(LOOK_AGAIN) if read else "")
