@@ -241,7 +241,11 @@ def encoded(data: Dataset) -> dict[str, bytes]:
 
 def _format(data: Dataset) -> str:
     """Returns a later format for what earlier versions would count or check in a wrong way."""
-    if data.definition.small_box or data.definition.contest.rules.paper_totals:
+    if (
+        data.definition.small_box
+        or data.definition.long_about
+        or data.definition.contest.rules.paper_totals
+    ):
         return FORMAT_4
     if data.definition.contest.rules.casting_vote:
         return FORMAT_3

@@ -27,7 +27,6 @@ from ballot.report.names import candidate_names, visible
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
 from ballot.web.base.forms import NO_NUMBER, ButtonForm, as_struct, form_data, post_form
-from ballot.web.base.guard import UPLOAD_BYTES_MAX
 from ballot.web.base.responses import go
 from ballot.web.base.restores import restore_notice
 from ballot.web.office.archive_page import archive_page
@@ -212,7 +211,7 @@ async def vote_page(
     return await _show(visit, counts, say(LOOK_AGAIN) if read else "")
 
 
-@post_form(VOTE_PATH, None, UPLOAD_BYTES_MAX)
+@post_form(VOTE_PATH, None)
 async def vote_form(
     request: Request[Any, Any, Any], visit: NamedDependency[Visit], counts: NamedDependency[Counts]
 ) -> Response[Any]:

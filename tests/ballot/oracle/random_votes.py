@@ -48,6 +48,7 @@ def random_form(random):
         "shares": shares,
         "secret": "" if shares else _checkbox(random, 0.06),  # envelopes take ten times as long
         "proxies": random.choice(("", "1", "2")),
+        "about1": "A long clause. " * 200 if seats == 2 or (is_motion and shares) else "",
         "method1": method,
         "seats1": str(seats),
         "choices1": str(random.randint(2, len(names))) if has_limit else "",
