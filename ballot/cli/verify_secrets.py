@@ -93,6 +93,11 @@ def secret_lines(
         reports = len(STEPS) if holder else HOLDERS
         is_proved = proof is not None and proof.names_ballots and len(proof.reports) == reports
         yield _ballot_of(code, lines, " from a browser" if on_paper else "", is_proved)
+        if (paper := data.definition.paper) and len(paper.questions) > 1:
+            yield (
+                "This file covers one question. Your link shows the number to compare under "
+                '"Numbers of the individual questions".'
+            )
 
 
 def _who_has_opened(proof: OpeningProof | None, holder: str) -> Iterator[str]:

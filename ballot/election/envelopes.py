@@ -56,6 +56,18 @@ def short_number(digest: bytes) -> str:
     return digest[:8].hex("-", -2)
 
 
+def combined_number(numbers: Sequence[str]) -> str:
+    """Returns one number for the `short_number` of each question, in the order of the paper.
+
+    A question without a ballot has an empty text. A vote with a single question keeps its number.
+    People have written these numbers down, so the formula must never change.
+    """
+    if len(numbers) == 1:
+        return numbers[0]
+    lines = "".join(f"{line}\n" for line in ("ballot-numbers/1", *numbers))
+    return short_number(hashlib.sha256(lines.encode()).digest())
+
+
 def ballot_text(key: str, replaces: bytes, id: bytes) -> bytes:
     """Returns what a voter signs. So nobody can bring an old choice back later."""
     return f"ballot-vote/1\n{key}\n{replaces.hex()}\n{id.hex()}".encode()

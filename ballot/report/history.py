@@ -13,6 +13,7 @@ from ballot.i18n.local_time import local_text, time_text
 from ballot.i18n.numbers import listing
 from ballot.installation import current_installation
 from ballot.report.action_words import WORDS_OF_KIND
+from ballot.report.box_numbers import box_line
 from ballot.report.names import visible
 from ballot.report.opening_status import holder_name
 from ballot.report.sentences import answer
@@ -153,7 +154,7 @@ def sentence(change: Change, time_zone: str, as_text: Callable[[int, str], str] 
 def _about_box(change: Change, closes: str) -> Iterator[str]:
     """Yields the sentences with which officers check the ballots on paper."""
     if change.box:
-        yield say("The ballot box number is {number}.", number=change.box)
+        yield box_line(change.box)
     for name, members in change.marked:
         yield say_count(
             members,

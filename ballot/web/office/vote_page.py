@@ -23,6 +23,7 @@ from ballot.office.mail.to_officers import told
 from ballot.office.small_box import yet_to_vote_again
 from ballot.office.turnout import quorum_sentences, turnout_sentences
 from ballot.report.action_words import ACTION_WORDS
+from ballot.report.box_numbers import combined_box_line, question_box_lines
 from ballot.report.names import candidate_names, visible
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
@@ -36,7 +37,7 @@ from ballot.web.office.home import steps
 from ballot.web.office.seal_page import seal, seal_page
 from ballot.web.office.vote_problems import broken_rules, changed_key, envelope_status
 from ballot.web.office.vote_results import vote_results
-from ballot.web.office.waiting_requests import Waiting, as_shown, box_line, waiting_requests
+from ballot.web.office.waiting_requests import Waiting, as_shown, waiting_requests
 from ballot.web.public.election_pages import NO_HISTORY
 from ballot.web.public.histories import vote_history
 from ballot.web.results.counts import Counts
@@ -132,7 +133,9 @@ def _entered_box(visit: Visit, view: VoteState) -> list[str]:
     if not waits and not any(each.paper_ballots.counted_at for each in view.questions.values()):
         return []
     numbers = visit.office.boxes.numbers(vote.key, name)
-    return [box_line(key, number, vote.sealed) for key, number in numbers.items()]
+    if combined := combined_box_line(numbers, vote.sealed):
+        return [combined]
+    return question_box_lines(numbers, vote.sealed)
 
 
 def _told(visit: Visit, view: VoteState) -> str:

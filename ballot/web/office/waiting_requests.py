@@ -7,7 +7,7 @@ and cuts nothing off. Its form sends back a hash of the request and its words: s
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from functools import cached_property
 
 import msgspec
@@ -22,8 +22,8 @@ from ballot.office.database import Member, StoredVote
 from ballot.office.members.duplicates import added_twice
 from ballot.office.small_box import COUNT_FOLDED, SET_ASIDE, box_problem
 from ballot.report.action_words import REVEALS_BALLOT, candidates_in_words
+from ballot.report.box_numbers import box_line, combined_box_line
 from ballot.report.names import question_titles, visible
-from ballot.report.sentences import answer
 from ballot.report.shares import votes
 from ballot.web.office.box_words import BoxWords, without_invalid
 
@@ -295,17 +295,20 @@ class _Words:
 
     def _boxes(self, request: Request) -> Details:
         found = Details()
+        numbers = {}
         for key, action in request.actions.items():
             assert isinstance(action, m.CountSlips)
             words = BoxWords(self.sealed[key])
             title = question_titles(self.sealed)[key] if len(self.sealed) > 1 else ""
             totals = action.totals or None
-            number = box_number(action.ballots, totals)
-            summary = [_number_line(number), *words.summary(action.ballots, totals)]
+            numbers[key] = box_number(action.ballots, totals)
+            summary = [box_line(numbers[key]), *words.summary(action.ballots, totals)]
             listed = without_invalid(action.ballots)
             if totals and all(choice.kind == "x" for _, choice in listed):
                 listed = ()  # the blank ones alone would look like the whole box
             found.boxes.append(Box(title, summary, words.grouped(listed)))
+        if combined := combined_box_line(numbers, self.sealed):
+            found.summary.append(combined)
         return found
 
 
@@ -328,16 +331,3 @@ def _foreign_links(count: int) -> str:
         "{n} new links are not from this site's list. Whoever made this request could vote with "
         "them.",
     )
-
-
-# ------------------------------------------------------------ ballots on paper
-
-
-def box_line(key: str, box: str, sealed: Mapping[str, m.Definition]) -> str:
-    """Says which number the box of a question has."""
-    line = _number_line(box)
-    return answer(question_titles(sealed)[key], line) if len(sealed) > 1 else line
-
-
-def _number_line(box: str) -> str:
-    return say("The ballot box number is {number}.", number=box)

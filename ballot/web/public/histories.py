@@ -16,6 +16,7 @@ import msgspec
 
 from ballot.election.history import Change
 from ballot.election.messages import Definition
+from ballot.report.box_numbers import combined_box_line, question_box_lines
 from ballot.report.history import Line, history_lines, merged_lines, sentence
 from ballot.report.names import question_titles
 from ballot.web.base.api_types import HistoryChange
@@ -44,11 +45,26 @@ async def vote_history(
     found = await asyncio.gather(*map(reader.history, sealed))
     if not all(found):
         return None
-    lines = (
-        (key, change.at, history_lines([change], sealed[key].time_zone or "")[0])
-        for key, change in _in_order(dict(zip(sealed, found, strict=True)))
-    )
-    return merged_lines(lines, question_titles(sealed))
+    changes = _in_order(dict(zip(sealed, found, strict=True)))
+    return merged_lines(_lines(changes, sealed), question_titles(sealed))
+
+
+def _lines(
+    changes: Sequence[tuple[str, Change]], sealed: Mapping[str, Definition]
+) -> Iterator[tuple[str, int, Line]]:
+    """Yields the input of `merged_lines`. The box numbers follow the last box, all in one place."""
+    boxes = {key: index for index, (key, change) in enumerate(changes) if change.box}
+    numbers = {key: changes[index][1].box for key, index in boxes.items()}
+    combined = combined_box_line(numbers, sealed)
+    for index, (key, change) in enumerate(changes):
+        is_combined = bool(combined) and index == boxes[key]
+        shown = msgspec.structs.replace(change, box="") if is_combined else change
+        (line,) = history_lines([shown], sealed[key].time_zone or "")
+        yield key, change.at, line
+        if is_combined and index == max(boxes.values()):
+            for text in (combined, " ".join(question_box_lines(numbers, sealed))):
+                common = msgspec.structs.replace(line, text=text)
+                yield from ((question, change.at, common) for question in sealed)
 
 
 class Topic:

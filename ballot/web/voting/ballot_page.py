@@ -52,6 +52,7 @@ from ballot.web.voting.ballot_form import (
     read_choice,
     summary,
 )
+from ballot.web.voting.receipt import QuestionNumber, Receipt, make_receipt, named_ballot_number
 
 WRITER_SECONDS_MAX = 8.0
 """How long a request waits for the writers. Then the voter learns that the outcome is not known."""
@@ -184,14 +185,6 @@ class ReviewedQuestion(msgspec.Struct, frozen=True):
     notes: str = ""
 
 
-class Number(msgspec.Struct, frozen=True):
-    """The number of a secret ballot for one question. Without a `text`, the browser computes it."""
-
-    question: int
-    title: str
-    text: str = ""
-
-
 def note_of(contest: m.Contest, marks: int, blank: str) -> str:
     """Returns what a voter should know about a ballot with so many marks."""
     left = len(contest.candidates) - marks if kind_of(contest) == "ranked" else 0
@@ -231,8 +224,7 @@ class BallotPage:
         self._code = first(form, "code")
         self._share = ""
         """Says how many votes this member has, as soon as the code is known."""
-        self._numbers: Sequence[Number] = ()
-        """Those of the secret ballots of this member, on the pages that show them."""
+        self._receipt: Receipt | None = None
         self._seed = first(form, "seed")[:16] or secrets.token_hex(4)
 
     @property
@@ -273,7 +265,9 @@ class BallotPage:
 
     async def _status(self) -> Response[str]:
         """Says whether a ballot is in the box, or was in it when voting closed."""
-        return self._present_page([bool(voter.present) for voter in await self._voters()])
+        present = [voter.present for voter in await self._voters()]
+        self._receipt = self._receipt_of(present)
+        return self._present_page([bool(id) for id in present])
 
     def _present_page(self, present: Sequence[bool]) -> Response[str]:
         """Returns the first step, which says whether there is a ballot for each question."""
@@ -313,8 +307,20 @@ class BallotPage:
         if not all(outcome.sure for outcome in outcomes):
             again = [(id.hex(), old.hex()) for id, old in ids]
             return self._confirm(asked, choices, again, again=True)
-        counts = all(outcome.counts for outcome in outcomes)
-        return self._page("done", outcomes=outcomes, counts=counts)
+        return await self._done(asked, outcomes, numbers=[self._number(id) for id, _ in ids])
+
+    async def _done(
+        self, asked: Sequence[BallotQuestion], outcomes: Sequence[Fate], *, numbers: Sequence[str]
+    ) -> Response[str]:
+        """Returns the last page, with a receipt if a ballot counts."""
+        cast = [
+            QuestionNumber(question=each.number, title=each.sealed.title, text=number)
+            for each, outcome, number in zip(asked, outcomes, numbers, strict=True)
+            if outcome.counts
+        ]
+        if cast:
+            self._receipt = await self._receipt_after(cast)
+        return self._page("done", outcomes=outcomes, counts=len(cast) == len(asked))
 
     def _confirm(
         self,
@@ -335,6 +341,45 @@ class BallotPage:
             hidden += [(f"id{number}", id), (f"replaces{number}", old)]
             hidden += fields(number, contest, choice)
         return self._page("confirm", shown=shown, hidden=hidden, replaces=replaces, again=again)
+
+    # ------------------------------------------------------------ the receipt
+
+    def _receipt_of(self, present: Sequence[bytes]) -> Receipt | None:
+        """Returns the receipt for the id of each question's ballot.
+
+        It includes void questions, or voiding one would change the number of every member.
+        """
+        if not any(each.stage.present for each in self.questions):
+            return None
+        return make_receipt(self._numbers(self.questions, present), questions=len(self.questions))
+
+    async def _receipt_after(self, cast: Sequence[QuestionNumber]) -> Receipt | None:
+        """Returns the receipt for new ballots. Other questions keep their earlier ballots."""
+        renewed = {each.question for each in cast}
+        others = [each for each in self.questions if each.number not in renewed]
+        try:
+            present = await asyncio.gather(*map(self._ballot, others))
+        except ServiceUnavailableException:  # the member must still learn that the ballots count
+            return Receipt(parts=cast, number=None)
+        parts = sorted([*cast, *self._numbers(others, present)], key=lambda each: each.question)
+        return make_receipt(parts, questions=len(self.questions))
+
+    def _numbers(
+        self, questions: Sequence[BallotQuestion], present: Sequence[bytes]
+    ) -> list[QuestionNumber]:
+        return [
+            QuestionNumber(question=each.number, title=each.sealed.title, text=self._number(id))
+            for each, id in zip(questions, present, strict=True)
+            if id
+        ]
+
+    def _number(self, id: bytes) -> str:
+        return named_ballot_number(id)
+
+    async def _ballot(self, question: BallotQuestion) -> bytes:
+        """Returns the id of the member's ballot, or nothing. Raises ServiceUnavailableException."""
+        voter = await self._voter(question, self._valid_code())
+        return b"" if voter is None or voter.present == ON_PAPER else voter.present
 
     # ------------------------------------------------------------ the form
 
@@ -469,7 +514,7 @@ class BallotPage:
             secret=self.secret,
             secrecy=say(self._secrecy(vote)),
             share=self._share,
-            numbers=self._numbers,
+            receipt=self._receipt,
             has_several=len(self.questions) > 1,
             **values,
         )

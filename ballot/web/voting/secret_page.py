@@ -35,7 +35,6 @@ from ballot.web.voting.ballot_page import (
     VOTER,
     BallotPage,
     BallotQuestion,
-    Number,
     ReviewedQuestion,
     WriterClient,
     note_of,
@@ -123,8 +122,7 @@ class SecretBallotPage(BallotPage):
 
     async def _status(self) -> Response[str]:
         """Says which ballots the own copy has, and whether they are those of the link."""
-        voter = voter_hash(bytes.fromhex(self._valid_code()))
-        present = await asyncio.gather(*(self._ballot(each, voter) for each in self.questions))
+        present = await asyncio.gather(*map(self._ballot, self.questions))
         if not any(present):
             await self._voters()  # whether the code is valid
         elif any(each.stage.group != "Results" for each in self.questions):
@@ -132,18 +130,18 @@ class SecretBallotPage(BallotPage):
                 await self._voters()  # whether voting has opened or closed
         # After the close, nobody can look into an envelope, or vote again.
         cast = [self._bytes("id", q.number) if q.stage.is_open else b"" for q in self.questions]
-        self._numbers = [
-            Number(each.number, each.sealed.title, short_number(id))
-            for each, id in zip(self.questions, present, strict=True)
-            if id and each.stage.present
-        ]
+        self._receipt = self._receipt_of(present)
         if any(cast) and any(present):
             same = all(a == b for a, b in zip(cast, present, strict=True) if a)
             return self.choose(present=say(texts.SAME_THERE if same else texts.OTHER_THERE))
         return self._present_page([bool(each) for each in present])
 
-    async def _ballot(self, question: BallotQuestion, voter: bytes) -> bytes:
+    def _number(self, id: bytes) -> str:
+        return short_number(id)
+
+    async def _ballot(self, question: BallotQuestion) -> bytes:
         """Returns the id of the ballot that counts in the own copy, or nothing."""
+        voter = voter_hash(bytes.fromhex(self._valid_code()))
         found = await self._writers.present(question.known, voter)
         return b"" if found == ON_PAPER else found
 
@@ -203,12 +201,7 @@ class SecretBallotPage(BallotPage):
             hidden = [("voter", voter), *((name, self._form[name][0]) for name in sent)]
             shown = self.shown(asked)
             return self._page("confirm", shown=shown, hidden=hidden, replaces=False, again=True)
-        self._numbers = [
-            Number(each.number, each.sealed.title)
-            for each, fate in zip(asked, fates, strict=True)
-            if fate.counts
-        ]
-        return self._page("done", outcomes=fates, counts=all(fate.counts for fate in fates))
+        return await self._done(asked, fates, numbers=[""] * len(asked))  # the browser has them
 
     def _command(self, question: BallotQuestion, voter: bytes) -> CastEnvelope:
         number, known = question.number, question.known

@@ -23,6 +23,7 @@ BY_SHARE_ALONE = later(
     "The officers see the exact vote totals, which in a small group can also reveal how you vote."
 )
 SECRET = later("Your ballot is secret.")
+OFFICERS_CANNOT_READ = later("Officers and members cannot read your choice.")
 ONE_COMPUTER = later(
     "One server holds all the encryption keys, so its administrator can read your ballot."
 )
@@ -39,6 +40,7 @@ CHECK = later("Check my ballot")
 IS_IT_THERE = later("Is my ballot in the box?")
 WAS_IT_THERE = later("Was my ballot in the box?")
 IS_THIS_IT = later("Is this your ballot?")
+NOT_CAST = later("This ballot has not been cast yet.")
 CAST = later("Cast my ballot")
 CHANGE = later("Make changes")
 SEND_AGAIN = later("Send it again")
@@ -77,13 +79,14 @@ REPLACES = later("This replaces the ballot you cast earlier.")
 IN_THE_BOX = later("Your ballot is in the box")
 IN_THE_BOX_MORE = later("Thank you. You can close this page.")
 NUMBER = later("Your ballot number")
+QUESTION_NUMBERS = later("Numbers of the individual questions")
 KEEP_NUMBER = later(
-    "Write down each number, or take a photo. The number does not reveal your choice. After voting "
+    "Write down this number, or take a photo. The number does not reveal your choice. After voting "
     "has closed, open your link again. If it shows a different number, or no number, tell the "
     "officers."
 )
 COMPARE_NUMBER = later(
-    "Each number must match the one you saw when you last cast your ballot. If it does not, or if "
+    "This number must match the one you saw when you last cast your ballot. If it does not, or if "
     "you have not voted, tell the officers."
 )
 COMMUNITIES = later(

@@ -99,7 +99,7 @@ def vote(tab: Tab, link: str, answer: str, first: str) -> list[str]:
     tab.click("button[value=check]")
     tab.click("button[value=cast]")
     tab.wait_for("h1", texts.IN_THE_BOX)
-    return tab.all(".ballot-numbers code")
+    return tab.all(".receipt code")
 
 
 def test_a_whole_secret_vote(cluster, board, tab, tmp_path):
@@ -110,7 +110,7 @@ def test_a_whole_secret_vote(cluster, board, tab, tmp_path):
     board.both(path, action="open")
     links = invite(ida, path)
     numbers = [vote(tab, link, *choice) for link, choice in zip(links, CHOICES, strict=True)]
-    assert len({number for both in numbers for number in both}) == 2 * len(CHOICES)
+    assert len({number for (number,) in numbers}) == len(CHOICES)
     code, look = links[-1].partition("#")[2], tab.all("a.look", "href")[0]
 
     tab.back()
@@ -132,7 +132,7 @@ def test_a_whole_secret_vote(cluster, board, tab, tmp_path):
             address = f"{url}vote/{key}"
             assert sentence in request(address).page
             tab.open(f"{address}#{code}")
-            assert tab.wait_for(".ballot-numbers code") == numbers[-1], url
+            assert tab.wait_for(".receipt code") == numbers[-1], url
 
     each_site_shows_the_numbers(texts.CHECK)
     board.both(path, action="close")

@@ -76,7 +76,7 @@ def test_a_single_server_holds_a_secret_vote_and_signs_it(cluster, board, tmp_pa
         path, vote = voted(board, "Alone at home")
         (key,) = vote.keys
         ballot, secrecy = request(f"{url}vote/{key}"), request(f"{url}secrecy")
-        assert texts.ONE_COMPUTER in ballot.text
+        assert f"<strong>{texts.OFFICERS_CANNOT_READ}</strong> {texts.ONE_COMPUTER}" in ballot.page
         assert "The administrator of this server can, and so can anyone who" in secrecy.text
         assert not OF_A_CLUSTER.search(secrecy.text.partition("Is my vote secret?")[2])
         assert request(f"{url}vote/{key}/look").status == 404

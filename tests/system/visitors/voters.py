@@ -60,12 +60,12 @@ class Box:
         paper = Paper(self.key, self.keys, len(hashes), roll_hash(hashes), "Two questions")
         for key, method in zip(self.keys, ("irv", "motion"), strict=True):
             what = replace(definition(method, roll="codes"), paper=paper)
-            self._must(key, CreateElection, definition=what)
-            self._must(key, AddVoters, credentials=hashes)
-            self._must(key, OpenElection)
+            self.must(key, CreateElection, definition=what)
+            self.must(key, AddVoters, credentials=hashes)
+            self.must(key, OpenElection)
         return self
 
-    def _must(self, key: str, kind: Any, **fields: Any) -> None:
+    def must(self, key: str, kind: Any, **fields: Any) -> None:
         command = kind(command_id=new_id(), key=key, actor="officer", **fields)
         answer = self.cluster.run(lambda elections: elections.command(command))
         assert isinstance(answer, Recorded), answer
@@ -73,7 +73,7 @@ class Box:
     def close_by_schedule(self) -> None:
         """Chooses a closing time, and waits until the writers have closed both questions."""
         for key in self.keys:
-            self._must(key, ExtendElection, closes=int(time.time() * 1000) + 300)
+            self.must(key, ExtendElection, closes=int(time.time() * 1000) + 300)
         waits.closed(self.cluster, self.keys)
 
     def check(self) -> None:

@@ -67,6 +67,19 @@ window.secretBallots = (() => {
     }
     section.querySelector(".muted").textContent = JSON.parse(section.dataset.notes)[rows.length];
   }
+  // Fills in the numbers of the envelopes that this page has sealed, and combines them as `combined_number` does.
+  async function showReceipt(page) {
+    for (const place of page.querySelectorAll(".ballot-numbers [data-cast]")) {
+      place.textContent = envelopes.shortNumber(sealed[place.dataset.cast].id);
+    }
+    const combined = page.querySelector(".receipt code:empty");
+    if (!combined) return;
+    const parts = questions.map(({number}) => page.querySelector(`[data-question="${number}"] code`));
+    const lines = ["ballot-numbers/1", ...parts.map(part => part ? part.textContent : ""), ""].join("\n");
+    const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(lines));
+    combined.textContent = envelopes.shortNumber(envelopes.toHex(new Uint8Array(digest)));
+    page.querySelector(".ballot-numbers details").open = false;
+  }
   // Fills in "Is this your ballot?", and adds the envelopes. On the last page, adds their numbers and links.
   async function complete(page) {
     const form = page.querySelector("form.ballot");
@@ -86,9 +99,7 @@ window.secretBallots = (() => {
       }
     }
     if (form) form.made = [chosen, sealed];
-    for (const place of page.querySelectorAll(".ballot-numbers [data-cast]")) {
-      place.textContent = envelopes.shortNumber(sealed[place.dataset.cast].id);
-    }
+    await showReceipt(page);
     for (const link of page.querySelectorAll("a.look")) {  // only sites of an older version read the voter
       link.hash = [`voter=${voter.key}`, ...Object.entries(sealed).map(([number, {look}]) => `q${number}=${look}`)].join("&");
     }

@@ -127,7 +127,7 @@ function empty(main) {
   for (const said of main.querySelectorAll(".said")) said.textContent = "";
   for (const link of main.querySelectorAll("a.other")) link.hash = link.hash.replace(/&(?!for=)[^&]*/g, "");
   for (const link of main.querySelectorAll("a.look")) link.hash = "";  // of an earlier ballot
-  for (const each of main.querySelectorAll("section.question, button[value=cast], .problem:not([data-offline])")) each.remove();
+  for (const each of main.querySelectorAll("section.question, .not-cast, button[value=cast], .problem:not([data-offline])")) each.remove();
 }
 const steps = () => [...earlier, document.querySelector("main")];
 // After a ballot was sent, the steps before the last page say only what has become of it.
@@ -138,8 +138,8 @@ function forgetChoice(lastPage) {
   for (const main of steps()) {
     const asks = main.querySelector("button[value=cast]");  // the second step
     empty(main);
-    const replaced = main.querySelector("[data-cast]");  // the number of an earlier ballot
-    if (replaced && numbers) replaced.closest(".ballot-numbers").replaceWith(numbers.cloneNode(true));
+    const replaced = main.querySelector(".ballot-numbers.cast");  // the number of an earlier ballot
+    if (replaced && numbers) replaced.replaceWith(numbers.cloneNode(true));
     if (!asks) continue;
     main.querySelector("h1").textContent = heading.textContent;
     if (numbers) main.insertBefore(numbers.cloneNode(true), main.querySelector("form"));
@@ -219,6 +219,8 @@ async function sendAgainAndAgain(form, button) {
   away.onclick = event => {
     if (event.target.closest("a")) hasLeft = true;
   };
+  const notCast = document.querySelector(".not-cast");
+  if (notCast && button.value === "cast") notCast.style.visibility = "hidden";  // it can arrive without an answer
   wait(true);
   away.hidden = true;
   try {

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from ballot.election import messages as m
 from ballot.election.codes import code_hash
+from ballot.election.envelopes import combined_number
 from ballot.election.paper_ballots import box_number
 from ballot.office.actions import VoteState
 from ballot.office.database import NewOwner, Proxy
@@ -322,6 +323,7 @@ NUMBERS = (
     box_number([(2, vote_for("jon")), (1, m.Choice("x", (("blank",),)))]),
     box_number([(1, vote_for("lea")), (2, vote_for("max"))]),
 )
+COMBINED = f"The ballot box number for all questions is {combined_number(NUMBERS)}."
 
 
 def enter_box(board):
@@ -337,6 +339,7 @@ def test_the_second_officer_sees_the_number_and_the_totals_of_the_box(board):
     ((text, fields),) = board.requests("Bob")
     assert f"Chair The ballot box number is {NUMBERS[0]}. Totals: Jon 2, Kim 0, Blank 1" in text
     assert f"1 ballot: Blank Treasurer The ballot box number is {NUMBERS[1]}." in text
+    assert COMBINED in text
     assert "Write this down" in board.send("Ann").text
     board.press("Bob", action="decline", **fields)
     assert "Write this down" not in board.send("Ann").text
@@ -351,7 +354,8 @@ def test_the_minutes_have_the_numbers_that_the_officer_has_written_down(board):
     for writer in board.writers.values():
         writer.commands.run_turn(AT)
     minutes = words(board.send("Ann", f"{PATH}/minutes").text)
-    assert all(f"The ballot box number is {each}." in minutes for each in NUMBERS)
+    assert minutes.count(COMBINED) == 1
+    assert minutes.index(COMBINED) < minutes.index(NUMBERS[0]) < minutes.index(NUMBERS[1])
 
 
 def test_one_officer_gets_the_number_of_the_form_whatever_the_writer_records(tmp_path, monkeypatch):
@@ -368,7 +372,8 @@ def test_one_officer_gets_the_number_of_the_form_whatever_the_writer_records(tmp
         enter_box(board)
         assert [*board.state(TREASURER).choices] == [vote_for("nia")]
         page = words(board.send("Ann").text)
-        assert f"Treasurer: The ballot box number is {NUMBERS[1]}. Write this down" in page
+        assert f"{COMBINED} Write this down" in page
+        assert page.count(COMBINED) == 1  # the history has another number
 
 
 @pytest.mark.long

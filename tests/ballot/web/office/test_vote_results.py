@@ -12,7 +12,7 @@ from ballot.web.base.jobs import CountError
 from ballot.web.results.counts import Counts
 from tests.ballot.election.counting.test_motion import CARRIED, TIED, WHY, tied
 from tests.ballot.web.board_site import CHAIR, QUESTIONS, TREASURER, board_site, words
-from tests.ballot.web.office.test_second_officer import AT, NUMBERS, enter_box, vote_for
+from tests.ballot.web.office.test_second_officer import AT, COMBINED, enter_box, vote_for
 
 
 @pytest.fixture
@@ -50,9 +50,7 @@ def assert_order(answer, *texts):
 
 def test_results_and_ties_come_before_the_box_numbers(board):
     results = "Chair Jon has won the count", "2 of 3 votes", "Treasurer A tie: Lea and Max"
-    assert_order(
-        board.send("Ann"), *results, "How was it decided?", NUMBERS[0], "officer to declare"
-    )
+    assert_order(board.send("Ann"), *results, "How was it decided?", COMBINED, "officer to declare")
 
 
 @pytest.mark.long

@@ -156,7 +156,7 @@ def test_who_has_chosen_a_candidate_that_withdraws_looks_again(
     again = asyncio.run(site.answer("cast")).content
     assert texts.NOT_SURE in again and '<span lang="" dir="auto" translate="no">c</span>' in again
     writers.silent = False  # a ballot from before that is in the box, and a new one is refused
-    assert f">{KEYS[0]}</strong> {texts.IN_THE_BOX}" in asyncio.run(site.answer("cast")).content
+    assert f">{texts.IN_THE_BOX}</h1>" in asyncio.run(site.answer("cast")).content
     writers.refusal = Refused("unknown_candidate", "a candidate has withdrawn")
     assert f">{KEYS[0]}</strong> {texts.WITHDRAWN}" in asyncio.run(site.answer("cast")).content
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from ballot.client import CommandTimeout
 from ballot.election.codes import code_hash, new_code, normal_code
-from ballot.election.envelopes import short_number, voter_hash, voter_key
+from ballot.election.envelopes import combined_number, short_number, voter_hash, voter_key
 from ballot.election.messages import Recorded
 from ballot.election.paper_ballots import ON_PAPER
 from ballot.requests import VoterStatus
@@ -208,7 +208,7 @@ def marks_on(tab):
 
 def numbers_on(page):
     page.get_by_text(texts.NUMBER, exact=True).wait_for()
-    return page.locator(".ballot-numbers code").all_inner_texts()
+    return page.locator(".ballot-numbers code:visible").all_inner_texts()
 
 
 def test_members_see_the_numbers_of_their_ballot_and_whether_it_was_replaced(site):
@@ -216,10 +216,48 @@ def test_members_see_the_numbers_of_their_ballot_and_whether_it_was_replaced(sit
     open_link(page)
     cast(page)
     numbers = numbers_on(page)
-    assert numbers == [short_number(answers.present[key]) for key in KEYS]
+    parts = [short_number(answers.present[key]) for key in KEYS]
+    assert numbers == [combined_number(parts)]
+    page.reload()
+    assert numbers_on(page) == numbers
     answers.present[KEYS[1]] = bytes(range(16))
     page.reload()
-    assert numbers_on(page) == [numbers[0], "0001-0203-0405-0607"]
+    assert numbers_on(page) != numbers
+    page.get_by_text(texts.QUESTION_NUMBERS).click()  # the receipts of 0.3.0
+    assert numbers_on(page)[1:] == [parts[0], "0001-0203-0405-0607"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("earlier", [b"", bytes(range(16))], ids=["first", "again"])
+def test_the_number_stays_the_same_if_only_some_questions_took_a_ballot(site, earlier):
+    page, answers = site
+
+    async def voter(key, code, *, timeout):
+        return VoterStatus("voided" if key == KEYS[0] else "open", answers.present.get(key, b""), 0)
+
+    open_link(page)
+    answers.voter = voter
+    answers.present[KEYS[0]] = earlier
+    cast(page)
+    (number,) = numbers_on(page)
+    assert answers.present[KEYS[0]] == earlier
+    page.reload()
+    assert numbers_on(page) == [number]
+
+
+@pytest.mark.long
+def test_only_a_ballot_that_was_never_sent_is_called_not_cast(site):
+    page, answers = site
+    open_link(page)
+    cast(page)
+    page.go_back()
+    expect(page.get_by_role("button", name=texts.CHANGE)).to_be_visible()
+    expect(page.get_by_text(texts.NOT_CAST)).to_be_hidden()
+    page.reload()
+    press(page, texts.CHECK, texts.NOT_CAST)
+    answers.down = ADDRESS
+    press(page, texts.CAST, texts.NO_ANSWER)
+    expect(page.get_by_text(texts.NOT_CAST)).to_be_hidden()
 
 
 def numbers_at(answers):
@@ -243,7 +281,8 @@ def test_the_number_is_that_of_the_own_copy_whatever_the_writer_says(status, wri
         return VoterStatus(status, ON_PAPER if writer == "says paper" else bytes(16), 0)
 
     answers.voter = voter
-    assert numbers_at(answers)[0] == ["abab-abab-abab-abab"] * 2
+    parts = ["abab-abab-abab-abab"] * 2
+    assert numbers_at(answers)[0] == [combined_number(parts), *parts]
 
 
 def test_a_member_who_votes_on_paper_gets_no_number():
@@ -424,7 +463,7 @@ def test_pages_say_first_what_members_need_first(site):
     last = page.locator("main").inner_text()
     order = (texts.NUMBER, texts.COMMUNITIES, "Community MI", texts.LOOK, texts.IN_THE_BOX_MORE)
     assert sorted(order, key=last.index) == [*order]
-    assert page.locator("[dir=auto]").all_inner_texts() == [*KEYS]
+    assert page.locator("[dir=auto]").all_text_contents() == [*KEYS]
 
 
 def test_programs_learn_that_the_envelopes_are_being_opened():
