@@ -4,6 +4,7 @@ Messages, stored fields and routes call a paper ballot a "slip", and must keep t
 
     GiveSlips    a member votes on paper: no ballot of this code is accepted any more
     CountSlips   officers enter what was in the box, and the election closes at once
+    SetBoxAside  the box has too few ballots for a secret count: see `small_box`
 
 Neither the schedule nor an officer closes an election before its paper ballots are counted.
 Members with a browser can vote until the closing time.

@@ -167,7 +167,7 @@ def test_a_secret_vote_with_paper(cluster: AnyCluster, tmp_path: Path) -> None:
 @pytest.mark.long
 def test_a_secret_vote_warns_before_its_first_paper_ballot_and_offers_a_link(board: Board) -> None:
     path = board.vote("Secret", LIST, secret="1")
-    warning = "Only continue if at least 5"
+    warning = "A box with 1 to 4 ballots is set aside"
     page = board.mia.send(f"{path}/slips").page
     assert page.index(warning) < page.index('name="member"')
     only = re.findall(r'name="only" value="(\d+)"', page)[1]
