@@ -11,6 +11,7 @@ import argparse
 import fcntl
 import os
 import re
+import shlex
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -48,7 +49,7 @@ from ballot.office.draft.election_file import (
     read_voters,
 )
 from ballot.office.members.duplicates import rows_listed_twice
-from ballot.office.members.language_column import spoken, unknown
+from ballot.office.members.language_column import language_match, spoken, unknown
 from ballot.office.sealing import CODES_IN_COMMAND, random_code
 from ballot.report.names import printable
 from otp.core.system.files import replacing
@@ -126,8 +127,9 @@ async def _create_paper(
     """Creates all questions, and gives each member a code."""
     definitions = file.definitions()
     people = read_people(arguments.file.parent / file.people, notes, by=arguments.by)
-    _warn([*notes, *people.about_hidden(), *_unknown_languages(people)])
+    _warn([*notes, *people.about_hidden(), *_language_notes(people)])
     path = people.file.with_name(people.file.stem + LINKS)
+    by = arguments.by or _default_column(people, ask=not arguments.json and not path.exists())
     several = len(definitions) > 1
     title = file.title if several else ""
     before = await _paper_so_far(session, definitions, title)
@@ -141,7 +143,6 @@ async def _create_paper(
         links = Links(people.headings)
         if path.exists():
             links = links_of(read_people(path, by=CODE), file.key)
-        by = arguments.by or people.email_column or ""
         if before is None and (others := not_listed(links, people, by)):
             raise ConsoleError(
                 f"{path}:{others[0].line}: this line has a code for someone who is not in "
@@ -211,7 +212,7 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
         session.show(done, f"{count(len(voters), 'voter')} from {file} can vote in {key}")
         return
     people = read_people(file, notes, by=arguments.by)
-    _warn([*notes, *people.about_hidden(), *_unknown_languages(people)])
+    _warn([*notes, *people.about_hidden(), *_language_notes(people)])
     path = arguments.links or find_links(file.parent, paper.key)
     sites = site_addresses(node_file(arguments.config, arguments.run_dir))
     with _locked(path.parent):
@@ -329,10 +330,25 @@ def find_links(folder: Path, key: str) -> Path:
     return found[0]
 
 
+def _default_column(people: People, *, ask: bool) -> str:
+    """Returns the column of email addresses, which identifies members unless --by is given.
+
+    If several fit, raises ConsoleError with `ask`, and otherwise says which one it takes.
+    """
+    match = people.email_match()
+    if len(match.unclear) > 1 and ask:
+        options = " or ".join(f"--by {shlex.quote(printable(each))}" for each in match.unclear)
+        raise ConsoleError(f"{people.file}: which column identifies each member? Add {options}")
+    if match.unclear:
+        text = f"members are identified by the column {match.first!r}; choose another one with --by"
+        _warn([f"{people.file}: {text}"])
+    return match.first or ""
+
+
 def _links_and_column(path: Path, key: str, by: str) -> tuple[Links, str]:
     """Returns the links, and the column that tells members from each other."""
     table = read_people(path, by=CODE)
-    column = table.column(by) if by else table.email_column
+    column = table.column(by) if by else _default_column(table, ask=False)
     if by and column is None:
         raise ConsoleError(f"{path}: there is no column {by!r}; choose another one with --by")
     return links_of(table, key), column or ""
@@ -393,8 +409,13 @@ def _linked_twice(path: Path, links: Links, known: int = 0) -> list[str]:
     return [*found, "to revoke a link, use: ballot remove-voters"] if found else []
 
 
-def _unknown_languages(people: People) -> list[str]:
-    return [f"{people.file}:{line}: {problem}" for line, problem in unknown(people)]
+def _language_notes(people: People) -> list[str]:
+    notes = [f"{people.file}:{line}: {problem}" for line, problem in unknown(people)]
+    match = language_match(people)
+    if match.unclear:
+        text = f"languages are read from the column {match.first!r}; delete it to use another one"
+        notes.append(f"{people.file}: {text}")
+    return notes
 
 
 def _links_text(links: Links, key: str, sites: Sequence[str]) -> str:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from ballot.election.candidates import with_names, withdrawal_problem
 from ballot.election.validation import NAME_CHARS_MAX
 from ballot.files.dataset import Dataset
+from ballot.files.name_finder import NameFinder
 from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key
 
@@ -18,9 +19,10 @@ from ballot.files.sheets.cells import key
 def withdrawn_ids(file: Path, names: Mapping[str, str], withdrawn: Sequence[str]) -> list[str]:
     """Returns the id of each withdrawn candidate. `names` has all names by id. Raises FileError."""
     ids = []
+    finder = NameFinder((name, id) for id, name in names.items())
     for given in withdrawn:
         found = [id for id in names if key(given) in (key(names[id]), key(f"{names[id]} ({id})"))]
-        found = found or [id for id in names if id == given]
+        found = found or [id for id in names if id == given] or finder.find(given)
         shown = given[:NAME_CHARS_MAX]
         if not found:
             like = get_close_matches(shown, [*names.values()], n=1)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from ballot.election.scores import choice_to_scores, scores_to_choice
 from ballot.election.validation import KIND_OF_METHOD
 from ballot.files.dataset import OVERVOTED, Dataset
 from ballot.files.load import is_table, load_election
+from ballot.files.name_finder import NameFinder
 from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
 from ballot.files.sheets.sheet import Sheet, read_sheets
@@ -94,6 +95,8 @@ class _SealedReader:
         self._method = "plurality" if self._kind == "v" else self._contest.method
         self._ids = _ids(definition, changes, code)
         self._code = code
+        self._finder = NameFinder(self._ids.items())
+        self._exact_names = {*self._ids}
         self._standing = {each.id for each in present(definition, changes).contest.candidates}
 
     def read(self) -> PaperTable:
@@ -101,8 +104,13 @@ class _SealedReader:
         if not is_table(self._file):
             seats = SEATS if self._contest.method == "plurality" else self._contest.seats
             data = load_election(self._file, method=self._method, seats=seats, told=SETTLED)
+            self._check_distinct([each.name for each in data.definition.contest.candidates])
             return PaperTable(self._ballots(data))
         filled = [each for each in read_sheets(self._file, EXPECTED[self._kind], []) if each.end]
+        for sheet in filled:
+            self._learn_spellings({cell for row in sheet.rows for cell in row})
+            for row in sheet.rows[:HEAD_ROWS_MAX]:
+                self._learn_spellings(name for _, name in questions_and_names(row))
         if allows_totals(self._contest) and (totals := self._totals(filled)):
             return PaperTable((), totals=totals)
         errors: list[FileError] = []
@@ -155,10 +163,34 @@ class _SealedReader:
         if not grid and (listed := self._names_in_cells(source)):
             yield [source.sheet], listed
 
+    def _learn_spellings(self, texts: Iterable[str]) -> None:
+        """Accepts each text that is another spelling of exactly one candidate's name."""
+        for text in texts:
+            found = self._finder.find(text)
+            if len(found) != 1 or kind_of(text) in ("blank", "number"):
+                continue
+            if " " not in text and meaning_of(text):  # the heading "No." is not the answer "No"
+                continue
+            parts = re.split("[,;/]", text)  # "Ann, Lee" can be two candidates
+            if len(parts) == 1 or not all(map(self._finder.find, parts)):
+                self._ids.setdefault(key(text), found[0])
+
+    def _check_distinct(self, names: Sequence[str]) -> None:
+        """Refuses a spelling that would merge two candidates whom the file lists separately."""
+        self._learn_spellings(names)
+        ids = {name: self._ids[key(name)] for name in names if key(name) in self._ids}
+        uses = Counter(ids.values())
+        merged = [
+            name for name in ids if uses[ids[name]] > 1 and key(name) not in self._exact_names
+        ]
+        if merged:
+            raise self._unknown(merged)
+
     def _shared_with_withdrawn(self, sheets: list[Sheet]) -> dict[str, str]:
         """Returns the candidate of each cell such as "Ann|Ben" that a withdrawal has made valid."""
         found = {}
         for cell in {cell for sheet in sheets for row in sheet.rows for cell in row if "|" in cell}:
+            self._learn_spellings(cell.split("|"))
             ids = {self._ids.get(key(name), "") for name in cell.split("|")}
             if all(ids) and len(ids & self._standing) < 2:
                 found[key(cell)] = min(ids & self._standing or ids)
@@ -239,6 +271,7 @@ class _SealedReader:
         if reading.numbers == "candidate-numbers" and not _cannot_be_ranks(reading):
             reading = replace(reading, numbers="ranks")
         if reading.names:
+            self._check_distinct(reading.names)
             return reading
         if reading.shape in ("ranking", "cell"):
             reading = self._with_all_ballots(reading)
@@ -333,6 +366,7 @@ class _SealedReader:
     def _sealed_ids(self, data: Dataset) -> dict[str, str]:
         """Returns the sealed id of each candidate, by its id in the file."""
         candidates = data.definition.contest.candidates
+        self._learn_spellings(each.name for each in candidates)
         if unknown := [each.name for each in candidates if key(each.name) not in self._ids]:
             raise self._unknown(unknown)
         return {each.id: self._ids[key(each.name)] for each in candidates}

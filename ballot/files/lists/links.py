@@ -17,7 +17,9 @@ import msgspec
 from msgspec.structs import replace
 
 from ballot.election.codes import normal_code
+from ballot.files.lists.headings import is_plain_name
 from ballot.files.lists.people import People, PersonRow
+from ballot.files.name_finder import NameFinder
 from ballot.files.reading import FileError, Problems
 from ballot.files.sheets.cells import key as normal
 from ballot.files.sheets.cells import without_formulas
@@ -225,6 +227,7 @@ def without_members(
     `values` are codes, or cells of the column `by`.
     """
     chosen = set[int]()
+    finder = NameFinder((each.cells.get(by, ""), index) for index, each in enumerate(links.members))
     for value in values:
         wanted, code = normal(without_formulas(value)), normal_code(value)
         found = [
@@ -233,6 +236,8 @@ def without_members(
             if normal(member.cells.get(by, "")) == wanted
             or (code is not None and code in map(normal_code, member.codes))
         ]
+        if not found and is_plain_name(by):  # in a user name or number, punctuation matters
+            found = finder.find(value)
         if len(found) != 1:
             number = f"{len(found)} members have" if found else "nobody has"
             raise ValueError(f"{number} the code or {by!r} {value[:80]!r}; nobody was removed")

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from ballot.files.lists.headings import email_qualifier, is_about_others, is_plain_name
 from ballot.files.reading import FileError, Problems
 from ballot.files.sheets.cells import key
 from ballot.files.sheets.sheet import read_sheets
@@ -35,9 +36,7 @@ _NAME = re.compile(
     r"|nom|prénom|nombre|apellidos?|imię(?: i nazwisko)?|nazwisko(?: i imię)?"
 )
 """The whole heading of a column that most lists have."""
-_EMAIL = re.compile(
-    r".*(?<![^\W_])(?:(?:e[ _-]?)?mails?(?:[ _-]?add?ress\w*)?\d*|courriel|correo)(?![^\W_]).*"
-)
+_MARK = re.compile(r"[\W01xyn]?|yes|no|ja|nein|oui|non|s[ií]|tak|nie|true|false|wahr|falsch")
 _IN_ADDRESS = r"[^\s,;:|<>()\[\]\"@]"
 _AT = rf"(?<!{_IN_ADDRESS}){_IN_ADDRESS}*+@{_IN_ADDRESS}*+"  # takes no longer for long texts
 _ADDRESS = re.compile(_AT)
@@ -54,6 +53,13 @@ _WEIGHT = re.compile(
     r"|voix|tantièmes?|poids|actions|voti|millesimi|azioni|votos|acciones|peso)(?![^\W_])"
 )
 """A heading under which members can have different weights. Only numbers below it count as some."""
+_AROUND_WEIGHT = re.compile(
+    r"\b(?:number|no|of|held|owned|total|voting(?! rights?| power)|anzahl|nombre|n[uú]mero|d[ei])\b"
+    r"|[^\w ]"
+)
+"""What leaves such a heading plain, as in "No. of shares held"."""
+_VAGUE_WEIGHT = re.compile(r"\b(?:weights?|gewicht|poids|peso|proxies|vollmachten|actions)\b")
+"""These can mean something else, such as the weight of a rower."""
 _NUMBER = re.compile("[0-9][0-9.,'\N{RIGHT SINGLE QUOTATION MARK}/ \xa0]*")
 _WEIGHTS_ALL_EQUAL = {"", "1"}
 _NAME_COLUMNS = "add column headings on the first line, such as name,email"
@@ -71,11 +77,24 @@ class PersonRow(NamedTuple):
     cells: dict[str, str]
 
 
+class ColumnMatch(NamedTuple):
+    """The columns for one use. If the user should choose among `unclear`, `used` is a guess."""
+
+    used: Sequence[str] = ()
+    unclear: Sequence[str] = ()
+
+    @property
+    def first(self) -> str | None:
+        """The column for a use that has only one, or None."""
+        return self.used[0] if self.used else None
+
+
 class People(NamedTuple):
     """A list of people. No two headings are equal.
 
     `hidden` has the lines that a spreadsheet does not show, or None if the file does not say it.
     `chosen` has the use of columns by heading, if somebody has said it. Then headings mean nothing.
+    `repeated` has the headings that got a number because the file has them twice.
     """
 
     file: Path
@@ -83,6 +102,11 @@ class People(NamedTuple):
     people: tuple[PersonRow, ...]
     hidden: frozenset[int] | None = frozenset()
     chosen: Mapping[str, Use] | None = None
+    repeated: frozenset[str] = frozenset()
+
+    def as_written(self, heading: str) -> str:
+        """Returns a heading without the number that makes it unique."""
+        return heading.rpartition(" ")[0] if heading in self.repeated else heading
 
     def used_as(self, use: Use) -> list[str]:
         """Returns the headings for which somebody has chosen this use."""
@@ -92,20 +116,57 @@ class People(NamedTuple):
         """Returns the heading with this name, whatever its case, or None."""
         return next((heading for heading in self.headings if key(heading) == key(name)), None)
 
+    def has_only_marks(self, heading: str) -> bool:
+        """Returns whether a column says only yes or no, and so names nobody."""
+        return all(_MARK.fullmatch(key(person.cells[heading])) for person in self.people)
+
+    def distinct(self, headings: Sequence[str]) -> list[str]:
+        """Returns these columns without empty ones, and without copies of an earlier one."""
+        by_cells = dict[tuple[str, ...], str]()
+        for heading in headings:
+            by_cells.setdefault(tuple(person.cells[heading] for person in self.people), heading)
+        return [heading for cells, heading in by_cells.items() if any(cells)]
+
+    def one_of(self, headings: Sequence[str]) -> ColumnMatch:
+        """Returns the first of equally good columns. It is unclear if their cells differ."""
+        rivals = self.distinct(headings)
+        return ColumnMatch((rivals or headings)[:1], rivals if len(rivals) > 1 else ())
+
     @property
     def email_column(self) -> str | None:
-        """The column with mail addresses, or None.
+        """The likeliest column with the members' email addresses, or None."""
+        return self.email_match().first
 
-        In many clubs, few members have one. So the heading decides, and only without such a heading
-        the number of addresses.
+    def email_match(self) -> ColumnMatch:
+        """Returns the column with the members' email addresses.
+
+        In many clubs, few members have one. So a plain heading wins however empty its column is,
+        and the number of addresses only orders columns whose headings are equally good.
         """
-        found = {
+        if self.chosen is not None:
+            return ColumnMatch(self.used_as("email"))
+        addresses = {
             heading: sum("@" in person.cells[heading] for person in self.people)
             for heading in self.headings
         }
-        told = [heading for heading in found if found[heading] and _EMAIL.fullmatch(key(heading))]
-        best = max(told or found, key=lambda heading: found[heading], default=None)
-        return best if told or (best and found[best] * 2 > len(self.people)) else None
+        filled = sorted(filter(addresses.get, self.headings), key=lambda each: -addresses[each])
+        qualifiers = {each: email_qualifier(self.as_written(each)) for each in self.headings}
+        plain = [each for each in self.headings if qualifiers[each] == ""]
+        if clear := [each for each in filled if each in plain]:
+            return self.one_of(clear)
+        named = [each for each in filled if qualifiers[each]]
+        guessed = [each for each in filled if addresses[each] * 2 > len(self.people)]
+        for candidates in (named, guessed):
+            if own := [each for each in candidates if not is_about_others(each)]:
+                # In a column of names, "Ann Lee <ann@x.org>" is certainly the member's address.
+                if plain and not all(map(is_plain_name, own)):
+                    return ColumnMatch(own[:1], [*plain, *own])
+                return self.one_of(own)
+        of_others = named or guessed
+        if of_others and plain:
+            return ColumnMatch(plain[:1])
+        # A youth club may well write to parents, but only the user knows.
+        return ColumnMatch(of_others[:1], of_others)
 
     def about_hidden(self) -> list[str]:
         """Returns a sentence for who does not ask whether hidden people are members."""
@@ -174,6 +235,23 @@ def weight_headings(people: People) -> list[str]:
     return [name for name in people.headings if _WEIGHT.search(key(name))]
 
 
+def likeliest_weights(people: People) -> list[str]:
+    """Returns the columns that fit shares best. A clear heading wins, even above a faulty cell."""
+    headings = weight_headings(people)
+    numeric = weight_columns(people)
+    plain = [
+        heading
+        for heading in headings
+        if _WEIGHT.fullmatch(_AROUND_WEIGHT.sub("", key(people.as_written(heading))).strip())
+        and any(_NUMBER.search(person.cells[heading]) for person in people.people)
+    ]
+    if all(_VAGUE_WEIGHT.search(key(heading)) for heading in plain):
+        return people.distinct([*numeric, *plain]) or headings
+    return people.distinct(
+        [each for each in plain if each in numeric or not _VAGUE_WEIGHT.search(key(each))]
+    )
+
+
 def _has_weights(people: People, heading: str) -> bool:
     cells = {person.cells[heading].strip(" %") for person in people.people}
     return not cells <= _WEIGHTS_ALL_EQUAL and all(map(_NUMBER.fullmatch, cells - {""}))
@@ -219,7 +297,8 @@ def _people(file: Path, rows: Sequence[tuple[int, str, list[str]]], by: str) -> 
     problems.check()
     if not people:
         raise FileError(file, None, "has headings but does not list anyone")
-    return People(file, tuple(headings), tuple(people))
+    repeated = (name for name, cell in zip(headings, first, strict=False) if cell and name != cell)
+    return People(file, tuple(headings), tuple(people), repeated=frozenset(repeated))
 
 
 def _without_headings(file: Path, rows: Sequence[tuple[int, str, list[str]]]) -> People:
@@ -261,9 +340,10 @@ def _names_columns(first: Sequence[str], others: Sequence[Sequence[str]], by: st
     """Returns whether a row has headings, and is no person."""
     has_address = any("@" in cell for cell in first)  # then "owner" is the role of a person
     for column, cell in enumerate(map(key, first)):
-        is_owner = not has_address and OWNER.fullmatch(cell)
-        is_name = cell and (cell == key(by) or _NAME.fullmatch(cell) or is_owner)
-        is_email = "@" not in cell and _EMAIL.fullmatch(cell)
+        is_plain = is_plain_name(first[column]) and cell not in ("first", "last")  # also surnames
+        is_person = not has_address and (OWNER.fullmatch(cell) or is_plain)
+        is_name = cell and (cell == key(by) or _NAME.fullmatch(cell) or is_person)
+        is_email = "@" not in cell and email_qualifier(first[column]) is not None
         if not (is_name or is_email):
             continue
         below = [row[column] for row in others if column < len(row) and row[column]]

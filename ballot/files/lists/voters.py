@@ -109,10 +109,12 @@ def _code_column(file: Path, table: list[list[str]]) -> tuple[int, int]:
     head = table[0]
     has_head = not any(_LIKE_A_CODE.fullmatch(cell) or "@" in cell for cell in head)
     voters = table[1:] if has_head and len(table) > 1 else table
+    named = [j for j, cell in enumerate(head) if _is_code_heading(cell)]
     unique = [
         j
         for j, column in enumerate(zip(*voters, strict=True))
         if len(set(column)) == len(column) and all(map(_LIKE_A_CODE.fullmatch, column))
+        if j in named or not named
         if not (has_head and _OTHER.search(head[j].casefold()))
     ]
     if len(unique) == 1:

@@ -32,6 +32,7 @@ from ballot.files.formats.plain import (
     with_best_score,
     without_unranked,
 )
+from ballot.files.name_finder import NameFinder
 from ballot.files.reading import PROBLEMS_MAX, FileError, Problems
 from ballot.files.sheets.cells import WORDS_MAX, key, kind_of, number
 from ballot.files.sheets.decimals import decimal_sign, parts_of
@@ -211,6 +212,12 @@ class TableBallots:
         """Returns the candidates who have withdrawn. Raises FileError if nobody has this name."""
         names = (*self._told.withdrawn, *self._reading.withdrawn)
         gone = {name: self._candidate(name) for name in names}
+        # Extra choices were dropped before all names were known, so only by the exact spelling.
+        if not self.has_extra_choices:
+            finder = NameFinder(self._names.items())
+            for name in names:
+                if gone[name] is None and len(found := finder.find(name)) == 1:
+                    gone[name] = found[0]
         if unknown := [name for name, candidate in gone.items() if candidate is None]:
             problem = f"there is no candidate named {unknown[0][:NAME_CHARS_MAX]!r}"
             raise FileError(self._file, None, f"{problem}{self._hint(unknown[0])}")

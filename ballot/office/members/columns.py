@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
 import msgspec
 
-from ballot.files.lists.people import People, Use
+from ballot.files.lists.people import ColumnMatch, People, Use
 from ballot.i18n.language import later, say
-from ballot.office.database import OfficeError
-from ballot.office.members.language_column import language_column
-from ballot.office.members.member_list import address_column, name_columns, number_columns
-from ballot.office.members.proxies import proxy_column
+from ballot.i18n.numbers import listing
+from ballot.office.database import Member, OfficeError
+from ballot.office.members.language_column import language_column, language_match
+from ballot.office.members.member_list import address_column, number_columns
+from ballot.office.members.name_columns import name_columns, name_match
+from ballot.office.members.proxies import proxy_column, proxy_match
 from ballot.office.members.share_column import share_column
+from ballot.report.names import visible
 
 USES: Final[Mapping[Use, str]] = {
     "name": later("Name"),
@@ -28,6 +31,7 @@ USES: Final[Mapping[Use, str]] = {
 }
 SEVERAL: Final = ("name", "number", "")
 """Uses that several columns can have, such as those of first and last names."""
+HEADINGS_SHOWN = 10
 CELLS_SHOWN = 3
 CELL_CHARS_MAX = 40
 
@@ -81,8 +85,39 @@ def with_uses(people: People, choices: Iterable[str]) -> People:
     return people._replace(chosen=chosen)
 
 
-def check_uses(people: People) -> None:
-    """Raises OfficeError if an officer has chosen two columns where there can be only one."""
+def column_questions(people: People, present: Sequence[Member] = ()) -> dict[Use, str]:
+    """Returns a question for each use whose column is unclear. `present` are members already."""
+    matches: dict[Use, ColumnMatch] = {
+        "name": name_match(people),
+        "email": people.email_match(),
+        "proxy": proxy_match(people, present),
+        "language": language_match(people),
+    }
+    text = later("It is not clear which column to use for “{use}”. Possible columns: {headings}.")
+    questions = {}
+    for use, match in matches.items():
+        shown = [
+            say("“{text}”", text=visible(each[:80])) for each in match.unclear[:HEADINGS_SHOWN]
+        ]
+        if shown:
+            questions[use] = say(text, use=say(USES[use]), headings=listing(shown))
+    return questions
+
+
+class UnclearColumns(OfficeError):
+    """Officers must say which columns to use. `questions` is the message without its advice."""
+
+    def __init__(self, questions: Mapping[Use, str]) -> None:
+        advice = later("Give the right column the heading “{heading}”, and delete the others.")
+        lines = [f"{text} {say(advice, heading=use)}" for use, text in questions.items()]
+        super().__init__("\n".join(lines))
+        self.questions = "\n".join(questions.values())
+
+
+def check_uses(people: People, present: Sequence[Member] = ()) -> None:
+    """Raises OfficeError if a column is unclear, or if two were chosen where only one can be."""
+    if questions := column_questions(people, present):
+        raise UnclearColumns(questions)
     for use, columns in Counter((people.chosen or {}).values()).items():
         if columns > 1 and use not in SEVERAL:
             raise OfficeError(say("Choose only one column for “{use}”.", use=say(USES[use])))

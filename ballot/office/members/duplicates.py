@@ -13,7 +13,8 @@ from ballot.files.sheets.cells import key
 from ballot.i18n.language import later, say
 from ballot.i18n.numbers import listing
 from ballot.office.database import Member
-from ballot.office.members.member_list import address_column, member_ids, name_columns, person_of
+from ballot.office.members.member_list import address_column, member_ids, person_of
+from ballot.office.members.name_columns import name_columns
 from ballot.report.names import visible
 
 GROUPS_SHOWN = 10

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from ballot.files.lists.people import People
+from ballot.files.lists.people import ColumnMatch, People
 from ballot.files.sheets.cells import key
 from ballot.i18n.language import Language, language_of, languages, later, say
 from ballot.i18n.numbers import listing
@@ -37,19 +37,27 @@ def unknown(people: People) -> Iterator[tuple[int, str]]:
 
 
 def language_column(people: People) -> str | None:
-    """Returns the heading above the languages, or None.
+    """Returns the heading above the languages, or None."""
+    return language_match(people).first
+
+
+def language_match(people: People) -> ColumnMatch:
+    """Returns the column of languages.
 
     A column with another heading than "language" is one if this site knows a language in it.
     """
     if len(languages()) == 1:  # there is nothing to choose from
-        return None
+        return ColumnMatch()
     if people.chosen is not None:
-        return next(iter(people.used_as("language")), None)
-    column = next((each for each in people.headings if _HEADING.fullmatch(key(each))), None)
-    if column is None or key(column) == HEADING:
-        return column
-    cells = {" ".join(person.cells[column].split()) for person in people.people}
-    return column if any(map(language_of, cells - {""})) else None
+        return ColumnMatch(people.used_as("language"))
+    found = []
+    for heading in people.headings:
+        written = key(people.as_written(heading))
+        if _HEADING.fullmatch(written):
+            cells = {person.cells[heading].strip() for person in people.people}
+            if written == HEADING or any(map(language_of, cells - {""})):
+                found.append(heading)
+    return people.one_of(found)
 
 
 def _cells(people: People) -> list[str]:

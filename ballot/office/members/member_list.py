@@ -8,28 +8,14 @@ from collections.abc import Sequence
 
 import idna
 
-from ballot.files.lists.people import EMAIL, NAME, OWNER, People
+from ballot.files.lists.people import EMAIL, NAME, People
 from ballot.files.reading import PROBLEMS_SHOWN
 from ballot.files.sheets.cells import key
 from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError
 from ballot.office.draft.form import length_problem
+from ballot.office.members.name_columns import name_columns
 
-_NAME = re.compile(
-    r"(full|member|first|given|last|family|sur|fore|middle)?[ _-]*names?|first|last"
-    r"|name|vorname|nachname|familienname|nom|prénom|nombre|apellidos?"
-    r"|imię(?: i nazwisko)?|nazwisko(?: i imię)?"
-)
-"""Headings of names. A list can have several columns, such as first and last names."""
-_LIKE_NAME = re.compile(r"(?<![^\W_])(?:(?:vor|nach|zu|familien)?names?|nom|nombre)(?![^\W_])")
-"""In another heading, such as "Name, Vorname" or "Name of the member"."""
-_OF_PROXY = re.compile(r"prox(?:y|ies)|vollm[aä]cht|mandataire")
-"""In the heading above the names of other people, such as "Name of proxy"."""
-_FIRST = re.compile(r"(first|given|fore)[ _-]*names?|first|vorname|prénom|nombre|imię")
-_LAST_FIRST = re.compile(
-    r"(last|family|sur)[ _-]*names?|last|nachname|familienname|apellidos?|nom|nazwisko"
-)
-_MARK = re.compile(r"[\W01xyn]?|yes|no|ja|nein|oui|non|s[ií]|tak|nie|true|false|wahr|falsch")
 _NUMBER = re.compile(
     r"(?:member(?:ship)?|mitgl(?:ieds?)?\.?)[ _-]*(?:id|no\.?|nr\.?|number|nummer|#)"
     r"|numéro d.adhérent"
@@ -132,11 +118,6 @@ def person_of(member: Member) -> tuple[str, str]:
     return key(member.name), member.email.lower()
 
 
-def has_only_marks(people: People, heading: str) -> bool:
-    """Returns whether a column says only yes or no, and so names nobody."""
-    return all(_MARK.fullmatch(key(person.cells[heading])) for person in people.people)
-
-
 def address_column(people: People) -> str | None:
     """Returns the heading above the mail addresses, or None."""
     if people.chosen is not None:
@@ -181,25 +162,6 @@ def shared_lines(people: People) -> list[str]:
             )
         )
     return notes
-
-
-def name_columns(people: People) -> list[str]:
-    """Returns the headings above the parts of names, in the order in which people say them."""
-    if people.chosen is not None:
-        return sorted(people.used_as("name"), key=_place_in_name)
-    names = [heading for heading in people.headings if _NAME.fullmatch(key(heading))]
-    if names:
-        return sorted(names, key=_place_in_name)
-    email = people.email_column
-    others = [each for each in people.headings if each != email and not _OF_PROXY.search(key(each))]
-    owners = (each for each in others if OWNER.fullmatch(key(each)))
-    found = [each for each in owners if not has_only_marks(people, each)]
-    return (found or [each for each in others if _LIKE_NAME.search(key(each))])[:1]
-
-
-def _place_in_name(heading: str) -> int:
-    """Returns where a column belongs: in many lists, the last name stands first."""
-    return bool(_LAST_FIRST.fullmatch(key(heading))) - bool(_FIRST.fullmatch(key(heading)))
 
 
 def mail_address(text: str) -> str | None:

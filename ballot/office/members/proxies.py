@@ -12,18 +12,18 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from ballot.files.lists.people import People
+from ballot.files.lists.people import ColumnMatch, People
+from ballot.files.name_finder import NameFinder
 from ballot.files.sheets.cells import key
 from ballot.i18n.language import later, say, say_count
 from ballot.office.database import Member, OfficeError, Proxy
 from ballot.office.members.member_list import (
     address_column,
     check_problems,
-    has_only_marks,
-    name_columns,
     number_columns,
     person_of,
 )
+from ballot.office.members.name_columns import name_columns
 from ballot.report.names import visible
 
 HEADING = "proxy"
@@ -41,33 +41,45 @@ _LIKE_HEADING = re.compile(
 
 
 def proxy_column(people: People, others: Sequence[Member] = ()) -> str | None:
-    """Returns the heading above those who vote for others, or None.
+    """Returns the heading above those who vote for others, or None."""
+    return proxy_match(people, others).first
+
+
+def proxy_match(people: People, others: Sequence[Member] = ()) -> ColumnMatch:
+    """Returns the column of proxies.
 
     A column with an unclear heading counts only if some cell names somebody on the list, or one of
     the `others`. One with another heading than "proxy" does not count if it says only yes or no.
     """
     if people.chosen is not None:
-        return next(iter(people.used_as("proxy")), None)
-    if (column := people.column(HEADING)) is not None:
-        return column
-    for column in people.headings:
-        if _HEADING.fullmatch(key(column)) and not has_only_marks(people, column):
-            return column
+        return ColumnMatch(people.used_as("proxy"))
+    written = {column: key(people.as_written(column)) for column in people.headings}
+    if plain := [column for column in written if written[column] == HEADING]:
+        return people.one_of(plain)
+    clear = [column for column in written if _HEADING.fullmatch(written[column])]
+    if clear := [column for column in clear if not people.has_only_marks(column)]:
+        return people.one_of(clear)
     unclear = [
         column
         for column in people.headings
         if _LIKE_HEADING.fullmatch(key(column)) or _HEADING.fullmatch(key(column))
     ]
     if not unclear:
-        return None
+        return ColumnMatch()
     names, email, numbers = name_columns(people), address_column(people), number_columns(people)
     known = {key(text) for member in others for text in (member.name, member.email)}
     for _, cells in people.people:
         known.add(key(" ".join(cells[heading] for heading in names)))
         known.update(key(cells[heading]) for heading in (email, *numbers) if heading)
     known.discard("")
-    naming = (c for c in unclear if any(key(each.cells[c]) in known for each in people.people))
-    return next(naming, None)
+    finder = NameFinder((name, name) for name in known)
+    return people.one_of(
+        [
+            column
+            for column in unclear
+            if any(finder.find(row.cells[column]) for row in people.people)
+        ]
+    )
 
 
 def with_proxies(
@@ -107,15 +119,18 @@ def with_proxies(
         for name, same in named.items():
             if len(same) > 1 and len({*map(person_of, same)}) == 1:
                 named[name] = [min(same, key=lambda each: each.number in represented)]
+    by_number = {member.number: member for member in (*others, *members)}
+    finder = NameFinder((name, each.number) for name, same in named.items() for each in same)
     counted = set[tuple[int, tuple[str, str]]]()
     for member, cell, line in zip(members, cells, lines, strict=True):
         if not cell:
             found.append(member)
             continue
-        if problem := _problem(member, cell, named[key(cell)], represented):
+        matches = [by_number[number] for number in finder.find(cell)]
+        if problem := _problem(member, cell, matches, represented):
             wrong.append((line, problem))
             continue
-        (other,) = named[key(cell)]
+        (other,) = matches
         if not repeats or (other.number, person_of(member)) not in counted:
             votes[other.number] += 1
         counted.add((other.number, person_of(member)))

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ballot.files.lists.people import People, weight_columns, weight_headings
+from ballot.files.lists.people import People, likeliest_weights
 from ballot.files.sheets.decimals import AmbiguousNumber, decimal_sign, parts_of, without_spaces
 from ballot.i18n.language import later, say, say_count
 from ballot.i18n.numbers import listing
@@ -59,7 +59,7 @@ def share_column(people: People, wanted: str = "") -> str | None:
         return next(iter(people.used_as("share")), None)
     if (named := people.column(wanted or HEADING)) is not None or wanted:
         return named
-    found = weight_columns(people) or weight_headings(people)
+    found = likeliest_weights(people)
     return found[0] if len(found) == 1 else None
 
 

@@ -15,7 +15,7 @@ from ballot.i18n.language import languages, later, say
 from ballot.i18n.numbers import exact, listing
 from ballot.office.database import Member, OfficeError
 from ballot.office.draft.form import limit_of
-from ballot.office.members.columns import USES, ListColumn, columns_of
+from ballot.office.members.columns import USES, ListColumn, UnclearColumns, columns_of
 from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.member_list import number_columns
 from ballot.office.members.owners import as_owners, same_people
@@ -183,6 +183,8 @@ async def new_list(visit: Visit, form: ListForm) -> Response[Any]:
     except (OfficeError, AmbiguousNumber) as error:
         pasted = form.text if form.asked is None else ""
         problem = str(error)
+        if isinstance(error, UnclearColumns) and reader.upload and reader.upload.table:
+            problem = error.questions + " " + say("Choose below.")
         if isinstance(error, AmbiguousNumber):
             text = later("{reason} Alternatively, choose the decimal separator below.")
             problem = say(text, reason=problem)

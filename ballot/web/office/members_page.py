@@ -28,6 +28,7 @@ from ballot.office.mail.mail_texts import can_get, language_for, link_of
 from ballot.office.member_changes import Click, MemberChanges
 from ballot.office.members.duplicates import added_twice
 from ballot.office.members.proxies import refreshed
+from ballot.office.members.search import find_members
 from ballot.office.members.share_column import one_share
 from ballot.report.action_words import REVEALS_BALLOT
 from ballot.report.html import safe
@@ -94,13 +95,13 @@ async def _members_page(
     vote = visit.vote
     view, members = await visit.read_state()
     answers = {(m.member, m.address): m.answer for m in visit.store.refused_mails(vote.key)}
-    wanted, wrong = find.casefold(), say("Marked as wrong")
+    wrong = say("Marked as wrong")
     found = [
         (member, wrong if member.wrong else answers.get((member.number, member.email)))
-        for member in members
-        if not wanted or wanted in search_text(member)
+        for member in await asyncio.to_thread(find_members, find, members)
     ]
-    found.sort(key=lambda each: not each[1])  # those with a problem come first
+    if not find:
+        found.sort(key=lambda each: not each[1])  # those with a problem come first
     requests = view.request_ids
     new = {m.number for m in members if 0 < added <= m.number and (m.code or m.request in requests)}
     pages = Pagination.of(len(found), page)
@@ -143,12 +144,6 @@ def _state(member: Member, view: VoteState) -> str:
     if view.has_voted(member.code):
         return say("Has voted")
     return say("{name} votes for this member", name=member.proxy.name) if member.proxy else ""
-
-
-def search_text(member: Member) -> str:
-    """Returns where officers find a member: also by the name of who votes for this one."""
-    proxy = member.proxy.name if member.proxy else ""
-    return f"{member.name} {member.email} {proxy}".casefold()
 
 
 @get(f"{VOTE_PATH}/members", include_in_schema=False)

@@ -173,7 +173,7 @@ def list_of(
     have different numbers of votes. `present` are those who are members already: the numbers of new
     ones come after theirs. In a first list by share, an owner can have several lines.
     """
-    check_uses(people)
+    check_uses(people, present)
     after = max((member.number for member in present), default=0)
     repeats = shares is not None and not present
     if (number := len(present) + len(people.people)) > MEMBERS_MAX:

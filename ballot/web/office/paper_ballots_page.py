@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -22,6 +23,7 @@ from ballot.office.actions import VoteState, mark
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
 from ballot.office.member_changes import Click, MemberChanges
+from ballot.office.members.search import find_members
 from ballot.office.paper_ballots import (
     OTHERS,
     Ballots,
@@ -52,7 +54,6 @@ from ballot.web.office.box_words import BoxWords
 from ballot.web.office.buttons import closing_time
 from ballot.web.office.chosen_file import paper_table
 from ballot.web.office.context import Visit
-from ballot.web.office.members_page import search_text
 from ballot.web.office.vote_problems import is_key_lost
 
 PATH = f"{VOTE_PATH}/slips"
@@ -134,9 +135,9 @@ def _state(view: VoteState, member: Member) -> str:
 
 def _rows(view: VoteState, members: Sequence[Member], find: str, again: str) -> list[PaperVoterRow]:
     """Returns the members that a search finds. `again` is the id of a click without an answer."""
-    wanted, rows = find.casefold(), []
-    for member in members:
-        if member.code and wanted in search_text(member):
+    rows = []
+    for member in find_members(find, members):
+        if member.code:
             state = _state(view, member)
             is_again = bool(again) and member.request == again
             is_half = len(view.on_paper(member.code)) > 1
@@ -212,7 +213,7 @@ async def _page(
 ) -> Response[Any]:
     vote = visit.vote
     view, members = await visit.read_state()
-    rows = _rows(view, members, find, again)
+    rows = await asyncio.to_thread(_rows, view, members, find, again)
     out = view.members_on_paper
     return visit.page(
         "office_paper_ballots.html",

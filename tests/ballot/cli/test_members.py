@@ -10,7 +10,14 @@ from typing import Any
 import pytest
 
 from ballot.cli.command_line import ConsoleError
-from ballot.cli.members import _linked_twice, _links_text, _unknown_languages, _voters, find_links
+from ballot.cli.members import (
+    _default_column,
+    _language_notes,
+    _linked_twice,
+    _links_text,
+    _voters,
+    find_links,
+)
 from ballot.cli.nodes import NodeAnswer, wrong_clocks
 from ballot.cluster.embedded import ClusterError, public_urls
 from ballot.cluster.node import NodeFile, SiteOptions, site_addresses
@@ -108,7 +115,7 @@ def test_a_column_language_gives_links_in_this_language(capsys: pytest.CaptureFi
     asked = [re.search(r"/vote/lake/site(.*?)#CODE", line)[1] for line in text.splitlines()[1:]]
     assert asked == ["?lang=pl", "", ""]
     rows = tuple(PersonRow(line, each) for line, each in enumerate(cells, start=2))
-    (problem,) = _unknown_languages(People(Path("list.csv"), ("name", "language"), rows))
+    (problem,) = _language_notes(People(Path("list.csv"), ("name", "language"), rows))
     assert problem.startswith(
         "list.csv:4: “Klingon” is not a language that this site offers. Use one of these: en, "
     )
@@ -153,3 +160,12 @@ def test_a_voter_with_two_codes_gets_a_warning(tmp_path: Path, code: str, warns:
     notes = list[str]()
     _voters(tmp_path / "voters.csv", notes)
     assert any("more than once" in note for note in notes) == warns
+
+
+def test_two_columns_of_addresses_are_a_question_or_a_warning(tmp_path, capsys):
+    cells = {"Home email": "a@x.org", "Work email": "b@x.org"}
+    people = People(tmp_path / "list.csv", (*cells,), (PersonRow(2, cells),))
+    with pytest.raises(ConsoleError, match="--by 'Home email' or --by 'Work email'"):
+        _default_column(people, ask=True)
+    assert _default_column(people, ask=False) == "Home email"
+    assert "'Home email'" in capsys.readouterr().err
