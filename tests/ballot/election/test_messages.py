@@ -85,6 +85,8 @@ from ballot.election.messages import (
     SlipsGiven,
     TieDecided,
     TieDecision,
+    Totals,
+    TotalsCounted,
     ValidateBallot,
     ValidateElection,
     VotersAdded,
@@ -193,6 +195,7 @@ EVENTS: dict[str, Event] = {
     "shares_removed": SharesRemoved(*STAMP, (HASH,), (ID,), 1, (85_250,)),
     "slips_given": SlipsGiven(*STAMP, (HASH,)),
     "slips_counted": SlipsCounted(*STAMP, ((2, SLIP),), 3),
+    "totals_counted": TotalsCounted(*STAMP, ((2, SLIP),), 3, Totals(1, (("a", 1),))),
     "box_set_aside": BoxSetAside(*STAMP, (HASH,), (ID,), 1, 9),
     "tie_decided": TieDecided(*STAMP, DECISION),
 }
@@ -575,6 +578,11 @@ GOLDEN = {
         "97a2736707cf0000018bcfe56800c410000102030405060708090a0b0c0d0e0fa26d65c410000000"
         "0000000000000000000000000091c41000000000000000000000000000000000"
     ),
+    "totals_counted": (
+        "99a2746307cf0000018bcfe56800c410000102030405060708090a0b0c0d0e0fa26d65c410000000"
+        "0000000000000000000000000091920292a1769191a16103"
+        "82a762616c6c6f747301a5766f7465739192a16101"
+    ),
     "slips_counted": (
         "98a2736c07cf0000018bcfe56800c410000102030405060708090a0b0c0d0e0fa26d65c410000000"
         "0000000000000000000000000091920292a1769191a16103"
@@ -646,6 +654,7 @@ def test_every_member_of_the_unions_is_golden() -> None:
 
 def test_events_are_named_as_the_projections_know_them() -> None:
     same = {"shares_added": "voters_added", "shares_removed": "voters_removed"}
+    same["totals_counted"] = "slips_counted"
     names = {name: same.get(name, name) for name in EVENTS}
     assert {name: each.kind for name, each in EVENTS.items()} == names
 

@@ -31,7 +31,8 @@ def test_totals_from_the_desk_to_the_verified_export(board, tmp_path, secret):
     key = path.removeprefix("/office/")
     desk = f"{path}/slips"
     url = board.cluster.sites.urls["TX"]
-    board.cluster.settle()
+    if secret:
+        waits.keys_exchanged(board.cluster, (f"{key}-1", f"{key}-2"))
     board.both(path, action="open")
     codes = board.codes(path)[:5]
     if secret:
@@ -64,7 +65,7 @@ def test_totals_from_the_desk_to_the_verified_export(board, tmp_path, secret):
     agree = {"action": "confirm", "id": form["id"], "seen": seen(board.max, path)}
     assert board.max.send(path, agree).location == path
 
-    board.cluster.settle()
+    waits.closed(board.cluster, [f"{key}-1"])
     waits.counted(board.cluster, f"{key}-1")
     api = f"{url}api/elections/{key}-1"
     result = json.loads(request(f"{api}/results").page)["result"]
