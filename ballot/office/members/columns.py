@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from ballot.files.lists.headings import is_about_others
 from ballot.files.lists.people import ColumnMatch, People, Use
 from ballot.i18n.language import later, say
 from ballot.i18n.numbers import listing
@@ -50,8 +51,11 @@ def columns_of(people: People, shares: str | None) -> list[ListColumn]:
 
     `shares` is the heading that an officer has written for them, or None if each has one vote.
     """
+    email = address_column(people)
+    if email and people.chosen is None and is_about_others(email):
+        email = None  # a hasty click must not send the links to somebody else
     single: list[tuple[str | None, Use]] = [
-        (address_column(people), "email"),
+        (email, "email"),
         (language_column(people), "language"),
         (proxy_column(people), "proxy"),
         (None if shares is None else share_column(people, shares), "share"),

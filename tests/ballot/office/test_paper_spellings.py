@@ -38,4 +38,4 @@ def test_a_spelling_never_merges_two_candidates(table):
 
 def test_a_column_that_numbers_the_ballots_is_not_an_answer():
     found = read(b"No.,Yes,No\n1,x,\n2,,x\n3,x,", definition("motion"))
-    assert found == {chosen("v", "yes"): 2, chosen("v", "no"): 1}
+    assert found == {chosen("v", ["yes"]): 2, chosen("v", ["no"]): 1}

@@ -4,7 +4,7 @@ import pytest
 
 from ballot.election.messages import VOTE
 from ballot.office.database import OfficeError
-from ballot.office.members.columns import UnclearColumns, with_uses
+from ballot.office.members.columns import UnclearColumns, columns_of, with_uses
 from ballot.web.office.new_list import ShareColumn, list_of, read_list, table_of
 
 
@@ -66,6 +66,11 @@ def test_unclear_columns_are_a_question_until_an_officer_chooses(text):
     with pytest.raises(UnclearColumns, match=people.headings[1]):
         list_of(people, [])
     assert list_of(with_uses(people, ["0:name"]), []).members[0].name == "Ann"
+
+
+def test_other_peoples_addresses_are_not_preselected():
+    people = table_of(b"Name,Emergency email\nAnn,p@x.org", "list.csv", [])
+    assert [column.use for column in columns_of(people, None)] == ["name", ""]
 
 
 def test_a_clear_heading_of_shares_wins_whatever_its_cells():
