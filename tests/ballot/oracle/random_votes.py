@@ -217,13 +217,13 @@ class Meeting:
     def _set_boxes_aside(self):
         """Officers try it with any box. Its members then vote online, on paper, or not at all."""
         while self.paper and self.tellers.random() < 0.7:
-            size = self.tellers.randint(0, len(self.paper) + 1)
+            size = self.tellers.randint(0, min(SECRET_MIN, len(self.paper) + 1))
             successors = [f"{member}-again" for member in self.paper]
             is_allowed = manual.allows_setting_aside(self.form, size, len(self.paper))
             is_done = self.vote.set_aside(size, self.paper, successors)
             assert is_done == (is_allowed and not self.is_old), f"setting {size} ballots aside"
             if not is_done:
-                return
+                continue
             self.set_aside += size
             for member, successor in zip(self.paper, successors, strict=True):
                 self.roll[successor] = self.roll.pop(member)

@@ -90,7 +90,7 @@ def test_a_single_server_holds_a_secret_vote_and_signs_it(cluster, board, tmp_pa
     assert "with this code was counted" in found
     assert "communities" not in found
     with ZipFile(BytesIO(export.body)) as zip:
-        assert json.loads(zip.read("election.json"))["format"] == "ballot-election/2"
+        assert json.loads(zip.read("election.json"))["format"] == "ballot-election/4"
 
 
 @IN_MEMORY

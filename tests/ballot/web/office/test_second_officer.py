@@ -79,6 +79,8 @@ VALUES = {
     "replacements": ((h(FIRST),), (h(SECOND),), (h(THIRD),), (b"?" * 16,), ()),
     (m.RemoveVoters, "ballots"): ((b"",), (b"a ballot",)),
     (m.RemoveVoters, "shares"): ((1_000,), (9_000,)),
+    (m.SetBoxAside, "credentials"): ((h(ZOE.code),), (h(YAN.code),), (b"?" * 16,)),
+    (m.SetBoxAside, "replacements"): ((h(FIRST),), (h(SECOND),), (h(THIRD),), (b"?" * 16,)),
     "closes": (LATER, LATER + 60_000),
     "credential": (h(ZOE.code).hex(), h(YAN.code).hex(), "00" * 16),
     "officers": (
