@@ -13,12 +13,16 @@ from litestar.params import FromQuery
 from ballot.cluster.topology import parse_node
 from ballot.election.candidates import present
 from ballot.election.combinations import conflict
+from ballot.election.counting.ties import HOW_CHARS_MAX
 from ballot.election.messages import CountSlips, SkipCommunity
+from ballot.election.officers import REASON_CHARS_MAX
+from ballot.election.validation import NAME_CHARS_MAX
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import listing, when, whole_number
 from ballot.office.actions import LOOK_AGAIN, NOT_CLOSED, Missing, VoteState
 from ballot.office.clock import now_ms
 from ballot.office.database import Member, OfficeError, StoredVote
+from ballot.office.draft.form import length_problem
 from ballot.office.mail.to_officers import told
 from ballot.office.small_box import yet_to_vote_again
 from ballot.office.turnout import quorum_sentences, turnout_sentences
@@ -27,7 +31,7 @@ from ballot.report.box_numbers import combined_box_line, question_box_lines
 from ballot.report.names import candidate_names, visible
 from ballot.web.base.access import VOTE_PATH
 from ballot.web.base.cluster_reader import KnownElection
-from ballot.web.base.forms import NO_NUMBER, ButtonForm, as_struct, form_data, post_form
+from ballot.web.base.forms import NO_NUMBER, ButtonForm, Form, as_struct, form_data, post_form
 from ballot.web.base.responses import go
 from ballot.web.base.restores import restore_notice
 from ballot.web.office.archive_page import archive_page
@@ -223,6 +227,7 @@ async def vote_form(
     visit = visit.renewed()  # after the wait for the form
     vote, form = visit.vote, as_struct(VoteForm, sent)
     try:
+        _check_lengths(sent)
         if form.action == "seal":
             await seal(visit, form.revision)
         elif form.action == "delete" and not vote.sealed:
@@ -240,6 +245,15 @@ async def vote_form(
         visit.refused = {name: values[0] for name, values in sent.items()}
         return await _show(visit, counts, str(error))
     return visit.go()
+
+
+def _check_lengths(sent: Form) -> None:
+    """Raises OfficeError for a text that is too long. The rules would refuse it only in English."""
+    limits = {"reason": REASON_CHARS_MAX, "how": HOW_CHARS_MAX, "name": NAME_CHARS_MAX}
+    for name, limit in limits.items():
+        for text in sent.get(name, ()):
+            if problem := length_problem(text.strip(), limit):
+                raise OfficeError(problem)
 
 
 async def _answer(visit: Visit, form: VoteForm) -> None:
