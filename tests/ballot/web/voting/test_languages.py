@@ -113,7 +113,8 @@ def test_members_read_one_language_and_officers_texts(width):
             check_page(page)
             texts = map(outside, page.evaluate(OUTSIDE))
             left = {each.strip(" .:") for each in texts if re.search("[A-Za-z]{2}", each)}
-            assert left <= known | OFFICERS, left
+            numbers = {*page.locator(".ballot-numbers code").all_text_contents()}
+            assert left <= known | OFFICERS | numbers, left
 
 
 def result_pages():
