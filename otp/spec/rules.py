@@ -151,7 +151,7 @@ def target(parse: Callable[[str], Any]) -> Rule:
 
     def problem(value: Any) -> str | None:
         if not is_text(value):
-            return f"{format_value(value)} is not text"
+            return _text_problem(value)
         try:
             parse(value)
         except ValueError as error:
@@ -201,7 +201,13 @@ def is_list(value: Any) -> bool:
     return isinstance(value, list | tuple)
 
 
-TEXT = rule("text", is_text)
+def _text_problem(value: Any) -> str | None:
+    if value is None:
+        return 'the value is missing: enter one, or write "" for empty text'
+    return None if is_text(value) else f"{format_value(value)} is not text"
+
+
+TEXT = Rule(_text_problem, None)
 BOOLEAN = rule("a boolean: use true or false", lambda v: isinstance(v, bool))
 MAPPING = rule("a mapping with text as keys, such as {key: value}", is_mapping)
 ARGUMENTS = Rule(MAPPING, {"type": "object"})

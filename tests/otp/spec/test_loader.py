@@ -208,7 +208,7 @@ def test_the_path_of_an_env_file_is_relative_to_the_yaml_file(tmp_path: Path) ->
             "f:2:34: 'max_restarts' is not a key of a worker or program; only supervisors",
         ),
         ("id: a\nchildren: [{id: b, command: [c, [d]]}]", "f:2:33: a list is not text"),
-        ("id: a\nchildren: [{id: b, command: [c], env: {D: }}]", "f:2:43: nothing is not text"),
+        ("id: a\nchildren: [{id: b, command: [c], env: {D: }}]", "f:2:43: the value is missing"),
         (
             "id: a\nchildren:\n  - id: b\n    start: c:d\n    args: [1]",
             "f:5:5: a list is not a mapping",
