@@ -27,6 +27,7 @@ from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key, kind_of, rank_in_header
 from ballot.files.sheets.sheet import Sheet, read_sheets
 from ballot.files.tables.ballots import ANSWERS, EXPECTED, TableBallots
+from ballot.files.tables.clear_headings import name_answers, read_by_headings, with_name_doubt
 from ballot.files.tables.comments import has_plain_title, without_comments
 from ballot.files.tables.headings import NOBODY, meaning_of
 from ballot.files.tables.marked_columns import TURNED_ROWS_MAX, read_marked, read_only_headings
@@ -89,6 +90,7 @@ NAMES_COMPARED_MAX = 300
 LOTS_TRIED = 12
 """So many lots are drawn to see who can win a count with ties."""
 
+_BALLOT_SHEET = re.compile(r"(?:votes|ballots|(?:form )?responses|stimmen|stimmzettel)[ \d]*")
 _JSON = re.compile(r"""\{\s*["'].*\}|\[\s*["'\[{\d].*\]""", re.DOTALL)
 _NUMBERED_VOTER = re.compile(r"(?:voter|ballot|judge|juror|respondent)\W*\d+")
 _WRITE_IN = re.compile(r"\W*(?:(?:un\w+ )?write[ _-]?ins?|uwi)\W*\d*")
@@ -162,6 +164,12 @@ class _TableFile:
         repeats = [*notes_about_voters(reading, told)]
         notes = [*data.notes, *implied, *repeats, *_about_opinions(data, reading, told)]
         notes += _unused(reading, told, self._method)
+        skipped = [sheet.name for sheet in self._sheets if sheet.name != reading.sheet.name]
+        if skipped and told.sheet is None:
+            notes.append(
+                f"The sheet {reading.sheet.name!r} was counted, but not "
+                f"{', '.join(map(repr, skipped))}. Choose another with --read sheet=NAME."
+            )
         defaults = [doubt for doubt in reading.doubts if doubt.has_default]
         if repeats:
             defaults += about_repeats(reading, told)
@@ -299,7 +307,13 @@ class _TableFile:
             if not columns_named(reading.headings, name):
                 raise FileError(self._file, None, f"no column has the heading {name!r}; {known}")
         if told.question and not reading.question and not _chose_question(reading, told):
-            raise FileError(self._file, None, f"no heading contains {told.question!r}; {known}")
+            problem = f"no heading contains {told.question!r}; {known}"
+            if any(key(told.question) in key(heading) for heading in reading.headings):
+                problem = (
+                    f"found no votes for {self._method} under {told.question!r}; choose another "
+                    "--method, or specify the columns with an option such as --read columns=3-7"
+                )
+            raise FileError(self._file, None, problem)
         _refuse_json(self._file, reading)
         for doubt in reading.doubts:
             if doubt.must_be_asked:
@@ -465,7 +479,24 @@ def _likeliest(file: Path, sheets: list[Sheet], method: str, told: ReadOptions) 
                 "such as --read columns=3-7"
             )
         raise FileError(file, None, problem)
-    return _of_one_sheet(file, found) if is_workbook else min(found, key=lambda one: one.cost)
+    if not is_workbook:
+        return min(found, key=lambda one: one.cost)
+    return _with_sheet_doubt(_of_one_sheet(file, found), sheets, found)
+
+
+def _with_sheet_doubt(reading: Reading, sheets: list[Sheet], found: list[Reading]) -> Reading:
+    """Adds a question if a sheet with a name such as Votes was passed over for another."""
+    named = [sheet.name for sheet in sheets if _BALLOT_SHEET.fullmatch(key(sheet.name))]
+    chosen = reading.sheet.name
+    if not named or chosen in named:
+        return reading
+    doubt = Doubt(
+        f"The layout of the sheet {named[0]!r} is not clear, but {chosen!r} can be read as "
+        "ballots. Which sheet do you want to count?",
+        tuple(answer(name, f"sheet={name}") for name in (chosen, *named)),
+        is_sure=not any(other.sheet.name in named for other in found),
+    )
+    return msgspec.structs.replace(reading, doubts=(doubt, *reading.doubts))
 
 
 def _of_one_sheet(file: Path, found: Sequence[Reading]) -> Reading:
@@ -560,9 +591,17 @@ def _of_shape(table: SourceTable) -> Reading | None:
     try:
         marked = read_marked(table)
     except UnreadableTable as error:
-        if error.is_sure:
-            raise
         unclear = error
+    is_in_doubt = marked or (unclear and unclear.doubt)
+    if is_in_doubt and (found := read_by_headings(table, marked)):
+        return found
+    if unclear and unclear.is_sure:
+        if doubt := unclear.doubt:
+            answers = (*doubt.answers, *name_answers(table))
+            raise UnreadableTable(doubt._replace(answers=answers), is_sure=True)
+        raise unclear
+    if marked:
+        marked = with_name_doubt(table, marked)
     is_weak = marked is None or len(marked.columns) == 1 or all(map(meaning_of, marked.names))
     if marked and table.method == "motion" and not ANSWERS.issuperset(map(key, marked.names)):
         is_weak = True  # each column can be a motion

@@ -248,3 +248,12 @@ def test_xml_with_entities_is_not_followed(tmp_path, start):
     people = read_people(file)
     assert len(people.people) == 5 and people.hidden is None
     assert "does not record which rows are hidden" in people.about_hidden()[0]
+
+
+def test_no_sheet_is_skipped_silently(tmp_path):
+    file = tmp_path / "votes.xlsx"
+    write_xlsx(file, Remarks=[["see the paper"]], Styles=VOTES)
+    assert any("but not 'Remarks'" in note for note in load_election(file).notes)
+    write_xlsx(file, Votes=[["see the paper"]], Styles=VOTES)
+    with pytest.raises(AmbiguousTable, match="'Votes' is not clear"):
+        load_election(file)
