@@ -12,7 +12,7 @@ from ballot.election.vote import Vote
 from ballot.follow.following import replace_file
 from ballot.follow.site_client import SiteClient, Unavailable
 from ballot.office.draft.election_file import QUESTIONS_MAX
-from ballot.office.draft.form import texts_about
+from ballot.office.draft.form import introduction_of, wording_of
 from ballot.report.history import history_line, merged_lines
 from ballot.report.minutes import minutes, question
 from ballot.report.names import question_titles
@@ -71,12 +71,17 @@ def write_folder(folder: Path, sites: SiteClient) -> str:
             for each in details
         ]
         done = [
-            question(what, found.result, result_status(found.status), about=texts_about(what)[1])
-            for what, found in pairs
+            question(
+                what,
+                found.result,
+                result_status(found.status),
+                about=wording_of(what, is_first=number == 1),
+            )
+            for number, (what, found) in enumerate(pairs, start=1)
             if found is not None
         ]
         title = Vote(each.definition for each in details).title
-        page = minutes(title, done, lines, about=texts_about(details[0].definition)[0])
+        page = minutes(title, done, lines, about=introduction_of(details[0].definition))
     replace_file(folder / "index.html", page.encode())
     replace_file(folder / "history.json", msgspec.json.encode(history))
     return ""

@@ -259,11 +259,16 @@ def _joined(of_paper: str, of_first: str) -> str:
     return f"{_paragraphs(of_paper)}{PAPER_END}{of_first}" if of_paper else of_first
 
 
-def texts_about(definition: Definition) -> tuple[str, str]:
-    """Returns the text about all questions, which the first one has, and that about this one."""
+def introduction_of(first: Definition) -> str:
+    """Returns the text about all questions, which is stored in the first one."""
+    introduction, end, _ = (first.about or "").partition(PAPER_END)
+    return introduction if end else ""
+
+
+def wording_of(definition: Definition, *, is_first: bool) -> str:
+    """Returns a question's own text. In later questions, `PAPER_END` is just blank lines."""
     text = definition.about or ""
-    of_paper, end, of_question = text.partition(PAPER_END)
-    return (of_paper, of_question) if end else ("", text)
+    return text.split(PAPER_END, 1)[-1] if is_first else text
 
 
 def motion_buttons(form: DraftForm) -> dict[int, str]:
@@ -314,7 +319,8 @@ def with_question_moved(form: DraftForm, number: int, *, to: int) -> DraftForm:
 def form_of(sealed: Sequence[Definition], contact: str = "") -> DraftForm:
     """Returns the form that means these questions, so that a new vote can begin with them."""
     vote = Vote(sealed)
-    of_paper, of_first = texts_about(sealed[0])
+    of_paper = introduction_of(sealed[0])
+    of_first = wording_of(sealed[0], is_first=True)
     is_one_text = len(sealed) == 1 and not of_paper
     return DraftForm(
         title=vote.title,
@@ -330,7 +336,7 @@ def form_of(sealed: Sequence[Definition], contact: str = "") -> DraftForm:
     )
 
 
-def run_off(definition: Definition, result: Result) -> QuestionForm | None:
+def run_off(definition: Definition, result: Result, *, is_first: bool) -> QuestionForm | None:
     """Returns a question between candidates whose tie left seats open or was decided by lot."""
     open_seats = [
         Undecided(tie.candidates, len(tie.chosen))
@@ -340,12 +346,13 @@ def run_off(definition: Definition, result: Result) -> QuestionForm | None:
     open_seats += [result.undecided] if result.undecided else []
     if not open_seats:
         return None
+    wording = wording_of(definition, is_first=is_first)
     if definition.contest.method == "motion":  # people answer it once more
-        return _question_form(definition, texts_about(definition)[1])
+        return _question_form(definition, wording)
     last = open_seats[-1]
     tied = tuple(each for each in definition.contest.candidates if each.id in last.candidates)
     contest = replace(definition.contest, candidates=tied, seats=last.seats, max_choices=None)
-    return _question_form(replace(definition, contest=contest), texts_about(definition)[1])
+    return _question_form(replace(definition, contest=contest), wording)
 
 
 def _question_form(definition: Definition, about: str) -> QuestionForm:

@@ -12,7 +12,7 @@ from litestar.exceptions import NotFoundException, ServiceUnavailableException
 from litestar.params import FromPath, FromQuery
 
 from ballot.i18n.language import say, say_count
-from ballot.office.draft.form import texts_about
+from ballot.office.draft.form import introduction_of, wording_of
 from ballot.office.members.proxies import sentences
 from ballot.office.members.share_column import in_words
 from ballot.report.minutes import MinutesQuestion, minutes, question
@@ -60,7 +60,7 @@ async def minutes_file(
         history,
         eligible=eligible,
         proxies=proxies,
-        about=texts_about(next(iter(vote.sealed.values())))[0],
+        about=introduction_of(next(iter(vote.sealed.values()))),
         voters=participants if names else (),
     )
     name = f"{vote.key}-with-names.html" if names else f"{vote.key}.html"
@@ -100,9 +100,7 @@ async def _question(visit: Visit, exact: ExactResults, key: str) -> tuple[Minute
         raise ServiceUnavailableException(NOT_CONNECTED if known is None else AFTER_CLOSE)
     result, eligible, shares = await exact.result(known)
     status = result_status(known.stats.status)
-    about = known.sealed.about or ""
-    if key == next(iter(visit.vote.sealed)):  # only the first question includes the introduction
-        about = texts_about(known.sealed)[1]
+    about = wording_of(known.sealed, is_first=key == next(iter(visit.vote.sealed)))
     found, n = question(known.present, result, status, eligible, about), eligible or 0
     if shares is None:
         return found, say_count(n, "{n} member could vote.", "{n} members could vote.")

@@ -276,10 +276,11 @@ async def _vote_to_copy(
 async def _run_off(office: Office, counts: Counts, vote: StoredVote) -> tuple[QuestionForm, ...]:
     """Returns the questions in which candidates were tied for a seat, with only these."""
     found = []
-    for key in vote.sealed:
+    for number, key in enumerate(vote.sealed, start=1):
         known = office.reader.election(key)
         if known is not None and known.has_result:
-            found.append(run_off(known.present, (await counts.result(known)).result))
+            counted = await counts.result(known)
+            found.append(run_off(known.present, counted.result, is_first=number == 1))
     return tuple(filter(None, found))
 
 

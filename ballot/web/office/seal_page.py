@@ -12,7 +12,13 @@ from ballot.election.vote import Vote
 from ballot.i18n.language import say, say_count
 from ballot.i18n.numbers import when
 from ballot.office.clock import now_ms
-from ballot.office.draft.form import BadDraft, definitions, motion_buttons, texts_about
+from ballot.office.draft.form import (
+    BadDraft,
+    definitions,
+    introduction_of,
+    motion_buttons,
+    wording_of,
+)
 from ballot.office.draft.seal_warnings import Namesake, doubts, namesake_sentence, same_title
 from ballot.office.members.duplicates import listed_twice
 from ballot.office.members.owners import counted_twice
@@ -45,11 +51,11 @@ async def seal_page(visit: Visit, problem: str = "") -> Response[Any]:
     return visit.page(
         "office_draft.html",
         steps=steps(0 if missing else 1 if not members else 2),
-        introduction=texts_about(found[0])[0] if found else "",
+        introduction=introduction_of(found[0]) if found else "",
         questions=[
             (
                 each.title,
-                texts_about(each)[1],
+                wording_of(each, is_first=each is found[0]),
                 [c.name for c in with_usual_answers(each).contest.candidates],
                 "\n".join(f"{c.name}: {c.about}" for c in each.contest.candidates if c.about),
                 conditions(each, len(members) or None),

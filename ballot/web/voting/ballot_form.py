@@ -24,7 +24,7 @@ from ballot.election.validation import (
 )
 from ballot.i18n.language import current, later, say
 from ballot.i18n.numbers import whole_number
-from ballot.office.draft.form import texts_about
+from ballot.office.draft.form import wording_of
 from ballot.report.conditions import conditions
 from ballot.report.names import Name, candidate_names, visible
 from ballot.web.voting import voter_texts as texts
@@ -115,7 +115,7 @@ def question(number: int, definition: m.Definition, form: Form, seed: str) -> Qu
     return QuestionFields(
         number,
         definition.title,
-        texts_about(definition)[1] if number == 1 else definition.about or "",
+        wording_of(definition, is_first=number == 1),
         kind,
         most,
         texts.hint(kind, most, len(rows)),

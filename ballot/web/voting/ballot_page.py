@@ -29,7 +29,7 @@ from ballot.election.paper_ballots import ON_PAPER
 from ballot.election.state import Status
 from ballot.election.vote import Vote
 from ballot.i18n.language import Spoken, address, current, say
-from ballot.office.draft.form import texts_about
+from ballot.office.draft.form import introduction_of
 from ballot.report.html import Site
 from ballot.report.names import with_usual_answers
 from ballot.report.shares import votes
@@ -240,7 +240,7 @@ class BallotPage:
         If there are none, the page only says how the vote stands.
         """
         asked = [self._form_of(each) for each in self.questions if each.stage.is_open]
-        about = texts_about(self.questions[0].sealed)[0] if asked else ""
+        about = introduction_of(self.questions[0].sealed) if asked else ""
         return self._page("choose", questions=asked, about=about, error=error, present=present)
 
     def _form_of(self, asked: BallotQuestion) -> QuestionFields:

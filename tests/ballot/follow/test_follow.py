@@ -15,15 +15,19 @@ from pathlib import Path
 import msgspec
 import psutil
 import pytest
+from msgspec.structs import replace
 
 from ballot.cli.command_line import main
+from ballot.election.messages import Paper
 from ballot.follow import following
 from ballot.follow.folder import write_folder
 from ballot.follow.following import StateError, StateFile, follow, opened
 from ballot.follow.shell_command import shell_command
 from ballot.follow.site_client import BadAddress, SiteClient, Unavailable
+from ballot.web.base.api_types import ElectionDetails, ElectionInfo
 from otp.testing import eventually
 from tests.ballot.follow.fake_site import KEY, FakeSite
+from tests.ballot.samples import definition
 from tests.errors import raises
 
 CHANGES = 12
@@ -242,3 +246,18 @@ def test_no_change_is_missing_while_everything_is_killed(tmp_path: Path) -> None
     assert list(dict.fromkeys(done)) == expected
     assert len(done) <= len(expected) + 10
     eventually(lambda: str(script) not in processes())
+
+
+@pytest.mark.long
+def test_blank_lines_hide_no_clause_of_a_later_question(tmp_path):
+    texts = {KEY: "Welcome\n\n\nClause A", f"{KEY}-2": "Clause B\n\n\nClause C"}
+    paper = Paper(KEY, tuple(texts), 5, bytes(32), "Meeting")
+    with FakeSite(2, "closed") as site:
+        site.changes[1] = replace(site.changes[1], election=f"{KEY}-2")
+        for key, text in texts.items():
+            sealed = replace(definition("irv", "a b", roll="codes"), about=text, paper=paper)
+            details = ElectionDetails(ElectionInfo(key, "Board", "closed", None), sealed, None)
+            site.answers[f"/api/elections/{key}"] = 200, {}, msgspec.json.encode(details)
+        write_folder(tmp_path, sites(site))
+    shown = re.findall("Welcome|Clause .", (tmp_path / "index.html").read_text())
+    assert shown == ["Welcome", "Clause A", "Clause B", "Clause C"]

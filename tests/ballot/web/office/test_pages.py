@@ -433,7 +433,8 @@ def test_a_new_vote_can_have_the_same_members_with_new_links(site):
 
 def test_a_run_off_has_only_the_tied_candidates(site, monkeypatch):
     client, office = site
-    sealed = {KEY: replace(definition("plurality", "a b c d", seats=2), title="Board")}
+    board = replace(definition("plurality", "a b c d", seats=2), about="One\n\n\nTwo")
+    sealed = {f"{KEY}-first": board, KEY: board}
     office.store.save(sample_vote(sealed=sealed))
     known = KnownElection(KEY, None, sealed[KEY], Figures("closed"))
     ballots = {chosen("v", "a"): 3, chosen("v", "b"): 2, chosen("v", "c"): 2, chosen("v", "d"): 1}
@@ -449,7 +450,8 @@ def test_a_run_off_has_only_the_tied_candidates(site, monkeypatch):
     form = {"title": "A run-off", "copy": KEY, "run-off": "1"}
     answer = client.post("/office", data=form, follow_redirects=False)
     key = answer.headers["location"].removeprefix("/office/").removesuffix("/paper")
-    (question,) = office.store.vote(key).paper.questions
+    first, question = office.store.vote(key).paper.questions
+    assert (first.about, question.about) == ("Two", board.about)  # without the introduction
     assert (question.candidates, question.seats, question.method) == ("b\nc", "1", "plurality")
     ballots[chosen("v", "b")] = 4
     assert "nothing to hold a run-off for" in client.post("/office", data=form).text

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 import ballot
 from ballot.cluster.versions import LEVELS, level_of
 from ballot.election.validation import definition_problem
-from ballot.office.draft.form import METHODS, BadDraft, definitions, form_of, texts_about
+from ballot.office.draft.form import METHODS, BadDraft, definitions, form_of
 from tests.ballot.office.mails import KEY
 from tests.ballot.web.office.test_limits_of_input import MOTION, PAGE, paper_with, ranking, send
 from tests.ballot.web.office.test_pages import site  # noqa: F401
@@ -43,7 +43,7 @@ def test_five_longest_motions_and_an_introduction_are_shown_whole(ann):
 def test_blank_lines_do_not_turn_a_clause_into_the_introduction():
     motion = replace(MOTION, about="Old\n\n\n\nNew")
     sealed = list(definitions(paper_with(motion, motion), KEY).values())
-    assert [texts_about(each) for each in sealed] == [("", "Old\n\nNew")] * 2
+    assert [each.about for each in sealed] == ["Old\n\nNew"] * 2
     earlier = [sealed[0], replace(sealed[1], about=motion.about)]
     assert form_of(earlier).questions[1].about == motion.about
 
