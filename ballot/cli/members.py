@@ -30,8 +30,10 @@ from ballot.cluster.topology import LOOPBACK
 from ballot.election import messages as m
 from ballot.election.codes import code_hashes
 from ballot.election.vote import Vote
+from ballot.files.lists.headings import is_about_others
 from ballot.files.lists.links import (
     CODE,
+    LinkedMember,
     Links,
     links_of,
     links_text,
@@ -40,6 +42,7 @@ from ballot.files.lists.links import (
     without_members,
 )
 from ballot.files.lists.people import People, PersonRow, read_people
+from ballot.files.sheets.cells import key as cell_key
 from ballot.i18n.local_time import time_text
 from ballot.i18n.numbers import count
 from ballot.office.draft.election_file import (
@@ -149,7 +152,10 @@ async def _create_paper(
                 f"{people.file}; add the member to that file, or delete the links file if no links "
                 "have been sent yet"
             )
-        links = with_members(links, people, by, random_code)
+        after = with_members(links, people, by, random_code)
+        if not arguments.by:
+            _check_no_second_code(path, links, after, by)
+        links = after
         _write_links(path, _links_text(links, file.key, sites))
     _warn(_linked_twice(path, links))
     codes = code_hashes(links.first_codes)
@@ -218,6 +224,8 @@ async def _add_voters(session: ConsoleSession, arguments: argparse.Namespace) ->
     with _locked(path.parent):
         links, by = _links_and_column(path, paper.key, arguments.by)
         after = with_members(links, people, by, random_code)
+        if not arguments.by:
+            _check_no_second_code(path, links, after, by)
         unlisted = not_listed(links, people, by)
         removed = sum(member.removed and member not in unlisted for member in links.members)
         await _check_not_closed(session, paper)
@@ -241,7 +249,7 @@ async def _remove_voters(session: ConsoleSession, arguments: argparse.Namespace)
     path = arguments.links or find_links(Path(), paper.key)
     sites = site_addresses(node_file(arguments.config, arguments.run_dir))
     with _locked(path.parent):
-        links, by = _links_and_column(path, paper.key, arguments.by)
+        links, by = _links_and_column(path, paper.key, arguments.by, arguments.members)
         new = random_code if arguments.new_code else None
         try:
             links = without_members(links, arguments.members, by, new)
@@ -345,13 +353,54 @@ def _default_column(people: People, *, ask: bool) -> str:
     return match.first or ""
 
 
-def _links_and_column(path: Path, key: str, by: str) -> tuple[Links, str]:
-    """Returns the links, and the column that tells members from each other."""
+def _links_and_column(
+    path: Path, key: str, by: str, wanted: Sequence[str] = ()
+) -> tuple[Links, str]:
+    """Returns the links, and the column that identifies members, such as the `wanted` ones."""
     table = read_people(path, by=CODE)
     column = table.column(by) if by else _default_column(table, ask=False)
     if by and column is None:
         raise ConsoleError(f"{path}: there is no column {by!r}; choose another one with --by")
+    if not by and (earlier := _earlier_column(table)) and not is_about_others(earlier):
+        values = {*map(cell_key, wanted)}
+        found = {
+            heading
+            for _, cells in table.people
+            for heading, cell in cells.items()
+            if cell_key(cell) in values
+        }
+        if earlier in found and column not in found:
+            column = earlier
     return links_of(table, key), column or ""
+
+
+def _earlier_column(table: People) -> str | None:
+    """Returns the column by which 0.3.0 identified members, unless it is today's default too.
+
+    A links file does not record its column, and its vote may have begun before the upgrade.
+    """
+    fullest = table.fullest_email_column
+    return fullest if fullest != table.email_column else None
+
+
+def _check_no_second_code(path: Path, before: Links, after: Links, by: str) -> None:
+    """Raises ConsoleError if a new member may be a known one whose default column has changed."""
+    if not before.members or not (earlier := _earlier_column(read_people(path, by=CODE))):
+        return
+    # Siblings share a parent's address, so then the rest of the line must be equal too.
+    others = [heading for heading in before.headings if heading != by]
+    compared = others if is_about_others(earlier) else [earlier]
+
+    def identity(member: LinkedMember) -> tuple[str, ...]:
+        return tuple(cell_key(member.cells.get(heading, "")) for heading in compared)
+
+    lines = {identity(each): each.line for each in before.members if each.cells.get(earlier)}
+    for member in after.members[len(before.members) :]:
+        if line := lines.get(identity(member)):
+            raise ConsoleError(
+                f"{path}:{line}: the list has this {earlier!r} with another {by!r}, so the member "
+                "could get a second code; use --by to choose the column that identifies each member"
+            )
 
 
 @contextmanager

@@ -66,6 +66,11 @@ def _beside_names(rows: Rows, ids: Mapping[str, str]) -> dict[str, int] | None:
     numbers = columns[column]
     if any(cell.isdecimal() for cell in numbers[:first]):
         return None  # this is no heading, but a misspelled name or a ballot with several names
+    filled = [cell for cell in numbers[first:] if cell]
+    counts_rows = filled == [str(row) for row in range(1, len(filled) + 1)]
+    heading = headings[column]
+    if counts_rows and meaning_of(heading) == "count" and key(heading) not in COUNT_HEADINGS:
+        return None  # 1, 2, 3 under a heading such as "Number" are serial numbers of ballots
     totals = Counter[str]()
     for name, cell in zip(names[first:], numbers[first:], strict=True):
         id = ids.get(key(name))

@@ -29,11 +29,11 @@ _ADDRESS = _words(
 )
 _NAME_PARTS: dict[NamePart, re.Pattern[str]] = {
     "first": _words(
-        r"(?:first|given|fore) ?names?|^first$|vorname|prénom|voornaam|förnamn|imię|الاسم الأول"
+        r"(?:first|given|fore) ?names?|^first$|vor ?name|prénom|voornaam|förnamn|imię|الاسم الأول"
     ),
     "middle": _words(r"middle ?names?|tussenvoegsel"),
     "last": _words(
-        r"(?:last|family|sur) ?names?|^last$|(?:nach|zu|familien)name|nom de famille|apellidos?"
+        r"(?:last|family|sur) ?names?|^last$|(?:nach|zu|familien) ?name|nom de famille|apellidos?"
         r"|nazwisko|cognom[es]?|sobrenome|achternaam|efternamn|příjmení|прізвище|اسم العائلة"
     ),
     # Beside a column of first or last names, these words mean the other part.

@@ -137,6 +137,16 @@ class People(NamedTuple):
         """The likeliest column with the members' email addresses, or None."""
         return self.email_match().first
 
+    @property
+    def fullest_email_column(self) -> str | None:
+        """The column with most addresses under a heading about email, whoever they belong to."""
+        addresses = {
+            heading: sum("@" in person.cells[heading] for person in self.people)
+            for heading in self.headings
+            if email_qualifier(heading) is not None
+        }
+        return max(filter(addresses.get, addresses), key=addresses.__getitem__, default=None)
+
     def email_match(self) -> ColumnMatch:
         """Returns the column with the members' email addresses.
 
@@ -154,6 +164,10 @@ class People(NamedTuple):
         plain = [each for each in self.headings if qualifiers[each] == ""]
         if clear := [each for each in filled if each in plain]:
             return self.one_of(clear)
+        # "Email" above yes and no records consent, so it is no rival of a column of addresses.
+        plain = [
+            each for each in plain if not (self.distinct([each]) and self.has_only_marks(each))
+        ]
         named = [each for each in filled if qualifiers[each]]
         guessed = [each for each in filled if addresses[each] * 2 > len(self.people)]
         for candidates in (named, guessed):

@@ -47,12 +47,17 @@ def name_match(people: People) -> ColumnMatch:
     own = [group for group in groups if not is_about_others(group[0])]
     if groups:
         rivals = [each for each in people.headings if _MEMBER.fullmatch(key(each))]
-        if rivals := [each for each in rivals if not people.has_only_marks(each)]:
+        if rivals := [each for each in rivals if _may_have_names(people, each)]:
             return ColumnMatch(rivals[:1], [*rivals, *(each for group in groups for each in group)])
     if len(own) == 1:
         return _one_name(people, own[0])
     unclear = [heading for group in own or groups for heading in group]
     return ColumnMatch(own[0] if own else (), unclear)
+
+
+def _may_have_names(people: People, heading: str) -> bool:
+    has_letters = any(char.isalpha() for _, cells in people.people for char in cells[heading])
+    return has_letters and not people.has_only_marks(heading)
 
 
 def _part(heading: str) -> NamePart:
