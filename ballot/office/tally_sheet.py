@@ -18,6 +18,8 @@ Rows = Sequence[Sequence[str]]
 
 ROWS_MAX = 2_000
 """A longer table has single ballots."""
+SERIAL_HEADINGS = ("number", "num", "n")
+"""Above 1, 2, 3 and so on, these number the ballots. Otherwise they head totals."""
 USUAL_LABELS = {
     f"{word}{noun}": id
     for id, words in (
@@ -68,9 +70,8 @@ def _beside_names(rows: Rows, ids: Mapping[str, str]) -> dict[str, int] | None:
         return None  # this is no heading, but a misspelled name or a ballot with several names
     filled = [cell for cell in numbers[first:] if cell]
     counts_rows = filled == [str(row) for row in range(1, len(filled) + 1)]
-    heading = headings[column]
-    if counts_rows and meaning_of(heading) == "count" and key(heading) not in COUNT_HEADINGS:
-        return None  # 1, 2, 3 under a heading such as "Number" are serial numbers of ballots
+    if counts_rows and key(headings[column]) in SERIAL_HEADINGS:
+        return None
     totals = Counter[str]()
     for name, cell in zip(names[first:], numbers[first:], strict=True):
         id = ids.get(key(name))

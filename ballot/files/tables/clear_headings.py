@@ -19,6 +19,8 @@ _STATUS = words_of("elected incumbent winner won gewählt élu sortant")
 _CHOICE = _CANDIDATE | words_of("""
     vote choice choices ranking chair president secretary treasurer board committee stimme choix
 """)
+_CIRCUMSTANCE = words_of("method type mode channel source status date time place location voting")
+"""Beside "vote" or "option", these say how a ballot was cast, as in "Vote method"."""
 
 
 def read_by_headings(table: SourceTable, marked: Reading | None) -> Reading | None:
@@ -59,7 +61,7 @@ def with_name_doubt(table: SourceTable, marked: Reading) -> Reading:
     others = [j for j in _choice_columns(body) if j not in marked.columns]
     if not others or table.method == "motion":
         return marked
-    is_clear = any(words_of(body.headings[j]) & _CHOICE for j in others)
+    is_clear = any(_is_choice_heading(body.headings[j]) for j in others)
     has_motions = any("no" in body.kinds[j] for j in marked.columns)
     overvotes = sum(sum(value(row[j]) for j in marked.columns) > 1 for row in body.rows)
     fits_badly = table.kind == "v" and overvotes > FEW * len(body.rows)
@@ -81,6 +83,12 @@ def name_answers(table: SourceTable) -> list[Answer]:
         return []
     body = table.body()
     return _answers(body, _choice_columns(body))
+
+
+def _is_choice_heading(heading: str) -> bool:
+    words = words_of(heading)
+    is_circumstance = words & _CIRCUMSTANCE and words - _CIRCUMSTANCE <= {"vote", "option", "of"}
+    return bool(words & _CHOICE) and not is_circumstance
 
 
 def _answers(body: Body, columns: list[int]) -> list[Answer]:

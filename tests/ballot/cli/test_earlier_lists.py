@@ -83,7 +83,7 @@ def test_a_column_that_cannot_fit_raises_no_question(tmp_path, text, names):
     assert (name_columns(people), people.email_column) == (names, people.headings[-1])
 
 
-@pytest.mark.parametrize("heading", ["Number", "Votes", "Total", ""])
+@pytest.mark.parametrize("heading", ["Number", "Votes", "Count", "Total", ""])
 def test_serial_numbers_of_ballots_are_not_totals(heading):
     rows = [["Choice", heading], ["a", "1"], ["b", "2"], ["c", "3"]]
     totals = read_totals(rows, {name: name for name in "abc"})

@@ -25,6 +25,7 @@ TALLY = ",Votes,Incumbent,Elected\nIda,34,,x\nJon,21,x,\nKim,9,x,\n"
         ("Nominee" + TALLY, "plurality", [], "Ida", False),
         ("Name" + TALLY, "approval", [], "Ida", False),
         ("Urn,Desk,Order\n1,1,Ida>Jon\n1,1,Ida>Jon\n1,1,Jon>Ida\n", "irv", [], "Ida", True),
+        ("Vote method,Ida,Jon\nPost,x,\nPost,x,\nDesk,,x\n", "plurality", [], "Ida", False),
         ("Town,Ida,Jon\nRye,x,\nRye,x,\nEly,,x\nRye,x,\n", "plurality", [], "Ida", False),
     ],
 )
