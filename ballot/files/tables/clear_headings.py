@@ -72,7 +72,7 @@ def with_name_doubt(table: SourceTable, marked: Reading) -> Reading:
     doubt = Doubt(
         "Which columns contain the votes?",
         (grid, *_answers(body, others)),
-        has_default=not (is_clear or (has_motions and fits_badly)),
+        has_default=True,
     )
     return replace(marked, doubts=(doubt, *marked.doubts))
 

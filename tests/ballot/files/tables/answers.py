@@ -12,7 +12,7 @@ COMMANDS_MAX = 200
 """For one table. Questions that go round in a circle exceed it."""
 
 
-def outcomes(file, method, read=()):
+def outcomes(file, method, read=(), **options):
     """Returns the result, or those of all commands that questions offer, and whether one was asked.
 
     Raises FileError if a command gives neither a result nor the next question.
@@ -21,7 +21,7 @@ def outcomes(file, method, read=()):
     for tried in range(COMMANDS_MAX):
         method, read = waiting.popleft()
         try:
-            results.append(counted(load_election(file, method=method, told=told(read))))
+            results.append(counted(load_election(file, method=method, told=told(read), **options)))
         except AmbiguousTable as question:
             answers = question.doubt.answers
             assert answers

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from ballot.files.dataset import counted
+from ballot.files.load import load_election
 from tests.ballot.files.tables.answers import outcomes
 
 FORM = "Budget,New roof,Captain\nYes,No,Ida\nYes,Yes,Jon\nYes,No,Ida\nNo,No,Ida\n"
@@ -32,6 +34,17 @@ TALLY = ",Votes,Incumbent,Elected\nIda,34,,x\nJon,21,x,\nKim,9,x,\n"
 def test_marks_do_not_hide_the_votes(tmp_path, text, method, read, winner, asks):
     file = tmp_path / "votes.csv"
     file.write_text(text)
-    results, has_asked = outcomes(file, method, read)
+    results, has_asked = outcomes(file, method, read, confirm_defaults=True)
     assert has_asked == asks
     assert [winner] in [[*result.winners] for result in results]
+
+
+@pytest.mark.parametrize("heading", ["Committee", "Board member", "Candidate"])
+def test_programs_get_the_grid_with_a_note_where_people_are_asked(tmp_path, heading):
+    file = tmp_path / "votes.csv"
+    file.write_text(f"{heading},Ida,Jon\nRye,x,\nRye,x,\nEly,,x\nRye,x,\n")
+    data = load_election(file, method="plurality")
+    assert [*counted(data).winners] == ["Ida"]
+    assert any(heading in note and "Assumed" in note for note in data.notes)
+    _, has_asked = outcomes(file, "plurality", confirm_defaults=True)
+    assert has_asked
