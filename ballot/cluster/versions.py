@@ -18,7 +18,7 @@ from ballot.installation import CallAddress
 from ballot.requests import NodeInfo
 
 REPORT_OF_BALLOTS: Final = "report_opening.report.ballots"
-PAPER_TOTALS: Final = "contest.rules.paper_totals"
+PAPER_TOTALS: Final = "paper_totals"
 """A question with several marks is sealed with this rule if all nodes and sites can read it."""
 SLEEP: Final = "record.asleep"
 """Managers ask for this level before an election sleeps: older nodes would miss its writer."""

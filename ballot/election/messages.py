@@ -152,9 +152,6 @@ class Rules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     quorum or majority has settled the motion. The officers' form sets this rule, and a program that
     creates such a vote must set it too. Without it, the signed result of a tie can be wrong, and
     pages show a correction. It has no effect on other votes."""
-    paper_totals: bool | UnsetType = UNSET
-    """Plurality and approval: officers may enter paper ballots that have several marks as each
-    candidate's total. The officers' pages set this rule when they seal such a question."""
 
 
 class Contest(msgspec.Struct, frozen=True):
@@ -280,6 +277,9 @@ class Definition(msgspec.Struct, frozen=True):
     """Allows an `about` of more than 2,000 characters, which version 0.3.0 would refuse."""
     small_box: Literal["set-aside"] | UnsetType = UNSET
     """Lets the officers of a secret vote set aside a box with too few paper ballots to count."""
+    paper_totals: bool | UnsetType = UNSET
+    """Lets officers enter paper ballots with several marks as each candidate's total. It is not in
+    `Rules`, where released clients refuse unknown fields."""
 
     @property
     def has_codes(self) -> bool:

@@ -108,7 +108,7 @@ def count_problem(state: Election, command: m.CountSlips) -> Problem | None:
         )
     total = sum(number for number, _ in command.ballots)
     if command.totals:
-        if reason := totals_problem(present(definition, state.candidates).contest, command.totals):
+        if reason := totals_problem(present(definition, state.candidates), command.totals):
             return "bad_ballot", str(reason)
         total += command.totals.ballots
     if any(number < 1 for number, _ in command.ballots) or total != command.box:

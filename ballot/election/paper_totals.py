@@ -23,23 +23,23 @@ def with_totals_rule(definition: m.Definition) -> m.Definition:
         return definition
     if any(each.id in NOT_TALLIED for each in contest.candidates):
         return definition  # a total for "Blank" would have two meanings
-    rules = replace(contest.rules, paper_totals=True)
-    return replace(definition, contest=replace(contest, rules=rules))
+    return replace(definition, paper_totals=True)
 
 
-def allows_totals(contest: m.Contest) -> bool:
+def allows_totals(definition: m.Definition) -> bool:
     """Returns whether a question was sealed to accept totals."""
-    return bool(contest.rules.paper_totals) and contest.method in METHODS
+    return bool(definition.paper_totals) and definition.contest.method in METHODS
 
 
-def totals_problem(contest: m.Contest, totals: m.Totals) -> str | None:
+def totals_problem(definition: m.Definition, totals: m.Totals) -> str | None:
     """Returns why no set of valid ballots for these candidates has these totals, or None.
 
     The three bounds are also sufficient. Deal the votes to the ballots in turn, one candidate after
     another: no ballot gets a name twice, and their numbers of marks differ by at most one.
     """
-    if not allows_totals(contest):
+    if not allows_totals(definition):
         return "this question does not accept totals; enter each ballot"
+    contest = definition.contest
     names = {each.id: each.name for each in contest.candidates}
     votes = dict(totals.votes)
     if not votes.keys() <= names.keys():

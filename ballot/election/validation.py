@@ -161,6 +161,8 @@ def _codes_problem(definition: m.Definition) -> str | None:
     opens, closes, paper = definition.opens, definition.closes, definition.paper
     if not definition.has_codes and any((*about, opens, closes, definition.time_zone, paper)):
         return 'about, opens, closes, time_zone and paper need roll "codes"'
+    if definition.paper_totals is not UNSET and not definition.has_codes:
+        return 'paper_totals needs roll "codes"'
     if opens and closes and opens >= closes:
         return "the election would close before it opens"
     return None

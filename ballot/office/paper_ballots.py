@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Final, TypeAlias
+from urllib.parse import parse_qsl, urlencode
 
 import msgspec
 
@@ -103,19 +104,23 @@ def _numbers(definition: Definition, totals: Mapping[str, str]) -> dict[str, int
 
 
 def with_uploaded(
-    definition: Definition, typed: Mapping[str, str], uploaded: Mapping[str, int]
-) -> dict[str, str]:
+    definition: Definition, typed: Mapping[str, str], uploaded: Mapping[str, int], prefilled: str
+) -> tuple[dict[str, str], str]:
     """Fills the fields of the form with the totals of a spreadsheet. Raises OfficeError.
 
-    A candidate who has withdrawn has no field, and so gets no votes.
+    A candidate who has withdrawn has no field, and so gets no votes. Also returns the next
+    `prefilled`: the values that came from a file, which another file replaces unless edited.
     """
+    earlier = dict(parse_qsl(prefilled))
+    typed = {id: "" if earlier.get(id) == text else text for id, text in typed.items()}
     if any(uploaded.get(id, n) != n for id, n in _numbers(definition, typed).items()):
         text = later(
             "The totals that you typed for “{title}” differ from those in the spreadsheet. Use "
             "only one of the two."
         )
         raise OfficeError(say(text, title=definition.title))
-    return {id: str(uploaded.get(id, text)) for id, text in typed.items()}
+    filled = {id: str(uploaded.get(id, text)) for id, text in typed.items()}
+    return filled, urlencode({id: text for id, text in filled.items() if text != typed[id]})
 
 
 def box_content(
@@ -125,7 +130,7 @@ def box_content(
 
     `definition` has the candidates who stand now, and `read` the ballots of a spreadsheet.
     """
-    if not allows_totals(definition.contest):
+    if not allows_totals(definition):
         return from_totals(definition, typed) + read, None
     ballots = from_totals(definition, {id: typed[id] for id in OTHERS if id in typed}) + read
     votes = sorted((id, n) for id, n in _numbers(definition, typed).items() if id not in OTHERS)
@@ -133,7 +138,7 @@ def box_content(
     if not votes or rest < 0:  # `check_box` compares these ballots with the box
         return ballots, None
     totals = Totals(rest, tuple(votes))
-    if problem := totals_problem(definition.contest, totals):
+    if problem := totals_problem(definition, totals):
         reason = say("“{title}”: {reason}.", title=definition.title, reason=translated(problem))
         advice = say("Check the totals, and the numbers of blank and invalid ballots.")
         raise OfficeError(f"{reason} {advice}")

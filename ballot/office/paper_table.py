@@ -89,6 +89,7 @@ class _SealedReader:
         self._file = file
         self._title = definition.title
         self._contest = definition.contest
+        self._allows_totals = allows_totals(definition)
         self._kind = KIND_OF_METHOD[self._contest.method]
         self._seats = SEATS if self._kind == "v" else self._contest.seats
         # For the general reader, a motion has no answers but Yes, No and Abstain.
@@ -111,7 +112,7 @@ class _SealedReader:
             self._learn_spellings({cell for row in sheet.rows for cell in row})
             for row in sheet.rows[:HEAD_ROWS_MAX]:
                 self._learn_spellings(name for _, name in questions_and_names(row))
-        if allows_totals(self._contest) and (totals := self._totals(filled)):
+        if self._allows_totals and (totals := self._totals(filled)):
             return PaperTable((), totals=totals)
         errors: list[FileError] = []
         for sheets, told in self._layouts(filled):
@@ -140,7 +141,12 @@ class _SealedReader:
             with speaking(spoken):
                 labels |= {key(say(text)): id for id, text in OTHERS.items()}
         found = (read_totals(sheet.rows, labels | self._ids) for sheet in named)
-        return next(filter(None, found), None)
+        tally = next(filter(None, found), None)
+        if tally is None:
+            return None
+        if tally.unknown:
+            raise self._unknown(tally.unknown)
+        return tally.totals
 
     # --- where the ballots are -----------------------------------------------------------------
 

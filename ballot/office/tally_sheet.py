@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import zip_longest
+from typing import NamedTuple
 
 from ballot.files.sheets.cells import key
 from ballot.files.tables.headings import COUNT_HEADINGS, is_sum, meaning_of
@@ -31,25 +32,32 @@ USUAL_LABELS = {
 }
 
 
-def read_totals(rows: Rows, ids: Mapping[str, str]) -> dict[str, int] | None:
-    """Returns the totals by candidate or `OTHERS`, or None if the table has another layout.
+class TallySheet(NamedTuple):
+    """The totals by candidate or `OTHERS`, and the unknown names that have no number."""
+
+    totals: dict[str, int]
+    unknown: list[str]
+
+
+def read_totals(rows: Rows, ids: Mapping[str, str]) -> TallySheet | None:
+    """Returns the totals, or None if the table has another layout.
 
     `ids` has the id for the `key` of each name.
     """
     if len(rows) > ROWS_MAX:
         return None
     ids = {**USUAL_LABELS, **ids}
-    if totals := _beside_names(rows, ids):
-        return totals
+    if tally := _beside_names(rows, ids):
+        return tally
     first = next((i for i, row in enumerate(rows) if any(key(cell) in ids for cell in row)), 0)
     if len(rows) - first != 2:
         return None
-    totals = _beside_names([*zip_longest(*rows[first:], fillvalue="")], ids)
+    tally = _beside_names([*zip_longest(*rows[first:], fillvalue="")], ids)
     # A single row of ones below the names is a ballot.
-    return totals if totals and max(totals.values()) > 1 else None
+    return tally if tally and max(tally.totals.values()) > 1 else None
 
 
-def _beside_names(rows: Rows, ids: Mapping[str, str]) -> dict[str, int] | None:
+def _beside_names(rows: Rows, ids: Mapping[str, str]) -> TallySheet | None:
     """Reads a column of names and a column of numbers."""
     columns = [*zip_longest(*rows, fillvalue="")]
     named = [j for j, cells in enumerate(columns) if any(key(cell) in ids for cell in cells)]
@@ -57,6 +65,10 @@ def _beside_names(rows: Rows, ids: Mapping[str, str]) -> dict[str, int] | None:
         return None
     names = columns[named[0]]
     first = next(i for i, name in enumerate(names) if key(name) in ids)
+    # Names without a number can come between the headings and the first known name.
+    wide = [i for i in range(first) if any(cell and cell != names[i] for cell in rows[i])]
+    if wide:
+        first = wide[-1] + 1
     headings = {
         j: cells[first - 1] if first else ""
         for j, cells in enumerate(columns)
@@ -73,16 +85,21 @@ def _beside_names(rows: Rows, ids: Mapping[str, str]) -> dict[str, int] | None:
     if counts_rows and key(headings[column]) in SERIAL_HEADINGS:
         return None
     totals = Counter[str]()
+    unknown = []
     for name, cell in zip(names[first:], numbers[first:], strict=True):
         id = ids.get(key(name))
-        if id is None and (is_sum(name) or not cell):
+        if id is None and is_sum(name):
+            continue
+        if id is None and not cell:
+            if name:
+                unknown.append(name)
             continue
         votes = whole_number(cell or "0", NUMBER_CHARS_MAX)
         is_repeated = id in totals and key(headings[column]) not in COUNT_HEADINGS
         if id is None or votes is None or is_repeated:
             return None
         totals[id] += votes
-    return dict(totals) if totals.keys() - OTHERS.keys() else None
+    return TallySheet(dict(totals), unknown) if totals.keys() - OTHERS.keys() else None
 
 
 def _votes_column(headings: Mapping[int, str], names: int) -> int | None:

@@ -81,6 +81,7 @@ class _WithCodes(msgspec.Struct):
     holders: tuple[m.Holder, ...] | msgspec.UnsetType = msgspec.UNSET
     long_about: bool | msgspec.UnsetType = msgspec.UNSET
     small_box: Literal["set-aside"] | msgspec.UnsetType = msgspec.UNSET
+    paper_totals: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class _Shares(msgspec.Struct):
@@ -241,11 +242,9 @@ def encoded(data: Dataset) -> dict[str, bytes]:
 
 def _format(data: Dataset) -> str:
     """Returns a later format for what earlier versions would count or check in a wrong way."""
-    if (
-        data.definition.small_box
-        or data.definition.long_about
-        or data.definition.contest.rules.paper_totals
-    ):
+    # Even if unused, these fields are in the signed hash. Version 0.3.0 would drop them, and report
+    # an honest export as altered.
+    if data.definition.small_box or data.definition.long_about or data.definition.paper_totals:
         return FORMAT_4
     if data.definition.contest.rules.casting_vote:
         return FORMAT_3
@@ -314,7 +313,7 @@ def _definition(file: Path, election: _Election) -> tuple[m.Definition, tuple[st
     ):
         raise FileError(file, None, f"changes: {reason}")
     if totals := election.totals:
-        if reason := totals_problem(contest, totals):
+        if reason := totals_problem(definition, totals):
             raise FileError(file, None, f"totals: {reason}")
         if totals.ballots > election.slips or election.shares:
             raise FileError(file, None, "totals: they cover more ballots than were on paper")

@@ -161,7 +161,7 @@ def _questions(vote: StoredVote, view: VoteState) -> list[BoxQuestion]:
         if status.status != "open" or not are_missing(status.paper_ballots):
             continue
         contest = with_usual_answers(present(sealed, status.candidates)).contest
-        has_sums = allows_totals(sealed.contest)
+        has_sums = allows_totals(sealed)
         has_totals = takes_totals(sealed.contest) or has_sums
         names = [(id, name.full) for id, name in candidate_names(contest).items() if has_totals]
         others = [(id, say(text)) for id, text in OTHERS.items()]
@@ -342,7 +342,9 @@ async def _count(visit: Visit, form: PaperBallotsForm) -> Response[Any]:
                 raise OfficeError(str(error)) from None
             read = tables[key].ballots
             fields[f"read{question.number}"] = to_field(read)
-            typed = with_uploaded(standing, typed, tables[key].totals)
+            prefilled = fields.get(f"prefilled{question.number}", "")
+            typed, prefilled = with_uploaded(standing, typed, tables[key].totals, prefilled)
+            fields[f"prefilled{question.number}"] = prefilled
             fields |= {f"total{question.number}.{id}": text for id, text in typed.items()}
         elif checked := fields.get(f"read{question.number}"):
             read = from_field(checked)

@@ -45,11 +45,11 @@ def refusal(vote, totals, box=3):
 
 def test_exactly_the_totals_of_some_valid_ballots_are_accepted():
     for limit, size in product((1, 2, 3), range(1, 6)):
-        contest = replace(BOARD.contest, max_choices=limit)
+        sealed = replace(BOARD, contest=replace(BOARD.contest, max_choices=limit))
         possible = possible_totals(IDS, limit, size)
         for votes in product(range(size + 2), repeat=len(IDS)):
             totals = m.Totals(size, tuple((id, n) for id, n in zip(IDS, votes, strict=True) if n))
-            assert (totals_problem(contest, totals) is None) == (votes in possible), totals
+            assert (totals_problem(sealed, totals) is None) == (votes in possible), totals
 
 
 def test_the_rules_check_totals_against_the_box_and_the_candidates():
@@ -69,6 +69,11 @@ def test_only_questions_that_can_use_the_rule_need_a_new_version():
     others = [replace(OLD.contest, seats=1), replace(OLD.contest, method="schulze")]
     for same in (replace(OLD, roll="shares"), *(replace(OLD, contest=each) for each in others)):
         assert with_totals_rule(same) == same
+
+
+def test_the_rule_stays_out_of_the_rules_that_released_clients_decode_strictly():
+    assert BOARD.paper_totals
+    assert BOARD.contest == OLD.contest
 
 
 def test_the_box_number_covers_the_totals():
@@ -104,6 +109,20 @@ def test_a_spreadsheet_of_ballots_gives_no_totals(table):
 def test_the_total_of_an_unknown_name_is_not_dropped(rows):
     with pytest.raises(ValueError, match=r"Zoe|expected a number"):
         read_table("box.csv", f"Candidate,Votes\n{rows}".encode(), BOARD, m.UNCHANGED)
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        "Candidate,Votes\nZoe,\nAnn,3\nBen,2",
+        "Candidate,Votes\nAnn,3\nZoe,\nBen,2",
+        "Ann,3\nBen,2\nZoe",
+        "Ann,Zoe,Ben\n3,,2",
+    ],
+)
+def test_an_unknown_name_without_a_total_is_refused(table):
+    with pytest.raises(ValueError, match=r"Not on the ballot paper.*Zoe"):
+        read_table("box.csv", table.encode(), BOARD, m.UNCHANGED)
 
 
 def test_an_export_has_only_real_ballots_and_gives_the_same_result(tmp_path):

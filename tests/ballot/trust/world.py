@@ -86,9 +86,9 @@ class World:
         rules = m.Rules(tie="lot" if self.kind == "shares" else dice.choice(["lot", "officers"]))
         candidates = tuple(m.Candidate(id, id) for id in CANDIDATES)
         self.contest = m.Contest("q", "plurality", candidates, rules)
-        if self.in_hall and random.Random(f"totals {seed}").random() < 0.5:
-            rules = msgspec.structs.replace(rules, paper_totals=True)
-            self.contest = msgspec.structs.replace(self.contest, rules=rules, max_choices=2)
+        self.has_totals = bool(self.in_hall) and random.Random(f"totals {seed}").random() < 0.5
+        if self.has_totals:
+            self.contest = msgspec.structs.replace(self.contest, max_choices=2)
         self.state, self.log, self.entries, self.now = Election(), [], [], AT
         self.shown = Projections({SUMMARY: Summary, HISTORY: History})
         self.expected = {}
@@ -277,6 +277,7 @@ class World:
             paper=m.Paper(KEY, (KEY,), len(codes), m.roll_hash(entries)),
             officers=tuple(m.Officer(name, m.credential_hash(name)) for name in self.officers),
             holders=holders() if self.kind == "secret" else UNSET,
+            paper_totals=self.has_totals or UNSET,
             small_box="set-aside" if self.kind == "secret" else UNSET,
         )
         if self.kind == "shares":  # any one kind, so that logs with both limits are audited
@@ -343,7 +344,7 @@ class World:
 
     async def close(self):
         box = Counter(choice_of(self.contest, self.dice.choice(MARKS)) for _ in self.in_hall)
-        if box and self.contest.rules.paper_totals:
+        if box and self.has_totals:
             size = box.total()
             totals = m.Totals(size, (("a", size - 1), ("b", 2), ("c", 1)))
             await self.officer(m.CountSlips, ballots=(), totals=totals, box=size, given=size)

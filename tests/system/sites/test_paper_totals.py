@@ -56,6 +56,12 @@ def test_totals_from_the_desk_to_the_verified_export(board, tmp_path, secret):
     ):
         refused = board.mia.send(desk, form | change, file=TABLE, name="table1")
         assert refusal in refused.text
+    mistaken = board.mia.send(desk, form, file=TABLE.replace(b"Ben,3", b"Ben,2"), name="table1")
+    back = board.mia.send(desk, {**hidden(mistaken.page), "action": "correct"}).page
+    form |= hidden(back) | dict(re.findall(r'name="(total[^"]+)"[^>]*value="([^"]*)"', back))
+    assert form["total1.ben"] == "2"
+    edited = board.mia.send(desk, form | {"total1.ben": "1"}, file=TABLE, name="table1")
+    assert "differ from those in the spreadsheet" in edited.text
     preview = board.mia.send(desk, form, file=TABLE, name="table1")
     assert board.mia.send(desk, {**hidden(preview.page), "action": "count"}).location == path
     asked = board.max.send(path)
