@@ -293,14 +293,18 @@ class _SealedReader:
         """Adds the rows with only candidates that were taken for headings or for a signature."""
         lines = set()
         for line, row in zip(reading.sheet.lines, reading.sheet.rows, strict=True):
-            cells = {key(row[j]) for j in reading.columns if j < len(row)} - {""}
-            if cells and cells <= self._ids.keys():
+            cells = [row[j] for j in reading.columns if j < len(row) and key(row[j])]
+            if cells and all(map(self._names_candidates, cells)):
                 lines.add(line)
         if reading.heading in lines and all(
             j in reading.columns for j, text in enumerate(reading.headings) if text
         ):
             reading = replace(reading, start=reading.heading, heading=0)
         return replace(reading, out=reading.out - lines)
+
+    def _names_candidates(self, cell: str) -> bool:
+        """Returns whether a cell has one candidate, or several as in "Ann|Ben"."""
+        return key(cell) in self._ids or all(key(name) in self._ids for name in cell.split("|"))
 
     def _check_doubts(
         self, sheets: list[Sheet], told: ReadOptions, reading: Reading, table: PaperTable

@@ -322,8 +322,21 @@ def _choices(body: Body, texts: dict[int, list[str]]) -> list[int]:
     if len(groups) > 1:
         names = [body.label(group[0]) for group in groups]
         groups = [groups[names.index(chosen_question(table, names))]]
-    columns = groups[0] if groups else []
+    columns = [*groups[0], *_skipped_ranks(body, groups[0])] if groups else []
     return sorted(columns, key=lambda j: (rank_in_header(headings[j]) or (j, ""))[0])
+
+
+def _skipped_ranks(body: Body, group: list[int]) -> list[int]:
+    """Returns the empty columns inside a ranking. Under some rules, a gap ends a ballot."""
+    questions = {numbered(body.headings[j])[1] for j in group}
+    return [
+        j
+        for j in range(min(group), max(group))
+        if {*body.kinds[j]} == {"blank"}
+        and j not in body.ignored
+        and rank_in_header(body.headings[j])
+        and numbered(body.headings[j])[1] in questions
+    ]
 
 
 def _without_checkboxes(body: Body, group: list[int]) -> list[list[int]]:

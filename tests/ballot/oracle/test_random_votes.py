@@ -38,6 +38,10 @@ def test_rare_paper_ballots_agree_with_the_manual():
     assert not "\n".join(differences([2140, 4303, 11640, 13126, 17679, 926773096]))
 
 
+def test_a_rank_that_all_skip_and_an_overvote_in_the_last_row_agree_with_the_manual():
+    assert not "\n".join(differences([781245427, 781317506]))
+
+
 def test_the_second_implementation_imports_nothing_from_the_product():
     nodes = [*ast.walk(ast.parse(Path(manual.__file__).read_text()))]
     modules = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
