@@ -22,7 +22,7 @@ from tests.browser import DESKTOP, PHONE, check_page
 __all__ = ["site"]
 
 PAGE = f"/office/{KEY}/paper"
-FIELDS_MAX = 25
+FIELDS_MAX = 28
 GERMAN = "more than 2/3 of members; more than 1/2 of all votes"
 VISIBLE = """[...document.querySelectorAll("main :is(input, select, textarea)")]
   .filter(each => each.checkVisibility()).map(each => each.name)"""
@@ -220,7 +220,6 @@ def test_a_motion_that_becomes_an_election_loses_the_rules_that_the_page_hides(s
 @pytest.mark.long
 def test_a_field_is_folded_away_unless_it_is_set_or_wrong(site):
     of_question = {
-        "about": "Why",
         "choices": "x",
         "none": "1",
         "tie": "1",

@@ -100,6 +100,11 @@ VALUES = {
         ((2, vote_for("lea")), (1, vote_for("max"))),
         ((1, vote_for("lea")), (2, vote_for("max"))),
     ),
+    "totals": (
+        m.Totals(2, (("lea", 2), ("max", 1))),
+        m.Totals(2, (("lea", 1), ("max", 2))),
+        m.Totals(3, (("lea", 2), ("max", 1))),
+    ),
     "box": (3, 4),
     "given": (0, 1),
     "decision": (
