@@ -132,7 +132,7 @@ class HeldVote(secret.Vote):
         rows = ()
         if table:
             read = read_table("box.csv", table.encode(), self.sealed, changes)
-            typed = paper_ballots.with_uploaded(standing, typed, read.totals)
+            typed, _ = paper_ballots.with_uploaded(standing, typed, read.totals, prefilled="")
             rows = read.ballots
         found, sums = paper_ballots.box_content(standing, size, typed, rows)
         self.officer(
