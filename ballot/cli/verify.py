@@ -358,7 +358,7 @@ def _lines(
         yield why
     at = sorted(each.count.at for each in counts)[len(counts) // 2]  # one clock may be wrong
     replaced = "" if final else " A later vote may have replaced this result."
-    yield f"Counted on {time_text(at * 1000, '')}.{replaced}"
+    yield f"Last counted on {time_text(at * 1000, '')}.{replaced}"
     shares = data.inputs.shares
     number = sum(shares.members.values()) if shares else data.turnout
     recounted = f"{numbered(number, 'ballot')} recounted from this file"

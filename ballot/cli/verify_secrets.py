@@ -77,10 +77,10 @@ def secret_lines(
     if on_paper := data.inputs.slips:
         yield (
             f"Officers have entered {count(on_paper, 'ballot')} on paper. All other ballots are "
-            f"signed by their voters. {voted_again} voted again."
+            f"signed by their voters. {voted_again} replaced a ballot."
         )
     else:
-        yield f"Each ballot is signed by its voter. {voted_again} voted again."
+        yield f"Each ballot is signed by its voter. {voted_again} replaced a ballot."
     if set_aside := data.inputs.set_aside:
         yield f"Officers have set aside {count(set_aside, 'paper ballot')}, uncounted."
     proof = None if signed.opening is UNSET else signed.opening

@@ -541,6 +541,9 @@ def method_sentences(definition: Definition) -> tuple[str, ...]:
     """Returns the method of a count in words, and the rules that `conditions` does not have."""
     contest = definition.contest
     method = METHODS.get(contest.method) or METHODS.get(contest.method.partition("-")[0])
+    is_block_vote = contest.method == "plurality" and contest.seats > 1
+    if is_block_vote:
+        method = later("Plurality: the candidates with the most votes win.")
     sentences = [say(method or later("Counted using the {name} method."), name=contest.method)]
     given = msgspec.structs.asdict(contest.rules)
     sentences += [say(text) for (name, value), text in RULES.items() if given.get(name) == value]
@@ -554,10 +557,10 @@ def method_sentences(definition: Definition) -> tuple[str, ...]:
                 "Each voter can rank at most {n} candidates.",
             )
         )
-    elif contest.max_choices:
+    elif contest.max_choices or is_block_vote:
         sentences.append(
             say_count(
-                contest.max_choices,
+                contest.max_choices or contest.choices_limit,
                 "Each voter can choose at most {n} candidate.",
                 "Each voter can choose at most {n} candidates.",
             )

@@ -116,7 +116,7 @@ def count(definition: m.Definition, ballots: Ballots, inputs: CountInputs = NO_I
         )
         result = with_notes(result, Phrase(note, number=inputs.set_aside))
     if inputs.totals:
-        text = later("Paper ballots entered as totals, not one by one: {number}.")
+        text = later("Paper ballots entered as totals, excluding blank and invalid ones: {number}.")
         result = with_notes(result, Phrase(text, number=inputs.totals.ballots))
     return with_decision(result, inputs.decisions)
 

@@ -55,7 +55,9 @@ class BoxWords:
             text = later("Ballots that skip a rank, or repeat a rank or a name: {n}")
             lines.append(say(text, n=irregular))
         if totals:
-            text = later("Paper ballots entered as totals, not one by one: {number}.")
+            text = later(
+                "Paper ballots entered as totals, excluding blank and invalid ones: {number}."
+            )
             lines.append(say(text, number=totals.ballots))
         return lines
 

@@ -114,7 +114,7 @@ def test_a_good_file_is_ten_lines_that_people_can_quote(
         [
             "A question (lake/site): Final result",
             "a wins.",
-            "Counted on 2023-11-14 22:13 (UTC).",
+            "Last counted on 2023-11-14 22:13 (UTC).",
             "10 ballots recounted from this file, with the same result.",
             "4 of 4 communities have signed this result, the ballots and the number of voters:",
             *(f"{name} {fingerprint}" for name, fingerprint in prints.items()),

@@ -76,7 +76,7 @@ def test_a_good_file_says_who_has_voted_and_opened(tmp_path, capsys, export):
     code, text = verify(tmp_path, capsys, export, "--all")
     assert code == 0, text
     assert "6 ballots recounted" in text
-    assert "Each ballot is signed by its voter. 1 member has voted again." in text
+    assert "Each ballot is signed by its voter. 1 member has replaced a ballot." in text
     assert "CA, MI, NY and TX opened the envelopes together." in text
 
 

@@ -163,6 +163,8 @@ def test_the_rules_describe_themselves() -> None:
     assert "Each voter can rank at most 3 candidates." in told[0]
     assert "Each voter can choose at most 1 candidate." in told[1]
     assert "Each voter" not in told[2]
+    two_seats = " ".join(rule_sentences(definition("plurality", seats=2)))
+    assert "with the most votes win. Each voter can choose at most 2 candidates." in two_seats
 
 
 def test_a_tie_for_the_runoff_is_told_with_its_scores() -> None:

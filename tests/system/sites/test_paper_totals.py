@@ -20,7 +20,7 @@ QUESTIONS = {
     **{"method2": "approval", "title2": "Trip", "candidates2": "Lake\nTown", "none2": "1"},
 }
 TABLE = b"Candidate,Votes\nAnn,4\nBen,3\nCleo,1\nBlank,1\nInvalid,1\n"
-NOTE = "Paper ballots entered as totals, not one by one: 4."
+NOTE = "Paper ballots entered as totals, excluding blank and invalid ones: 4."
 
 
 @pytest.mark.long
