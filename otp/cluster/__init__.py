@@ -6,6 +6,11 @@ takes over. Start with `rule`, which explains why that is safe.
 
 A node without `cluster` never imports this package.
 
+The lease holder rewrites the entry ten times per lease, as long as the node answers it. A node that
+sees an entry unchanged for a whole lease removes it, and a stopping node removes its own once its
+processes have exited. A standby then claims the singleton and starts it (`manager`). Its mailroom
+tells the others, which send their waiting calls. The board's version is the fence.
+
 MODULES.
 board         the record: members, their slots, and the runs of jobs
 rule          what a session writes to the board, and when

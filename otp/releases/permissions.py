@@ -1,6 +1,9 @@
 """Decides whether a user could have read a source file at the time when root saved it.
 
 The file may be gone when a worker of that user imports it, so the kernel cannot be asked.
+
+The decision uses the saved modes and ACLs. A worker with `user` keeps the permitted sources in
+memory, and gives up access to the rest before it changes user.
 """
 
 from __future__ import annotations

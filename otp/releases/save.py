@@ -2,6 +2,8 @@
 
 These functions block, but keep no state and run none of the project's code. So any thread or
 process may call them.
+
+If a file changes during the scan, the scan starts again.
 """
 
 from __future__ import annotations

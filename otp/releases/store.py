@@ -2,6 +2,9 @@
 
 Each release is one file: the sizes of the next two parts, its `Index`, the digests of its sources,
 and the sources. The files last only as long as their node, so the format has no version.
+
+Bytecode is cached by the hash of each source, so a deploy compiles only the files that changed. It
+is removed with the last release that has that source. Sources stay while a rollback can reach them.
 """
 
 from __future__ import annotations

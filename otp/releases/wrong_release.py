@@ -2,6 +2,10 @@
 
 The link moves only after the trial, so a script that names it starts the old release. A copied
 virtual environment also keeps the paths of its original. Everything here blocks.
+
+The check reads the working directory, executable, script and virtual environment of each new
+process and its descendants from `/proc`. A path in another release is accepted if the tree names
+it, or if the new release links to it. A process that the node may not inspect gets a note.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Starts, restarts and ends the fork server of a release; `otp.zygote.fork_server` is its code.
 
 A fork server is only a cache of saved sources. While there is none, the starts of its release wait
-in the zygote. They fail only if no new fork server can import the release.
+in the zygote. They fail only if no new fork server can import the release, and the next start then
+tries again.
 """
 
 from __future__ import annotations

@@ -1,20 +1,32 @@
 """`otp deploy` and `otp rollback`: all children of a release get its code and specs, or none does.
 
-The steps have the same numbers in docs/otp/how-it-works.md. `Deployer` takes over at step 3.
+The node carries out a deploy, so it continues if the command is killed. `Deployer` takes over at
+step 3.
 
 1. The command sends the new tree to the node (`otp.client.control.deploy`).
 2. The deploy waits for earlier updates (`queue.py`).
-3. Sort the changes to the tree into those before and after the commit.
-4. Save the code as a release, and import it.
-5. Check the code against durable data, and check that shards can fail over.
+3. Sort the changes to the tree into those before and after the commit (`deploy_plan.py`).
+4. Save the code as a release (`otp.releases.save`), and import it (`otp.supervisor.fork_servers`).
+5. Check the code against durable data (`durable.py`), and check that shards can fail over
+   (`shard_guard.py`).
 6. Run the release's migrations (`ready: exit`), then start added children.
-7. Replace the release's processes.
-8. Watch them all for the longest `stable_for`, and check that none runs from another release.
-9. Sync the folder, move the link, and make the release the current one. This is the commit.
-10. Replace the durable children with a higher `version`, then reload the rest of the tree.
+7. Replace the release's processes (`replace.py`). Each finishes its calls, while the mailroom holds
+   its messages (`otp.node.replacements`).
+8. Watch them all for the longest `stable_for` (`code_change.py`), and check that none runs from
+   another release (`otp.releases.wrong_release`).
+9. Sync the folder, move the link (`otp.releases.current_link`), and make the release the current
+   one (`otp.releases.table`). This is the commit.
+10. Replace the durable children with a higher `version`, then reload the rest of the tree
+    (`reload.py`).
 
-After a failure or cancellation before the commit, `Deployer._undo` returns the replaced children to
-their old code and specs, and removes the added ones. Migrations are not undone.
+A failure or cancellation before the commit leads to `Deployer._undo`. First, it gives the old code,
+specs and variables to every later start (`rollout.py`), because supervisors keep restarting
+children meanwhile. Then it repeats step 7 in reverse order, and removes the added children.
+Finally, it waits for restarts, and names the children that are down (`recovery.py`). Migrations are
+not undone.
+
+`Deployer.rollback` deploys the previous release, without saving or migrations. Unlike an undo, it
+reads each `env_file` again, so that it cannot bring back a revoked password.
 """
 
 from __future__ import annotations

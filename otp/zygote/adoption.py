@@ -5,6 +5,9 @@ has adopted it, a spare counts as an orphan of its fork server, and is killed wi
 it becomes an ordinary child, which no longer depends on the fork server.
 
 Jobs belong to the release, not to a process: they wait while the node restarts the fork server.
+
+If a spare dies before it has read its job, the next spare runs it. Since the zygote is the parent
+of every worker, orphans and `isolation: pidns` work the same in every release.
 """
 
 from __future__ import annotations

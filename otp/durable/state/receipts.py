@@ -10,6 +10,9 @@ A bitmap, unlike a high-water mark, is not held back by a call that is delayed o
 
 Ids are strings and receipts are `Remembered` rows, so older versions store and export both. They
 do not consult receipts, though: see `cluster.receipt_support`.
+
+Ids are merged 256 at a time, or after `remember`. A million calls take less than 1 KB, plus a few
+bytes for each one that has failed or is still pending. Each new stream adds about 70 bytes.
 """
 
 from __future__ import annotations
