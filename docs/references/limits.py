@@ -178,7 +178,8 @@ OTP: Final[Mapping[str, str]] = {
     """,
     "otp deploys": """
         deploys that can be rolled back | {otp.releases.table:HISTORY_MAX}
-        the state that a worker [hands over](hand-over.md) | {otp.core.frames:STATE_BYTES_MAX bytes}
+        the state that a worker [hands over](updates.md#hand-over-state) |
+            {otp.core.frames:STATE_BYTES_MAX bytes}
         Python files in a release | {otp.releases.scan:SOURCES_MAX}, with a total of
             {otp.releases.scan:SOURCE_BYTES_MAX bytes}
         files of any kind in the [saved folders](how-it-works.md#saved-sources) of a release
