@@ -138,6 +138,18 @@ def _method(function: Any = None, /, *, timeout: float | None = None, prefetch: 
     mark: for asyncio callers, `.cast` and `.wait`. The method stays an ordinary function.
 
     `prefetch` lets a generator run up to that many items ahead of its reader.
+
+    Prefetched items keep their order and the values that they had at `yield`, and an exception
+    arrives after the items before it. A batch leaves at about 256 KiB or after about 2 ms, even if
+    the generator blocks, unless C code holds the GIL. A generator that needs longer for each item
+    sends it at once. It runs only one item ahead if it blocks instead of awaiting, or if the actor
+    restricts `refuses`. If the reader or the actor runs 0.3.0, nothing is prefetched.
+
+    Other calls run between batches. A generator that waits for its next item counts towards
+    `concurrency`, even if nobody is reading. After `break`, an async generator is cancelled at its
+    current `await`, even inside a `finally` that it has already reached. Timeouts still apply to
+    each item. The reader finishes its batch before it notices that the stream was closed or the
+    actor has exited.
     """
     if timeout is not None and not (isinstance(timeout, int | float) and timeout > 0):
         raise ValueError(

@@ -30,6 +30,17 @@ def share(value: T) -> T:
 
     Calls to other nodes and to durable actors refuse a stand-in with `Undecodable`. Raises
     TypeError if the value cannot be pickled, and OSError if there is not enough memory.
+
+    A worker of another user also gets `Undecodable` if it sends a stand-in. The value counts
+    towards `message_max`, and once towards the 1 GiB of a queue, which takes about 1,000 such
+    messages. You can drop the stand-in right after a cast. A received value is an ordinary one:
+    other messages do not see changes to it, even in the same process, and sending it copies it
+    unless you share it again.
+
+    These are copied after all: values below 320 KiB, masked arrays, arrays of objects, the `args`
+    of a child, a state that is handed over, a script's global variables, arguments bound with
+    `functools.partial`, messages to or from version 0.2.0, and values shared by a process that is
+    short of file descriptors.
     """
     return cast(T, value if isinstance(value, Shared) else Shared(value))
 

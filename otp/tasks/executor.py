@@ -77,6 +77,11 @@ class Executor(futures.Executor):
     `Executor(node, "pool")` uses a pool of a running node, which is declared with `otp.task_pool`.
 
     After a fork, the child process can also use the executor, and gets its own worker processes.
+
+    If the executor's thread in your program fails, for example for lack of memory, all unfinished
+    calls raise `BrokenProcessPool` with that exception as its `__cause__`. Their functions may have
+    run. The next call starts a new thread, and new processes. An exception in one of your
+    callbacks, log handlers or log filters is printed, and fails no call.
     """
 
     def __init__(

@@ -22,6 +22,12 @@ class CallHook(Protocol):
 
     `method` is a text such as "Room.say". If a hook raises an exception, the caller gets
     `HookFailed`.
+
+    If `send` fails or the headers are invalid, nothing is sent. If `run` fails before the method,
+    the method does not run, and a deferred call is retried. If it fails after the method has
+    returned, the result is discarded, and `error.processed` is True. A durable actor discards its
+    changes too, so `processed` is False, and a deferred call is retried. If the method has raised
+    an exception, the hook's is only logged: a hook can neither suppress nor replace the method's.
     """
 
     def send(self, method: str, headers: dict[str, str]) -> None:
