@@ -10,7 +10,8 @@ import itertools
 import math
 import os
 import re
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Collection, Iterator
 from typing import Final
 from unittest import mock
 
@@ -19,6 +20,7 @@ from docs.references import markdown as md
 from otp.cli.main import parser as otp_parser
 
 _EXPLAINED: Final = re.compile(r"(\S) {2,}(?=[^\s#])")
+_MIN_COMMANDS_TO_SHARE: Final = 3
 
 
 def ballot_regions() -> dict[str, str]:
@@ -35,8 +37,26 @@ def ballot_regions() -> dict[str, str]:
 
 
 def otp_regions() -> dict[str, str]:
-    """Returns a section for each command of `otp`."""
-    return {"commands": md.blocks(*itertools.starmap(_section, _commands(otp_parser(), "otp")))}
+    """Returns the arguments that commands of `otp` share, and a section for each command."""
+    commands = list(_commands(otp_parser(), "otp"))
+    parsers = [parser for _, _, parser in commands]
+    shared = _shared_rows(parsers)
+    counts = Counter(conflict for parser in parsers for conflict in _conflicts(parser))
+    conflicts = [text for text, count in counts.items() if count >= _MIN_COMMANDS_TO_SHARE]
+    return {
+        "shared arguments": md.blocks(md.table(("argument", "meaning"), shared), *conflicts),
+        "commands": md.blocks(*(_section(*command, shared, conflicts) for command in commands)),
+    }
+
+
+def _shared_rows(parsers: list[argparse.ArgumentParser]) -> list[tuple[str, str]]:
+    """Returns the rows that many commands have, with only the commonest meaning of each name."""
+    counts = Counter(row for parser in parsers for row in _rows(parser))
+    meanings: dict[str, str] = {}
+    for (names, meaning), count in counts.most_common():
+        if count >= _MIN_COMMANDS_TO_SHARE and names != "`--json`":  # its output varies
+            meanings.setdefault(names, meaning)
+    return list(meanings.items())
 
 
 def _commands(
@@ -51,20 +71,37 @@ def _commands(
                 yield from _commands(command, f"{prefix} {name}")
 
 
-def _section(name: str, summary: str, parser: argparse.ArgumentParser) -> str:
+def _arguments(parser: argparse.ArgumentParser) -> list[argparse.Action]:
     actions = [
         action
         for action in parser._actions
         if action.help != argparse.SUPPRESS and not isinstance(action, argparse._HelpAction)
     ]
-    actions.sort(key=lambda action: bool(action.option_strings))
+    return sorted(actions, key=lambda action: bool(action.option_strings))
+
+
+def _rows(parser: argparse.ArgumentParser) -> list[tuple[str, str]]:
+    return [(_names(action), _meaning(parser, action)) for action in _arguments(parser)]
+
+
+def _section(
+    name: str,
+    summary: str,
+    parser: argparse.ArgumentParser,
+    shared_rows: Collection[tuple[str, str]] = (),
+    shared_conflicts: Collection[str] = (),
+) -> str:
+    rows = [row for row in _rows(parser) if row not in shared_rows]
+    shared = [row[0] for row in _rows(parser) if row in shared_rows]
+    if shared:
+        rows.append((", ".join(shared), "[shared](#shared-arguments)"))
     about = parser.description or summary
     return md.blocks(
         f"### {name}",
         *_text(f"{about[0].upper()}{about[1:].removesuffix('.')}."),
-        md.fenced("text", " ".join([name, *_usage(parser, actions)])),
-        md.table(("argument", "meaning"), [(_names(a), _meaning(parser, a)) for a in actions]),
-        *_conflicts(parser),
+        md.fenced("text", " ".join([name, *_usage(parser, _arguments(parser))])),
+        md.table(("argument", "meaning"), rows),
+        *(text for text in _conflicts(parser) if text not in shared_conflicts),
         *_text(parser.epilog or ""),
     )
 
