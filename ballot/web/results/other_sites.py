@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Mapping
+from functools import cached_property
 from hashlib import sha256
 
 import msgspec
@@ -53,10 +54,15 @@ BROKEN = later("found that its log breaks a rule")
 WRONG_SIGNATURE = later("its signature is invalid")
 
 
-class OtherCount(SignedCount, frozen=True):
+class OtherCount(SignedCount, frozen=True, dict=True):
     """The count of another community. `digest` is that of its result as JSON, if it was read."""
 
     digest: str | None = None
+
+    @cached_property
+    def has_wrong_signature(self) -> bool:
+        """Whether it has an invalid signature. Verifying is slow, and many pages show one count."""
+        return self.count.signature is not UNSET and not signatures_fit(self)
 
 
 class _KeptCount(msgspec.Struct, frozen=True):
@@ -89,12 +95,20 @@ class OtherSites:
         arrived meanwhile.
         """
         others = [name for name in sorted(self.addresses) if name != self._community]
+        if all(self._is_cached(name, key, version) for name in others):  # saves a task for each
+            return {name: self._kept[name, key].answer for name in others}
         answers = await asyncio.gather(*(self._ask(name, key, version, again) for name in others))
         return dict(zip(others, answers, strict=True))
 
+    def _is_cached(self, name: str, key: str, version: int) -> bool:
+        kept = self._kept.get((name, key))
+        if kept is None:
+            return False
+        return kept.version == version and time.monotonic() - kept.at <= KEPT_SECONDS
+
     async def _ask(self, name: str, key: str, version: int, again: bool) -> OtherCount | str:
         kept, wanted = self._kept.get((name, key)), (name, key, version)
-        if kept and kept.version == version and time.monotonic() - kept.at <= KEPT_SECONDS:
+        if kept and self._is_cached(name, key, version):
             return kept.answer
         asking = self._asking.get(wanted)
         if asking is None:
@@ -144,7 +158,7 @@ class OtherSites:
         differs = await self._difference(definition, own, name, answer)
         if differs == NOT_A_RESULT:
             return SiteCount(name, missing=say(differs))
-        if answer.count.signature is not UNSET and not signatures_fit(answer):
+        if answer.has_wrong_signature:
             differs = differs or say(WRONG_SIGNATURE)
         return _mark(answer.count, definition, name, differs)
 

@@ -30,14 +30,14 @@ from ballot.election.state import Status
 from ballot.election.vote import Vote
 from ballot.i18n.language import Spoken, address, current, say
 from ballot.office.draft.form import introduction_of
-from ballot.report.html import Site
+from ballot.report.html import Site, safe
 from ballot.report.names import with_usual_answers
 from ballot.report.shares import votes
 from ballot.report.stages import STAGES, Stage
 from ballot.requests import VoterStatus
 from ballot.web.base.cluster_reader import ClusterReader, KnownElection, is_own, opening_of
 from ballot.web.base.forms import Form
-from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, html
+from ballot.web.base.responses import NO_CACHE, NOT_CONNECTED, html, language_links
 from ballot.web.secret.opener import Opener, is_one_computer
 from ballot.web.voting import TEMPLATES
 from ballot.web.voting import voter_texts as texts
@@ -495,6 +495,7 @@ class BallotPage:
         page = TEMPLATES.fill(
             "vote.html",
             site=Site(self._writers.community),
+            other_languages=safe(language_links(current().code)),
             t=Spoken(texts),
             step=step,
             title=vote.title or self.key,
