@@ -86,5 +86,6 @@ def test_a_column_that_cannot_fit_raises_no_question(tmp_path, text, names):
 @pytest.mark.parametrize("heading", ["Number", "Votes", "Count", "Total", ""])
 def test_serial_numbers_of_ballots_are_not_totals(heading):
     rows = [["Choice", heading], ["a", "1"], ["b", "2"], ["c", "3"]]
-    totals = read_totals(rows, {name: name for name in "abc"})
+    sheet = read_totals(rows, {name: name for name in "abc"})
+    totals = None if sheet is None else sheet.totals
     assert totals == (None if heading == "Number" else {"a": 1, "b": 2, "c": 3})
