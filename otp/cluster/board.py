@@ -68,7 +68,7 @@ class Board(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node asks for in one round.
+    """A node's request in one round.
 
     - `wants`: the number of slots of each singleton that the node can run.
     - `holds`: the slots that the node keeps. Nothing may run in any other slot until a later board

@@ -57,7 +57,7 @@ _AROUND_WEIGHT = re.compile(
     r"\b(?:number|no|of|held|owned|total|voting(?! rights?| power)|anzahl|nombre|n[uú]mero|d[ei])\b"
     r"|[^\w ]"
 )
-"""What leaves such a heading plain, as in "No. of shares held"."""
+"""The words that leave such a heading plain, as in "No. of shares held"."""
 _VAGUE_WEIGHT = re.compile(r"\b(?:weights?|gewicht|poids|peso|proxies|vollmachten|actions)\b")
 """These can mean something else, such as the weight of a rower."""
 _NUMBER = re.compile("[0-9][0-9.,'\N{RIGHT SINGLE QUOTATION MARK}/ \xa0]*")

@@ -46,7 +46,7 @@ VOTE_PATH: Final = "/office/{facility:str}/{id:str}"
 NAMES_DELETED = later("The members' names, addresses and codes have been deleted from this vote.")
 
 ArchiveAccess: TypeAlias = Literal["nobody", "own officers", "all officers"]
-"""Who may use a route once its vote is archived. All officers may see only what is public."""
+"""The users of a route once its vote is archived. All officers may see only what is public."""
 
 
 class SignedInOfficer(msgspec.Struct, frozen=True):
