@@ -21,6 +21,8 @@ from otp.core.transport import with_length
 from otp.core.tree import WireChild
 from otp.worker.gen_server import From, GenServer
 from otp.zygote.child import preload, run_worker
+from otp.zygote.start_method import slow_start
+from otp.zygote.worker_setup import has_own_debugger
 
 ZYGOTE_RUNS = 20
 """Runs in the zygote itself. After so many, the interpreter has optimised the code, and no child
@@ -47,6 +49,9 @@ def warm_up(times: int = 1) -> None:
     """Starts a dummy server, lets it handle a call, and shuts it down, all in this process."""
     preload(_SPAWN.child.payload)
     for _ in itertools.repeat(None, times):
+        # The dummy worker skips these checks of a real start. They have no side effects.
+        slow_start(_SPAWN.child)
+        has_own_debugger(_SPAWN)
         control, node = socket.socketpair()
         worker, mailroom = socket.socketpair()
         with control, node, worker, mailroom:

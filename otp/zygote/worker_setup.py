@@ -67,10 +67,7 @@ class WorkerSetup(msgspec.Struct, frozen=True):
                 self._import(name, spawn)
 
     def _set_breakpoint_hook(self, spawn: Spawn) -> None:
-        """Leaves a debugger that the user has chosen, or has given its input, as it is."""
-        limits = spawn.child.limits
-        is_chosen = os.environ.get("PYTHONBREAKPOINT") or (limits is not None and limits.stdin)
-        if not is_chosen and sys.breakpointhook is sys.__breakpointhook__:
+        if not has_own_debugger(spawn) and sys.breakpointhook is sys.__breakpointhook__:
             sys.breakpointhook = partial(debugger.stop_here, self.terminal, spawn.path)
 
     def _import(self, name: str, spawn: Spawn) -> None:
@@ -82,6 +79,12 @@ class WorkerSetup(msgspec.Struct, frozen=True):
                 with contextlib.suppress(FileNotFoundError):  # a deploy has removed the folder
                     stack.enter_context(contextlib.chdir(self.folder))
             importlib.import_module(name)
+
+
+def has_own_debugger(spawn: Spawn) -> bool:
+    """Returns whether the user has chosen a debugger for a worker, or has given it its input."""
+    limits = spawn.child.limits
+    return bool(os.environ.get("PYTHONBREAKPOINT") or (limits is not None and limits.stdin))
 
 
 current = WorkerSetup()
