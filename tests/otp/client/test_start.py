@@ -334,6 +334,13 @@ def test_the_report_of_a_node_says_more_than_its_exit_code(ends: Ends) -> None:
     assert lifeline.exit_reason() == "root gave up"
 
 
+def test_a_kill_is_a_failure_even_if_the_program_hangs_up_first(ends: Ends) -> None:
+    lifeline, process, _ = ends
+    lifeline.close()
+    process.wait()
+    assert lifeline.failure() == "killed by signal 9"
+
+
 def test_a_node_that_this_program_has_stopped_has_no_exit_reason(ends: Ends) -> None:
     lifeline, process, _ = ends
     lifeline.close()
