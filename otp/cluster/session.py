@@ -75,7 +75,7 @@ class Session:
         """The process id of the lease holder, or 0."""
         self.board = Board()
         self.problem = ""
-        """Why the last round failed."""
+        """Why the last round failed, or the last session ended early."""
         self.retry_seconds = RETRY_SECONDS_MIN
         """How long to wait between `lease_lost` and `start`."""
         self._dead = deque[str](maxlen=DEAD_SESSIONS_MAX)
@@ -99,7 +99,7 @@ class Session:
             self._channel = self._spawn(switch)
         except OSError as error:
             reason = f"its lease holder could not start: {error}"
-            self._stop_timer = self._reactor.after(0, lambda: self._lose(reason))
+            self._stop_timer = self._reactor.after(0, lambda: self._fail(reason))
             return
         self._reactor.read(self._channel, self._receive)
         setup = messages.Setup(
@@ -165,7 +165,7 @@ class Session:
             if self._deadline is not None and now() >= self._deadline:
                 self._lose(f"it was not renewed for {KILL * self._cluster.lease:g} s")
             else:
-                self._lose("its lease holder was killed")
+                self._fail("its lease holder was killed")
             return
         for frame in frames:
             if self._channel is not channel:
@@ -179,7 +179,7 @@ class Session:
                 case messages.Outcome() as outcome:
                     self._apply(outcome)
                 case messages.Ended(reason):
-                    self._lose(reason)
+                    self._fail(reason)
 
     def _apply(self, outcome: messages.Outcome) -> None:
         self.problem = outcome.store_error or outcome.refusal
@@ -210,6 +210,10 @@ class Session:
         if seconds_left > 0:  # otherwise the node was frozen, and `_receive` reports the loss
             self._is_near_deadline = True
             self._listener.deadline_near(seconds_left)
+
+    def _fail(self, reason: str) -> None:
+        self.problem = reason  # otherwise the status blames a silent store until the next round
+        self._lose(reason)
 
     def _lose(self, reason: str) -> None:
         if self._deadline is None:

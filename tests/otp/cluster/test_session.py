@@ -128,6 +128,7 @@ def test_an_outage_is_reported_once_and_a_deleted_file_ends_the_session(candidat
     assert "create the folder" in error
     assert recovery == ""
     assert "deleted or replaced" in loss
+    assert candidate.session.problem == loss
 
 
 def patch_lease_holders(monkeypatch, code):
