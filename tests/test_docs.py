@@ -379,7 +379,7 @@ def test_quoted_messages_are_in_the_source_of_ballot_verify() -> None:
 
 # ---------------------------------------------------------------- the supervisord guide
 
-GUIDE = "docs/otp/supervisord.md"
+GUIDE = "docs/otp/other-tools.md"
 COMMAND_SECONDS_MAX = 60
 REDIS = """#!{python}
 import signal, socket, sys

@@ -78,6 +78,10 @@ class DurableKit:
     `children` maps each path to a durable class, or to an object of an actor or server that
     receives deferred calls. Only `advance` makes those calls. The clock starts at `now`, and
     methods see it in `time.time()` and `datetime.now()`.
+
+    An object's methods may be `async`, and can call durable keys back through `ref` or `aio_ref`. A
+    call that keeps failing is retried every simulated minute, which takes about a second per
+    simulated day.
     """
 
     now: float

@@ -37,6 +37,10 @@ class OpenTelemetry(CallHook):
     """A hook that runs each method in a span below its caller's span, with the caller's baggage.
 
     Uses the global propagators, and the global tracer provider unless you pass one.
+
+    If a call gets no answer, as with `CallTimeout`, `ServerDown` or `NoProcess`, the caller records
+    a `CLIENT` span with that error. Its text names the address, including any key. The same goes
+    for streams, and for each attempt of a deferred call. A normal `otp.Stop` is no error.
     """
 
     def __init__(self, tracer_provider: Any = None) -> None:
