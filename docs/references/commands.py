@@ -17,9 +17,11 @@ from unittest import mock
 
 from ballot.cli.command_line import _parser as ballot_parser
 from docs.references import markdown as md
+from otp.cli.main import GROUPS
 from otp.cli.main import parser as otp_parser
 
 _EXPLAINED: Final = re.compile(r"(\S) {2,}(?=[^\s#])")
+_VALUE: Final = re.compile(r" [A-Z]+(?=`)")
 _MIN_COMMANDS_TO_SHARE: Final = 3
 
 
@@ -37,13 +39,18 @@ def ballot_regions() -> dict[str, str]:
 
 
 def otp_regions() -> dict[str, str]:
-    """Returns the arguments that commands of `otp` share, and a section for each command."""
+    """Returns a list of the commands of `otp`, their shared arguments, and a section for each."""
     commands = list(_commands(otp_parser(), "otp"))
     parsers = [parser for _, _, parser in commands]
     shared = _shared_rows(parsers)
     counts = Counter(conflict for parser in parsers for conflict in _conflicts(parser))
     conflicts = [text for text, count in counts.items() if count >= _MIN_COMMANDS_TO_SHARE]
+    groups = [
+        (heading, ", ".join(f"[`{name}`](#otp-{name})" for name in group))
+        for heading, group in GROUPS.items()
+    ]
     return {
+        "list of commands": md.table(("group", "commands"), groups),
         "shared arguments": md.blocks(md.table(("argument", "meaning"), shared), *conflicts),
         "commands": md.blocks(*(_section(*command, shared, conflicts) for command in commands)),
     }
@@ -92,7 +99,7 @@ def _section(
     shared_conflicts: Collection[str] = (),
 ) -> str:
     rows = [row for row in _rows(parser) if row not in shared_rows]
-    shared = [row[0] for row in _rows(parser) if row in shared_rows]
+    shared = [_VALUE.sub("", row[0]) for row in _rows(parser) if row in shared_rows]
     if shared:
         rows.append((", ".join(shared), "[shared](#shared-arguments)"))
     about = parser.description or summary

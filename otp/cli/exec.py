@@ -194,8 +194,8 @@ examples:
   otp exec web -- sh -c 'psql "$DATABASE_URL"'
                                   the quotes stop your own shell from expanding the variable
 
-If the node is running, its tree and environment are used. Otherwise, the file and the environment
-of this shell are used. The child does not have to be running. The node does not supervise COMMAND.
+The tree and environment come from the running node, or else from the file and this shell. The child
+need not be running, and COMMAND is not supervised.
 
 exit codes: the exit code of COMMAND; 126 COMMAND cannot be run; 127 COMMAND was not found. Before
 COMMAND starts: 1 failure; 2 invalid arguments or an error in the file""",

@@ -146,7 +146,7 @@ class _Pause(argparse.Action):
         arguments.has_pause = True
 
 
-_JSON = "print one JSON object for each child that was started or stopped: path, state, pid"
+_JSON = "print one JSON object per started or stopped child: path, state, pid"
 STOP = Command(
     arguments=(_stop_arguments, timeout_argument, node_arguments),
     run=_stop,
@@ -154,7 +154,6 @@ STOP = Command(
     examples="""\
 examples:
   otp stop                        the whole node; returns when it has exited
-  otp stop --name shop            the node `shop`, if more than one is running
   otp stop pool/w1                one child; `otp start pool/w1` starts it again
   otp stop pool                   a supervisor and its children, in reverse start order
   otp stop 'pool/w*'              all children of `pool` whose names begin with w
@@ -164,8 +163,8 @@ Without --keep, the child starts again whenever its supervisor restarts, as in E
 
 A singleton moves to another node. To stop it everywhere, stop it on every node, standbys first.
 
-Children that do not exit within their `shutdown` time are killed. If the command reaches its
---timeout, it exits with code 1 and the node continues the shutdown.""",
+Children that exceed their `shutdown` time are killed. If --timeout expires, the exit code is 1, and
+the shutdown continues.""",
 )
 START = Command(
     arguments=(_start_arguments, wait_arguments, node_arguments),
@@ -174,11 +173,10 @@ START = Command(
     examples="""\
 examples:
   otp start pool/w1
-  otp start pool --wait           also wait until its children run without restarts
   otp start migrate               a job with `ready: exit`; returns when it has finished
 
-The command returns when the child is ready. If the start fails, the child stays stopped and the
-exit code is 1.""",
+The command returns when the child is ready. If the start fails, the exit code is 1, and the child
+stays stopped unless `give_up: wait` retries it.""",
 )
 RESTART = Command(
     arguments=(
@@ -192,7 +190,6 @@ RESTART = Command(
     json=_JSON,
     examples="""\
 examples:
-  otp restart counter
   otp restart counter pool/w1     two children, in this order
   otp restart pool                a supervisor and all its children
   otp restart pool --rolling      its children one at a time, waiting for each to be ready
@@ -203,19 +200,15 @@ examples:
 
 Other children are not affected, and the restart does not count towards `max_restarts`. Without
 --new-code, Python workers keep their code. A pattern only matches children that are running or
-should be. If that leaves the command nothing to restart, it starts the matching children that were
-stopped without --keep and have `autostart`. With --rolling, the stopped children of a supervisor
-stay stopped.
+should be. If that leaves nothing to restart, it starts those that were stopped without --keep and
+have `autostart`. With --rolling, the stopped children of a supervisor stay stopped.
 
 With --rolling or `socket`, each new program is on trial for its `stable_for` time (default: 1s). If
-it exits during that time, it is rolled back to its previous version and the remaining children are
-left alone. In other cases, add --wait to catch a program that starts and then exits. With
---rolling, a child that has a `reload_signal` is sent that signal instead of being restarted, unless
-its environment variables or its folder have changed. If its folder is a link that has been
-switched, and one of its arguments names that link, it is still sent the signal.
+it exits meanwhile, its previous version returns, and the remaining children are left alone. In
+other cases, add --wait to catch an early exit. --rolling sends a child its `reload_signal` instead,
+unless its variables have changed, or its folder has changed and no argument names the link to it.
 
-If --timeout expires, the node continues the restart; use `otp wait` to follow it. Ctrl-C cancels
-the restart after the current process.
+The restart continues after --timeout; see `otp wait`. Ctrl-C cancels it after the current process.
 
 exit codes: 0 success; 1 the restart failed, was cancelled or timed out""",
 )

@@ -262,12 +262,10 @@ LOGS = Command(
     examples="""\
 examples:
   otp logs                        the latest lines from all children, in time order
-  otp logs --since 10m            all lines from the last ten minutes
   otp logs -f web pool            follow `web`, and `pool` with its children
   otp logs -n 0 -f --json | jq -r 'select(.stream == "stderr") | .line'
   otp logs --dir /var/log/shop    the log files of a node that has exited
 
-`otp run` keeps log files in the run directory. They are deleted when you stop the node, but if the
-node exits on its own, `otp logs` can still show them. To keep them permanently, set
-`logs: {dir: ...}` under `node:` in the tree. Size limits are set in the same place.""",
+The log files in the run directory survive a crash of the node, but are deleted when you stop it. To
+keep them, or to limit their size, set `logs` under `node:`, as in `logs: {dir: ...}`.""",
 )

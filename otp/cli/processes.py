@@ -236,7 +236,6 @@ TREE = Command(
     examples="""\
 examples:
   otp tree
-  otp tree --name a               the node `a`, if more than one is running
   watch -c otp tree               refresh it every 2 seconds; see also `otp top`""",
 )
 STATUS = Command(
@@ -247,19 +246,14 @@ STATUS = Command(
     examples="""\
 examples:
   otp status                      check the whole node
-  otp status web                  only this child and its descendants
   otp status || exit 1            as a container health check
   otp status --strict             for alerts: any warning also counts
-  otp status --jobs               a failed job, such as a backup, also counts
   otp status --cluster            all nodes, and where each singleton runs
 
-The command exits with code 3 if a child should be running but is not, and prints one line for each
-such child. Children that have finished, are waiting for their schedule or were stopped on request
-do not count. The exit code is also 3 if a shard of a durable child has no writer or is missing a
-copy; see `otp durable`.
-
-The output also lists running updates, and warnings such as a crash loop or a failed update.
-Warnings change the exit code only with --strict.
+The command lists each child that should be running but is not, and then exits with 3. Children that
+have finished, await their schedule or were stopped on request do not count. The code is also 3 if a
+durable shard lacks a writer or a copy; see `otp durable`. Running updates and warnings are listed
+too.
 
 With --cluster, the exit code is 3 if a node is missing, a child is down on any node, a singleton
 runs nowhere, or the record store is unreachable. Differing releases are a warning. Each node
@@ -273,13 +267,12 @@ PS = Command(
     examples="""\
 examples:
   otp ps
-  otp ps pool web                 only these children and their descendants
   otp ps --json | jq '.[] | select(.restarts > 0)'""",
 )
 STACK = Command(
     arguments=(_stack_arguments, node_arguments),
     run=_stack,
-    json="print one JSON object per process, each on its own line: path, pid, key, stack",
+    json="print one JSON object per line, for each process: path, pid, key, stack",
     examples="""\
 examples:
   otp stack model/0               one worker
@@ -304,7 +297,7 @@ The supervisor restarts the process as it would after any exit. To keep it down,
 SIGNAL = Command(
     arguments=(_signal_arguments, node_arguments),
     run=_signal,
-    json="print one JSON object per process, each on its own line: path, pid, signal",
+    json="print one JSON object per line, for each process: path, pid, signal",
     examples="""\
 examples:
   otp signal web HUP              makes many servers reload their configuration

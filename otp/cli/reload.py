@@ -193,12 +193,11 @@ DIFF = Command(
     json="print one JSON object: changes, unchanged, notes",
     examples="""\
 examples:
-  otp diff                        supervisors.yaml in this folder or a parent folder
-  otp diff supervisors.yaml
+  otp diff
   otp diff supervisors.yaml --json | jq '.changes[].path'
 
-The file is compared with the tree that the node was started from. Children that programs added at
-run time are not shown, and `otp reload` keeps them.
+The file is compared with the node's current tree. Children added at run time are not shown, and
+`otp reload` keeps them.
 
 exit codes: 0 no changes; 3 changes; 1 failure; 2 invalid arguments or an error in the file""",
 )
@@ -216,22 +215,20 @@ RELOAD = Command(
 examples:
   otp reload supervisors.yaml     `otp diff supervisors.yaml` shows the changes first
 
-Removed children are shut down in reverse start order. New children are started and changed children
-are restarted in start order. Each new program is on trial for its `stable_for` time (default: 1s).
-A running job is allowed to finish, and a child stopped with `otp stop --keep` stays stopped.
+Removed children stop in reverse order. New and changed children start or restart in order. Each new
+program is on trial for its `stable_for` time (default: 1s). A running job is allowed to finish, and
+a child stopped with `otp stop --keep` stays stopped.
 
-Supervisor options (such as `strategy` and `max_restarts`) and child options such as `restart` and
-`shutdown` change without a restart. Without --new-code, Python workers keep their code.
-`${NAME}` in the file is taken from the node's environment, as it is on SIGHUP.
+Options such as `strategy`, `max_restarts`, `restart` and `shutdown` change without a restart.
+Without --new-code, Python workers keep their code. `${NAME}` in the file is taken from the node's
+environment, as it is on SIGHUP.
 
-If --timeout expires, the node continues the reload; use `otp wait` to follow it. Ctrl-C cancels the
-reload after the current process.
+The reload continues after --timeout; see `otp wait`. Ctrl-C cancels it after the current process.
 
-exit codes: 0 success; 2 the file has an error, and nothing was changed; 1 a child did not start. In
-that case, the child is rolled back to its previous version, earlier changes stay applied and later
-ones are skipped. The code is also 1 if FILE is not in the folder that the node was started from and
-would remove a child; add --name to confirm that you mean this node. This is not needed for two
-releases: folders side by side whose names are versions or timestamps, such as 41 and 42.""",
+exit codes: 0 success; 2 the file has an error, and nothing was changed; 1 a child did not start.
+Its previous version then returns, earlier changes stay, and later ones are skipped. The code is
+also 1 if a FILE from another folder than the node's would remove a child; add --name to confirm.
+Sibling folders named as versions or timestamps, such as 41 and 42, are exempt.""",
 )
 SCALE = Command(
     arguments=(_scale_arguments, timeout_argument, node_arguments),
@@ -243,6 +240,6 @@ examples:
   otp scale thumbs +2             add two workers; -2 removes two
   otp scale thumbs 0              stop all workers; calls wait until their timeout
 
-The remaining workers keep running. Before a worker is stopped, it has its `shutdown` time to finish
-its current call. The next `otp reload` restores the number in the file.""",
+The remaining workers keep running. The others get their `shutdown` time to finish their current
+call. The next `otp reload` restores the number in the file.""",
 )

@@ -323,7 +323,6 @@ examples:
   otp install-service supervisors.yaml                 a user unit
   sudo "$(which otp)" install-service --system supervisors.yaml
                                                        a system unit
-  otp install-service --print supervisors.yaml         preview the unit
   otp install-service supervisors.yaml --env-file shop.env
                                                        for a file with `${NAME}`
 

@@ -151,8 +151,8 @@ examples:
   otp wait                        until all deploys, restarts and reloads have finished
   otp wait worker                 only those that include this child
 
-The node completes an update even if the command that started it has exited. If no update is
-running, `otp wait` reports the result of the last one. Ctrl-C stops the waiting, not the update.
+An update continues even if its command has exited. If none is running, `otp wait` reports the last
+one's result. Ctrl-C stops the waiting, not the update.
 
 exit codes: 0 done, or there was no update; 1 it failed or was cancelled, or --timeout expired""",
 )
@@ -166,5 +166,5 @@ examples:
   otp cancel worker               only those that include this child
 
 A restart or reload still replaces the current process, so no child stays down. A deploy or rollback
-is undone. The command returns immediately; use `otp wait` to wait until the update has stopped.""",
+is undone. The command returns immediately; `otp wait` waits for the update to stop.""",
 )

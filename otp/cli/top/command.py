@@ -69,7 +69,6 @@ TOP = Command(
 examples:
   otp top
   otp top --once                  print once; works without a terminal
-  otp top --web                   print the URL of the dashboard
   otp top --json | jq '.processes[] | select(.memory > 100000000) | .path'
 
 keys:
@@ -77,12 +76,11 @@ keys:
   l  show or hide its log         S  start it again      k  kill -9 (asks first)
   /  filter by path               escape  show all       q  quit
 
-CPU is shown as a percentage of one core. Shared memory is divided among the processes that share
-it. Both figures include a process's descendants and, during an update, the child's second process
-(`+pid`).
+CPU is a percentage of one core. Shared memory is divided among the processes that share it. Both
+figures include a process's descendants and, during an update, the child's second process (`+pid`).
 
-A child that has been called also shows its calls per second, how many calls are waiting for their
-reply, and the age of the oldest. Below 100 columns, these appear as `12/s 3 wait 40ms`.
+A child that has been called also shows its calls per second, the unanswered calls, and the age of
+the oldest. Below 100 columns, these appear as `12/s 3 wait 40ms`.
 
 Running updates and the warnings of `otp status` are listed below the table.""",
 )
