@@ -61,20 +61,18 @@ BALLOT: Final[Tables] = {
 
 OTP: Final[Tables] = {
     "settings": {
-        "OTP_NODE": "The name of the node that a command talks to, if you pass neither `--name` "
-        "nor `--run-dir`. See [how a command finds its node](commands.md#which-node).",
+        "OTP_NODE": "The name of the [node that a command talks to](commands.md#which-node) "
+        "without `--name` or `--run-dir`.",
         "OTP_RUNS_DIR": "The folder for the run directories of nodes, and for their saved state, "
         "such as which children are kept stopped. By default, run directories are in "
         "`/tmp/otp-UID`. Use the same value for the node and for the commands.",
     },
     "children": {
-        "OTP_NODE": "For programs: the name of their node, so that `otp` commands which they run "
-        "reach that node.",
-        "OTP_NODE_DIR": "The run directory of the node, so that `otp.connect()` finds it even if "
-        "it has no name.",
+        "OTP_NODE": "For programs: the name of their node, so that their `otp` commands reach it.",
+        "OTP_NODE_DIR": "The run directory, so that `otp.connect()` finds even an unnamed node.",
         "OTP_REPLICA": "With `replicas`: the number of this process, starting at 0.",
-        "OTP_REPLICAS": "With `replicas`: the total number of processes. If you scale the child, "
-        "processes that are already running keep the old value until they restart.",
+        "OTP_REPLICAS": "With `replicas`: the total number of processes. After scaling, "
+        "running processes keep the old value.",
         "OTP_FENCE": "For [singletons](singletons.md#guarantees) and their keys: a number that is "
         "larger after every move, and 0 without `cluster`.",
         "NOTIFY_SOCKET": "For children whose probes use `notify`: the socket to which they send "
@@ -86,7 +84,7 @@ OTP: Final[Tables] = {
         "node's own sockets.",
         "HOME USER LOGNAME": "With `user`: the home folder and the name of that user.",
         "PYTHONUNBUFFERED": "For programs whose output the node captures: `1`, unless it is "
-        "already set. Otherwise, the output of Python programs would reach the logs late.",
+        "already set. Otherwise, Python's output would be logged late.",
     },
     "on_give_up": {
         "OTP_NODE": "The name of the node.",
@@ -98,9 +96,9 @@ OTP: Final[Tables] = {
         "the folders of these programs to the `PATH` of the unit.",
         "PYTHONBREAKPOINT": "If it is set, `breakpoint()` in a worker follows it, instead of "
         "[opening pdb on the node's terminal](debugging.md#stop-at-a-breakpoint).",
-        "PYTHONPATH": "Additional folders from which the modules of workers are imported.",
+        "PYTHONPATH": "Additional folders for the modules of workers.",
         "OMP_NUM_THREADS OPENBLAS_NUM_THREADS": "In the `env` of a worker, these limit the threads "
-        "of numerical libraries, even if the library was loaded before the worker was forked.",
+        "of numerical libraries, even preloaded ones.",
         "TZ": "The time zone of a `schedule` that does not specify one.",
         "NO_COLOR": "Any non-empty value turns off coloured output.",
         "TERM": "`dumb` turns off coloured output and progress lines.",
@@ -109,13 +107,12 @@ OTP: Final[Tables] = {
         "PWD": "Lets `otp` keep the path of a project as you typed it, with its symbolic links. "
         "`otp run` and `otp exec` update it when they change to another folder.",
         "NOTIFY_SOCKET": "Set by systemd. The node uses it to report that the tree is ready, and "
-        "does not pass this value on to its children.",
+        "does not pass it on.",
         "STATE_DIRECTORY": "Set by systemd. The node keeps its saved state here, unless "
         "`OTP_RUNS_DIR` is set.",
         "XDG_STATE_HOME": "If neither of those is set, the saved state is in the folder `otp` "
         "below this one. The default is `~/.local/state`.",
-        "XDG_RUNTIME_DIR": "One of the fallback locations for run directories, if `/tmp/otp-UID` "
-        "cannot be used.",
+        "XDG_RUNTIME_DIR": "A fallback for run directories, if `/tmp/otp-UID` cannot be used.",
         "XDG_CONFIG_HOME": "`otp install-service` writes user units to `systemd/user` below this "
         "folder. The default is `~/.config`.",
         "SUDO_USER": "Set by sudo. It is the default for `--run-as` of `otp install-service`.",
