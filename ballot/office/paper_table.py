@@ -27,7 +27,7 @@ from ballot.files.name_finder import NameFinder
 from ballot.files.reading import FileError
 from ballot.files.sheets.cells import key, kind_of, number, rank_in_header
 from ballot.files.sheets.sheet import Sheet, read_sheets
-from ballot.files.tables.ballots import EXPECTED, TableBallots
+from ballot.files.tables.ballots import EXPECTED, TableBallots, has_only
 from ballot.files.tables.headings import NOBODY, meaning_of, numbered, questions_and_names
 from ballot.files.tables.marked_columns import VOTES
 from ballot.files.tables.questions import AmbiguousTable, ReadOptions
@@ -36,8 +36,8 @@ from ballot.files.tables.roles import FEW, HEAD_ROWS_MAX, Reading, SourceTable
 from ballot.files.tables.table import READINGS_MAX, likeliest_reading
 from ballot.i18n.language import current, language, later, say, say_count, speaking
 from ballot.i18n.numbers import listing
-from ballot.office.paper_ballots import OTHERS, Ballots, most_choices, nameless_file
-from ballot.office.tally_sheet import read_totals
+from ballot.office.paper_ballots import Ballots, most_choices, nameless_file
+from ballot.office.tally_sheet import other_labels, read_totals
 from ballot.report.names import candidate_names, with_usual_answers
 
 SEATS = 99
@@ -95,7 +95,7 @@ class _SealedReader:
         # For the general reader, a motion has no answers but Yes, No and Abstain.
         self._method = "plurality" if self._kind == "v" else self._contest.method
         self._ids = _ids(definition, changes, code)
-        self._code = code
+        self._labels = other_labels(code)
         self._finder = NameFinder(self._ids.items())
         self._exact_names = {*self._ids}
         self._standing = {each.id for each in present(definition, changes).contest.candidates}
@@ -136,11 +136,7 @@ class _SealedReader:
         ]
         if len({sheet.name for sheet in named}) != 1:
             return None
-        labels: dict[str, str] = {}
-        for spoken in (current(), language(self._code)):
-            with speaking(spoken):
-                labels |= {key(say(text)): id for id, text in OTHERS.items()}
-        found = (read_totals(sheet.rows, labels | self._ids) for sheet in named)
+        found = (read_totals(sheet.rows, self._labels | self._ids) for sheet in named)
         tally = next(filter(None, found), None)
         if tally is None:
             return None
@@ -284,7 +280,9 @@ class _SealedReader:
         # A sealed name is a vote, even if it is a word for no choice, such as "Abstain". To a
         # motion, any other such word is a wrong answer rather than a blank ballot.
         words = {*self._ids, *(NOBODY if self._contest.method == "motion" else ())}
-        cells = {key(row[j]): row[j] for _, row in reading.rows() for j in reading.columns}
+        invalid = self._invalid_labels()
+        rows = ([row[j] for j in reading.columns] for _, row in reading.rows())
+        cells = {key(cell): cell for row in rows if not has_only(row, invalid) for cell in row}
         names = {key(each.name): each.name for each in self._contest.candidates}
         names |= {word: cell for word, cell in cells.items() if word in words}
         return replace(reading, names=(*names.values(),))
@@ -327,8 +325,18 @@ class _SealedReader:
 
     # --- what is on them -----------------------------------------------------------------------
 
+    def _invalid_labels(self) -> set[str]:
+        """Returns the words for an invalid ballot, except those that name a candidate."""
+        labels = {label for label, id in self._labels.items() if id == "informal"}
+        if self._contest.method == "motion":
+            labels.discard("rejected")  # tellers may mean No
+        return labels - self._ids.keys()
+
     def _table(self, reading: Reading, told: ReadOptions) -> PaperTable:
-        source = TableBallots(self._file, reading, self._method, self._seats, told)
+        invalid = self._invalid_labels()
+        source = TableBallots(
+            self._file, reading, self._method, self._seats, told, invalid_labels=invalid
+        )
         data = source.dataset(())
         ignored = self._ignored_columns(reading)
         ballots = self._ballots(data)

@@ -1,6 +1,6 @@
 """Reads a tellers' spreadsheet that has each candidate's total instead of single ballots.
 
-The general reader takes each vote in such a table for a ballot, and invalid ballots for blank ones.
+The general reader takes each vote in such a table for a ballot.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from ballot.files.sheets.cells import key
 from ballot.files.tables.headings import COUNT_HEADINGS, is_sum, meaning_of
+from ballot.i18n.language import current, language, say, speaking
 from ballot.i18n.numbers import whole_number
 from ballot.office.paper_ballots import NUMBER_CHARS_MAX, OTHERS
 
@@ -25,7 +26,7 @@ USUAL_LABELS = {
     f"{word}{noun}": id
     for id, words in (
         ("blank", ("blank", "blanks", "abstain", "abstentions")),
-        ("informal", ("invalid", "informal", "spoilt", "spoiled", "rejected")),
+        ("informal", ("invalid", "informal", "spoilt", "spoiled", "rejected", "ungültig")),
     )
     for word in words
     for noun in ("", " ballots", " papers", " votes")
@@ -39,14 +40,22 @@ class TallySheet(NamedTuple):
     unknown: list[str]
 
 
+def other_labels(code: str) -> dict[str, str]:
+    """Maps tellers' words for blank and invalid ballots to `OTHERS`. `code` is a language."""
+    labels = dict(USUAL_LABELS)
+    for spoken in (current(), language(code)):
+        with speaking(spoken):
+            labels |= {key(say(text)): id for id, text in OTHERS.items()}
+    return labels
+
+
 def read_totals(rows: Rows, ids: Mapping[str, str]) -> TallySheet | None:
     """Returns the totals, or None if the table has another layout.
 
-    `ids` has the id for the `key` of each name.
+    `ids` has the id for the `key` of each name, and of each of the `other_labels`.
     """
     if len(rows) > ROWS_MAX:
         return None
-    ids = {**USUAL_LABELS, **ids}
     if tally := _beside_names(rows, ids):
         return tally
     first = next((i for i, row in enumerate(rows) if any(key(cell) in ids for cell in row)), 0)

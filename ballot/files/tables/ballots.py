@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from difflib import get_close_matches
 from functools import lru_cache
 from itertools import compress
@@ -82,12 +82,29 @@ ANSWERS = {"yes", "no", "abstain"}
 """Those to a motion."""
 
 
+def has_only(cells: Sequence[str], labels: Set[str]) -> bool:
+    """Returns whether at least one cell has one of these labels, and all others are blank."""
+    filled = {key(cell) for cell in cells if kind_of(cell) != "blank"}
+    return bool(filled) and filled <= labels
+
+
 class TableBallots:
-    """The ballots of a table under one reading."""
+    """The ballots of a table under one reading.
+
+    A ballot is invalid if it consists only of `invalid_labels`, which are compared by `key`.
+    """
 
     def __init__(
-        self, file: Path, reading: Reading, method: str, seats: int, told: ReadOptions
+        self,
+        file: Path,
+        reading: Reading,
+        method: str,
+        seats: int,
+        told: ReadOptions,
+        *,
+        invalid_labels: Set[str] = frozenset(),
     ) -> None:
+        self._invalid_labels = invalid_labels
         self._file, self._reading, self._told = file, reading, told
         self._sheet, self._method, self._seats = reading.sheet, method, seats
         self._kind = KIND_OF_METHOD[method]
@@ -328,6 +345,10 @@ class TableBallots:
     def _choice(self, cells: Sequence[str], scores: int | None) -> m.Choice:
         """Returns the ballot of a line. Raises ValueError."""
         reading = self._reading
+        if self._invalid_labels:
+            names = cells[::2] if reading.shape == "long" else cells
+            if has_only(names, self._invalid_labels):
+                return m.Choice("x", (("informal",),))
         if reading.shape == "long":
             return self._of_long(cells[::2], cells[1::2], scores)
         if reading.separator:

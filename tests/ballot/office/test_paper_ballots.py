@@ -159,3 +159,29 @@ def test_errors_recommend_no_option_of_a_command(table):
     with pytest.raises(ValueError, match=r"^box\.csv") as error:
         read(table, definition("irv"))
     assert "--" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("method", "table"),
+    [
+        ("plurality", "Choice\na\nInvalid\nb\nBlank\na\nspoilt"),
+        ("plurality", "Choice\na\nOngeldig\nb\nBlank\nOngeldig\na"),
+        ("plurality", "Candidate,Votes\na,2\nb,1\nBlank,1\nInvalid,2"),
+        ("motion", "Answer\nYes\nInvalid\nNo\nBlank\nYes\nInvalid"),
+        ("irv", "1st,2nd\na,b\nInvalid,\nb,a\nBlank,\nInvalid,-\na,Invalid"),
+    ],
+)
+def test_an_invalid_row_is_not_a_blank_ballot(method, table):
+    found = read(table.encode(), definition(method), language="nl")
+    assert found[spoilt("informal")] == 2
+    assert sum(found.values()) == 6
+
+
+def test_an_answer_can_be_called_like_an_invalid_ballot():
+    found = read(b"Answer\nYes\nInvalid\nYes", definition("motion"), named(no="Invalid"))
+    assert found == {chosen("v", ["yes"]): 2, chosen("v", ["no"]): 1}
+
+
+def test_rejected_is_an_unclear_answer_to_a_motion():
+    with raises(ValueError, "“Rejected”"):
+        read(b"Answer\nYes\nRejected\nNo\nYes", definition("motion"))
