@@ -46,6 +46,7 @@ UPLOADED_NUMBER = "number as uploaded"
 There, `NUMBER` counts the lines.
 """
 MEMBER_ID_CHARS_MAX = 80
+"""The stored part of a member number. It only serves to warn of duplicates, and merges nobody."""
 
 
 def check_problems(wrong: Sequence[tuple[int, str]]) -> None:

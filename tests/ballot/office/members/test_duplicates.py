@@ -6,6 +6,7 @@ import pytest
 
 from ballot.office.database import Member
 from ballot.office.members.duplicates import GROUPS_SHOWN, added_twice, listed_twice
+from ballot.office.members.member_list import MEMBER_ID_CHARS_MAX
 from ballot.web.office.new_list import read_list
 
 
@@ -36,3 +37,10 @@ def test_a_removed_member_can_return_without_a_warning():
 def test_the_warnings_stay_short():
     warnings = listed_twice(Member(number=n, name=f"Eva {n % 30}") for n in range(900))
     assert len(warnings) == GROUPS_SHOWN + 2 and max(map(len, warnings)) < 200
+
+
+def test_long_numbers_that_differ_only_at_the_end_are_two_members():
+    rows = "".join(f"{'x' * MEMBER_ID_CHARS_MAX}{n},Eva,a@x.example\n" for n in (1, 2))
+    uploaded = read_list(f"member no,name,email\n{rows}".encode(), "list.csv", [])
+    sent_back = read_list(uploaded.text().encode(), "list.csv", [])
+    assert len(uploaded.members) == len(sent_back.members) == 2
