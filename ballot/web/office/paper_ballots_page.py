@@ -190,13 +190,13 @@ def advice(vote: StoredVote, view: VoteState, members: Sequence[Member]) -> str:
     if kind == "slips":
         then = say_count(
             SECRET_BALLOTS_MIN - on_paper,
-            "The next {n} member should vote on paper.",
+            "The next member should vote on paper.",
             "The next {n} members should vote on paper.",
         )
     else:
         then = say_count(
             SECRET_BALLOTS_MIN - others,
-            "The next {n} member should vote online.",
+            "The next member should vote online.",
             "The next {n} members should vote online.",
         )
     return f"{say(NEEDS[kind])} {then}"

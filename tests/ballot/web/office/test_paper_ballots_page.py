@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import re
 from html import unescape
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from ballot.office.database import Proxy
+from ballot.office.database import Member, Proxy
 from ballot.office.draft.form import QuestionForm
 from ballot.report.opening_status import KEY_IS_LOST
 from ballot.web.base import jobs
 from ballot.web.office import vote_problems
+from ballot.web.office.paper_ballots_page import advice
 from tests.ballot.samples import AT
 from tests.ballot.web.board_site import CHAIR, KEY, PATH, board_site, words
 
@@ -128,3 +130,17 @@ def test_no_paper_is_handed_out_once_the_key_is_lost(board, monkeypatch):
     for page in (board.send("Ann", DESK), board.press("Ann", DESK, member=value)):
         assert KEY_IS_LOST in page.text and 'name="member"' not in page.text
     assert not board.state(CHAIR).paper_ballots.given
+
+
+@pytest.mark.parametrize(
+    ("codes", "sentence"),
+    [
+        ("ppp", "The next 2 members should vote on paper."),
+        ("pppp", "The next member should vote on paper."),
+        ("pppppoooo", "The next member should vote online."),
+    ],
+)
+def test_the_desk_says_how_the_next_members_should_vote(codes, sentence):
+    members = [Member(number=n, name="Jo", code=code) for n, code in enumerate(codes)]
+    view = SimpleNamespace(is_on_paper=lambda c: c == "p", has_ballot=lambda c: c == "o")
+    assert advice(SimpleNamespace(secrecy="secret"), view, members).endswith(sentence)

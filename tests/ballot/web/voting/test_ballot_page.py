@@ -542,3 +542,24 @@ def test_a_ballot_for_many_questions_is_not_too_large() -> None:
         form += fields(number, contest, ranks)
     assert len(form) <= FIELDS_MAX
     assert len(urlencode(form)) <= BODY_BYTES_MAX
+
+
+@pytest.mark.long
+def test_a_long_motion_can_be_folded_on_a_phone(
+    site: tuple[Page, Answers], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    questions = {key: known(key) for key in KEYS}
+    for key, about in zip(KEYS, ("A clause. " * 1_000, "A short text."), strict=True):
+        sealed = msgspec.structs.replace(questions[key].sealed, about=about)
+        questions[key] = KnownElection(key, RECORD, sealed, Figures("open"), read_at=float("inf"))
+    monkeypatch.setitem(globals(), "known", lambda key, *_: questions[key])
+    page, _ = site
+    page.set_viewport_size({"width": PHONE, "height": 800})
+    page.goto(f"{ADDRESS}#{CODE}")
+    answer = page.locator("[name=q1]").first
+    expect(page.get_by_text("A clause.")).to_be_visible()
+    expect(answer).not_to_be_in_viewport()
+    page.get_by_text(texts.FOLD_TEXT).click()
+    expect(answer).to_be_in_viewport()
+    expect(page.get_by_text("A short text.")).to_be_visible()
+    assert page.url == f"{ADDRESS}#{CODE}"
