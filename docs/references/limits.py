@@ -40,6 +40,9 @@ BALLOT: Final[Mapping[str, str]] = {
         members and ballots in a secret vote
             | at least {ballot.election.validation:SECRET_BALLOTS_MIN} of each; fewer ballots are
             never opened, because the result could reveal who chose what
+        [setting a ballot box aside](paper-ballots.md#fewer-than-5-ballots-in-the-box)
+            | {ballot.election.small_box:HANDED_OUT_MAX} paper ballots handed out; voting must stay
+            open for at least {ballot.election.small_box:REVOTE_MINUTES_MIN} more minutes
         officers of a vote | {ballot.election.officers:OFFICERS_MAX}
         requests waiting for a second officer | {ballot.election.officers:REQUESTS_MAX} per question
         an officer's reason for a change | {ballot.election.officers:REASON_CHARS_MAX} characters
