@@ -235,6 +235,17 @@ def _filled(text: str, values: Mapping[str, object]) -> str:
     return PLACEHOLDER.sub(value, text)
 
 
+def left_to_right(code: str) -> str:
+    """Prepares a code such as 2345-ABCD for a sentence in the reader's language.
+
+    Right-to-left text would move a leading group of digits to the end. The space keeps the
+    invisible mark out of a copied code.
+    """
+    if current().direction == "rtl" and code[:1].isdecimal():
+        return f"\N{LEFT-TO-RIGHT MARK} {code}"
+    return code
+
+
 def address(path: str) -> str:
     """Returns the address of a page of the same site, in the language of the reader."""
     query = current().query

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from ballot.election.envelopes import combined_number
 from ballot.election.messages import Definition
-from ballot.i18n.language import say
+from ballot.i18n.language import left_to_right, say
 from ballot.report.names import question_titles
 from ballot.report.sentences import answer
 
@@ -16,7 +16,7 @@ def combined_box_line(numbers: Mapping[str, str], sealed: Mapping[str, Definitio
     if len(sealed) < 2 or numbers.keys() != sealed.keys():
         return ""
     number = combined_number([numbers[key] for key in sealed])
-    return say("The ballot box number for all questions is {number}.", number=number)
+    return say("The ballot box number for all questions is {number}.", number=left_to_right(number))
 
 
 def question_box_lines(numbers: Mapping[str, str], sealed: Mapping[str, Definition]) -> list[str]:
@@ -28,4 +28,4 @@ def question_box_lines(numbers: Mapping[str, str], sealed: Mapping[str, Definiti
 
 def box_line(number: str) -> str:
     """Says the number of a single question."""
-    return say("The ballot box number is {number}.", number=number)
+    return say("The ballot box number is {number}.", number=left_to_right(number))

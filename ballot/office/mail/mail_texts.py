@@ -27,6 +27,7 @@ from ballot.i18n.language import (
     language,
     languages,
     later,
+    left_to_right,
     say,
     speaking,
 )
@@ -448,7 +449,7 @@ def _written(
             "proxy": one_line(member.proxy.name) if member.proxy else "",
             "link": links[0],
             "second link": "".join(links[1:]),
-            "code": code,
+            "code": left_to_right(code),
         }
         whose = " (" + say("on behalf of {name}", name=name) + ")" if represents else ""
         subjects.append(f"{' '.join(_filled(subject, content).split())}{whose}")
