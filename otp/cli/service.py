@@ -227,40 +227,52 @@ def service_path(names: Iterable[str], own: str, shell: str) -> str:
     return ":".join([own, *(one for one in shell.split(":") if one in needed), SYSTEM_PATH])
 
 
-def _check_variables(arguments: argparse.Namespace, used: set[str]) -> str | None:
-    """Raises OtpError if the service would not have the variables that the file uses.
+def _read_env_file(file: str | None) -> dict[str, str]:
+    """Returns the variables of --env-file. Raises OtpError if systemd would read other values."""
+    if file is None:
+        return {}
+    try:
+        variables = environment.read(file)
+    except environment.EnvFileError as error:
+        raise OtpError(str(error)) from None
+    seen = systemd_variables(Path(file).read_text(encoding="utf-8-sig"))
+    if wrong := [name for name, value in variables.items() if seen.get(name) != value]:
+        text = "write NAME=VALUE, without `export`, escapes, or a comment after the value"
+        raise OtpError(f"{file}: systemd reads {', '.join(wrong)} differently; {text}")
+    return variables
 
-    Returns the PATH in the file of variables.
-    """
-    file, given, variables = arguments.env_file, GIVEN, dict[str, str]()
+
+def _check_variables(arguments: argparse.Namespace, from_shell: set[str]) -> None:
+    """Raises OtpError if the service would not have the variables that the file uses."""
     advice = "put them in a file of KEY=VALUE lines, and add --env-file FILE"
-    if file is not None:
-        arguments.env_file, advice = absolute(file), f"add them to {file}"
-        try:
-            variables = environment.read(file)
-        except environment.EnvFileError as error:
-            raise OtpError(str(error)) from None
-        seen = systemd_variables(Path(file).read_text(encoding="utf-8-sig"))
-        if wrong := [name for name, value in variables.items() if seen.get(name) != value]:
-            text = "write NAME=VALUE, without `export`, escapes, or a comment after the value"
-            raise OtpError(f"{file}: systemd reads {', '.join(wrong)} differently; {text}")
-        given |= variables.keys()
-    if missing := used - given:
+    if arguments.env_file is not None:
+        advice = f"add them to {arguments.env_file}"
+    if missing := from_shell - GIVEN:
         text = f"{arguments.file} uses variables from this shell that the service will not have"
         raise OtpError(f"{text}: {', '.join(sorted(missing))}; {advice}")
-    return variables.get("PATH")
 
 
 def _install(arguments: argparse.Namespace) -> None:
     if arguments.run_as is not None and not arguments.system:
         raise UsageError("--run-as requires --system: a user unit always runs as its owner")
+    from_file = _read_env_file(arguments.env_file)
     variables = Variables(os.environ)
     user = ""
     if arguments.system:  # without `User=`, it would have no HOME, USER and SHELL
         user = arguments.run_as or os.environ.get("SUDO_USER") or "root"
     account = find_account(user or str(os.geteuid()))
-    tree = _load(arguments, variables, user)
-    given_path = _check_variables(arguments, variables.used)
+    try:
+        tree = _load(arguments, variables, user)
+    except SpecError:
+        # The shell may lack the variables, as under sudo. They are only a fallback: overriding
+        # `name: ${NAME:-shop}` would give an installed shop.service a second unit.
+        if not from_file:
+            raise
+        variables = Variables(os.environ | from_file)
+        tree = _load(arguments, variables, user)
+    _check_variables(arguments, variables.used - from_file.keys())
+    if arguments.env_file is not None:
+        arguments.env_file = absolute(arguments.env_file)
     if arguments.name is not None:
         arguments.name = arguments.name.removesuffix(".service")
     name = arguments.name or tree.node_name or tree.id
@@ -270,14 +282,14 @@ def _install(arguments: argparse.Namespace) -> None:
     if os.path.isfile(arguments.file):
         # A path such as ${HOME}/data depends on the variables of the service, not of this shell.
         environ = dict(os.environ) | (login_variables(account) if user and account else {})
-        environ |= environment.read(arguments.env_file) if arguments.env_file else {}
+        environ |= from_file
         with suppress(SpecError):
             as_service = TreeSummary.of(tree_of(arguments, environ, imports=False))
             node = tree.node_name and as_service.node_name
             tree = msgspec.structs.replace(as_service, node_name=node)
     names = tree.programs
     own, shell = os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)
-    path = given_path or service_path(names, own, shell)
+    path = from_file.get("PATH") or service_path(names, own, shell)
     if lost := [program for program in names if not shutil.which(program, path=path)]:
         advice = f"put a PATH=... line that includes its folder in {arguments.env_file or 'a file'}"
         advice += "" if arguments.env_file else ", and add --env-file FILE"

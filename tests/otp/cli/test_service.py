@@ -172,6 +172,10 @@ def test_a_unit_has_the_variables_that_its_file_uses(
     assert f"SHOP_MODE; add them to {variables}" in otp_main(*words).stderr
     variables.write_text("SHOP_MODE=staging\n")
     assert f"\nEnvironmentFile={variables}\n" in otp_main(*words).stdout
+    monkeypatch.delenv("SHOP_MODE")  # as under sudo
+    assert f"\nEnvironmentFile={variables}\n" in otp_main(*words).stdout
+    variables.write_text("OTHER=1\n")
+    assert "SHOP_MODE is not set" in otp_main(*words).stderr
 
 
 @pytest.mark.parametrize(
