@@ -146,3 +146,23 @@ def test_a_kept_child_stays_stopped_in_the_next_release(otp_main: Command, tmp_p
     run_otp("run", "-d", "supervisors.yaml", cwd=tree_in(tmp_path / "42", "billing"))
     assert rows(otp_main)["root/billing"] == "stopped"
     assert otp_main("start", "billing").returncode == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["${SHOP_NODE}", "node-${SHOP_NODE:-b}"])
+def test_a_reload_finds_a_node_whose_name_needs_a_variable(
+    otp_main: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    def write_tree(folder: str, *ids: str) -> None:
+        with (tree_in(tmp_path / folder, *ids) / "supervisors.yaml").open("a") as file:
+            file.write(f"node: {{name: '{name}'}}\n")
+
+    write_tree("shop", "web")
+    monkeypatch.setenv("SHOP_NODE", "a")
+    assert run_otp("run", "-d", "supervisors.yaml", cwd=tmp_path / "shop").returncode == 0
+    monkeypatch.delenv("SHOP_NODE")
+    write_tree("blog", "web", "other")
+    is_one_line(otp_main("reload", "supervisors.yaml"), 1, "variable that is not set", "--name")
+    write_tree("shop", "web", "more")
+    assert otp_main("reload", "supervisors.yaml").returncode == 0
+    assert rows(otp_main)["root/more"] == "running"
