@@ -7,6 +7,7 @@ import shlex
 import sys
 import tomllib
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from packaging.requirements import Requirement
@@ -15,6 +16,7 @@ import otp
 from otp.cli.main import main
 from otp.copies.coordination import open_records
 from otp.copies.records import CoordinationError
+from otp.core.system import extras
 from otp.spec import checks
 from otp.spec.etcd import EtcdOptions
 
@@ -49,7 +51,7 @@ def test_otp_imports_no_dependency_that_is_left_out():
     assert imported & left_out == set()
 
 
-@pytest.fixture(params=["full", "alone"])
+@pytest.fixture(params=["full", "alone", "pipx", "uv"])
 def advice(request, tmp_path, monkeypatch):
     """Makes one of the distributions look installed. Returns the right command for each extra."""
     if request.param == "full":
@@ -62,7 +64,14 @@ def advice(request, tmp_path, monkeypatch):
     folder.mkdir()
     (folder / "METADATA").write_text("\n".join(lines))
     monkeypatch.syspath_prepend(tmp_path)
-    return {extra: f"pip install {shlex.join(texts)}" for extra, texts in EXTRAS.items()}
+    marker, installer = {
+        "alone": ("pyvenv.cfg", "pip install"),
+        "pipx": ("pipx_metadata.json", f"pipx inject {tmp_path.name}"),
+        "uv": ("uv-receipt.toml", f"uv pip install --python {shlex.quote(sys.executable)}"),
+    }[request.param]
+    (tmp_path / marker).touch()
+    monkeypatch.setattr(extras, "sys", SimpleNamespace(prefix=tmp_path, executable=sys.executable))
+    return {extra: f"{installer} {shlex.join(texts)}" for extra, texts in EXTRAS.items()}
 
 
 def test_the_advice_without_cryptography(advice, monkeypatch, capsys, tmp_path):
