@@ -12,7 +12,6 @@ import signal
 import sys
 import tempfile
 from collections.abc import Iterator
-from pathlib import PurePath
 from typing import TYPE_CHECKING
 
 import psutil
@@ -51,14 +50,25 @@ def pytest_sessionstart(session: pytest.Session) -> None:
         session.config._tmp_path_factory.getbasetemp()
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def _is_quick_browser_test(item: pytest.Item) -> bool:
+    code = getattr(item.function, "__code__", None)
+    has_browser = "browser" in item.fixturenames or (code and "chromium" in code.co_names)
+    return bool(has_browser) and item.get_closest_marker("long") is None
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Keeps the tests of a file together, so that no two workers start its cluster.
 
     Files that share a cluster name the same group: `pytestmark = pytest.mark.xdist_group("...")`.
+    A quick run starts only one Chromium: in the worker with the in-memory cluster, which needs it.
     """
+    browser_files = set()
+    if config.option.markexpr == "not long":
+        browser_files = {item.path for item in items if _is_quick_browser_test(item)}
     for item in items:
         if item.get_closest_marker("xdist_group") is None:
-            item.add_marker(pytest.mark.xdist_group(PurePath(item.path).name))
+            group = "in-memory" if item.path in browser_files else item.path.name
+            item.add_marker(pytest.mark.xdist_group(group))
 
 
 @pytest.fixture(scope="session", autouse=True)

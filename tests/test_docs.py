@@ -17,6 +17,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -188,11 +189,16 @@ def test_the_options_of_a_site_are_accepted(block: Block) -> None:
     assert options.public_name in options.sites["MI"]
 
 
+@cache
+def tree_validator() -> jsonschema.Draft202012Validator:
+    return jsonschema.Draft202012Validator(schema())
+
+
 @pytest.mark.parametrize("block", TREES, ids=str)
 def test_trees_are_valid_for_otp_and_for_editors(block: Block) -> None:
     if block.reason is None:
         otp.loads(block.code, file=block.page, imports=False)
-    jsonschema.Draft202012Validator(schema()).validate(yaml.safe_load(block.code))
+    tree_validator().validate(yaml.safe_load(block.code))
 
 
 @pytest.mark.parametrize(
@@ -262,10 +268,17 @@ def command_lines() -> Iterator[tuple[Block, list[str]]]:
 SHOWN = [(block, words) for block, words in command_lines() if words[0] in ("otp", "ballot")]
 
 
+@cache
+def parser_of(program: str, command: str) -> argparse.ArgumentParser:
+    if program == "otp":
+        return parser(command, alone=True)
+    return ballot.cli.command_line._parser(command)
+
+
 @pytest.mark.parametrize("shown", SHOWN, ids=lambda shown: f"{shown[0]} {' '.join(shown[1])}")
 def test_commands_exist_with_their_options(shown: tuple[Block, list[str]]) -> None:
     _, (program, command, *arguments) = shown
-    commands = parser(command) if program == "otp" else ballot.cli.command_line._parser(command)
+    commands = parser_of(program, command)
     assert isinstance(commands.parse_args([command, *arguments]), argparse.Namespace)
 
 

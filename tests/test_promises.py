@@ -30,20 +30,26 @@ def test_other():
 def quick_tests(file: str) -> set[str]:
     """The functions of a file that neither it nor they mark as long."""
     body = ast.parse((TESTS / file).read_text(encoding="utf-8")).body
-    settings = [ast.unparse(node) for node in body if isinstance(node, ast.Assign)]
-    if any("pytestmark" in setting and LONG in setting for setting in settings):
+    settings = [node for node in body if isinstance(node, ast.Assign)]
+    marks = [node.value for node in settings if ast.unparse(node.targets[0]) == "pytestmark"]
+    if any(LONG in ast.unparse(mark) for mark in marks):
         return set()
     return {
         node.name
         for node in body
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        and LONG not in map(ast.unparse, node.decorator_list)
+        and LONG
+        not in (ast.unparse(mark) for mark in node.decorator_list if type(mark) is ast.Attribute)
     }
 
 
-@pytest.mark.parametrize(("file", "function"), NAMED, ids=["::".join(n) for n in NAMED])
-def test_the_witness_of_a_promise_is_quick(file: str, function: str) -> None:
-    assert function in quick_tests(file) if function else quick_tests(file)
+def test_the_witness_of_a_promise_is_quick() -> None:
+    missing_or_long = [
+        f"{file}::{function}"
+        for file, function in NAMED
+        if not (function in quick_tests(file) if function else quick_tests(file))
+    ]
+    assert missing_or_long == []
 
 
 def test_the_list_is_read() -> None:
@@ -68,4 +74,5 @@ def test_a_skipped_promise_fails_if_promises_are_required(
     (folder / "test_a.py").write_text(SKIPPING)
     (folder / "test_b.py").write_text("import pytest\npytest.importorskip('not_installed')")
     plugins = ("--disable-plugin-autoload", "-p", "tests.plugins.promises")
+    plugins += ("-p", "no:unraisableexception")  # it collects the garbage of our whole process
     pytester.runpytest(*plugins, *options).assert_outcomes(**outcomes)

@@ -21,8 +21,9 @@ def test_no_code_suppresses_all_exceptions() -> None:
     found = [
         f"{file.relative_to(ROOT)}:{number}"
         for file in modules("otp", "ballot", "tests")
-        for number, line in enumerate(file.read_text(encoding="utf-8").splitlines(), 1)
-        if SUPPRESSES_ALL.search(line)
+        if "suppress" in (source := file.read_text(encoding="utf-8"))
+        for number, line in enumerate(source.splitlines(), 1)
+        if "suppress" in line and SUPPRESSES_ALL.search(line)
     ]
     assert found == []
 

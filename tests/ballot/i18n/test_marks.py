@@ -48,8 +48,13 @@ def unmarked(source, known):
     """Returns the lines with a text that `say` can get, but no translator."""
     module, found = ast.parse(source), set()
     constants = [*assigned(module.body)]
+    lines = source.split("\n")
     for function in ast.walk(module):
         if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            continue
+        first = min(node.lineno for node in (function, *function.decorator_list))
+        code = "".join(lines[first - 1 : function.end_lineno])
+        if not any(name in code for name in TEXTS):
             continue
         nodes = [*ast.walk(function)]
         values = [*constants, *assigned(nodes)]

@@ -4,15 +4,33 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
 import otp
+from tests.shared_node import PRELOAD, SharedNode
+
+
+@pytest.fixture(scope="module")
+def module_node(request):
+    """A node that preloads the test file. Otherwise each worker imports asyncio, or even pytest."""
+    with closing(SharedNode(preload=(*PRELOAD, request.module.__name__))) as node:
+        yield node
 
 
 @pytest.fixture
-def start(on_shared_node):
-    return lambda *children: on_shared_node(otp.Supervisor("root", children=list(children)))
+def on_module_node(module_node):
+    yield module_node.grow
+    module_node.clear()
+
+
+@pytest.fixture
+def start(request):
+    """Starts children on the shared node, unless the file uses the fixture `module_node`."""
+    has_own_node = "module_node" in request.fixturenames
+    grow = request.getfixturevalue("on_module_node" if has_own_node else "on_shared_node")
+    return lambda *children: grow(otp.Supervisor("root", children=list(children)))
 
 
 @pytest.fixture

@@ -3,50 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 
 import pytest
 
 import otp
-
-
-class Leaver(otp.Actor):
-    def __init__(self, gate, call_timeout=None):
-        self.gate = gate
-        self.call_timeout = call_timeout
-        self.otp.register("leavers", gate.folder)
-
-    def on_stop(self, reason):
-        self.gate.another(reason.kind).report()
-        self.gate.wait()
-
-    def end(self, error):
-        self.gate.another("ran").report()
-        raise error
-
-    def ping(self):
-        return "pong"
-
-    def exits_when_closed(self):
-        try:
-            yield
-        finally:
-            sys.exit(1)
-
-
-class AsyncLeaver(Leaver):
-    async def on_stop(self, reason):
-        await asyncio.to_thread(super().on_stop, reason)
-
-    async def exit_in_two_tasks(self):
-        async def exit_after(step):
-            try:
-                await step
-            finally:
-                sys.exit()
-
-        self.otp.spawn(exit_after(asyncio.Event().wait()))
-        self.otp.spawn(exit_after(asyncio.to_thread(int)))
+from tests.otp.actor.leavers import AsyncLeaver, Leaver
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,8 @@ from otp.testing import eventually
 from tests.otp.actor.actors import NoEntry, Shop
 from tests.otp.actor.async_actors import Model
 
+pytestmark = pytest.mark.usefixtures("module_node")
+
 kinds = pytest.mark.parametrize(
     ("cls", "name"), [(Shop, "count"), (Model, "count"), (Model, "numbers")]
 )

@@ -77,6 +77,7 @@ def test_call_timeout_cancels_one_call_and_spares_the_others(one):
     with pytest.raises(otp.CallTimeout, match=r"cancelled after 0\.2 s \(call_timeout\)"):
         model.hold("call")
     assert (log(node), model.pid()) == (["cast", "call", "call cancelled"], pid)
+    model.release.cast()  # or the shutdown would wait for the first cast
 
 
 @pytest.mark.long

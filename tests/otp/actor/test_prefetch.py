@@ -15,6 +15,8 @@ from otp.mailroom.stream_reads import is_read
 from otp.testing import eventually
 from otp.worker.streams import load_batch, step_body
 
+pytestmark = pytest.mark.usefixtures("module_node")
+
 
 class Rows(otp.Actor):
     def __init__(self, **settings):

@@ -13,9 +13,10 @@ from otp.core.system.files import make_folder, replacing, write_file, write_outp
 from tests.test_tidy import ROOT, modules
 
 BY_HAND = re.compile(
+    r"(?=[os.])(?:"  # only for speed: the first characters of all alternatives
     r"\bos\.(replace|renames?|link)\(|\bshutil\.(move|copy|copy2|copyfile|copytree)\("
     r"|\.(rename|write_text|write_bytes|hardlink_to)\(|\.replace\([^,=*()\n]+\)"
-    r"""|\bopen\(.*"[wx]b?\+?"[,)]"""
+    r"""|\bopen\(.*"[wx]b?\+?"[,)])"""
 )
 EXCEPTIONS = {
     "ballot/actors/journal_file.py": (

@@ -1,6 +1,5 @@
 """A class meets data without a deploy: at a start, after a restore, or in a failover."""
 
-import os
 import shutil
 from pathlib import Path
 
@@ -10,50 +9,12 @@ import otp
 from otp.telemetry.durable_health import GetHealth
 from otp.testing import eventually
 from tests.otp.durable.accounts import bank
+from tests.otp.durable.checks.wallets import Bell, Crashing, Newer, Renamed, Wallet
 from tests.otp.durable.commands import durable, files_with, on
 from tests.otp.durable.nodes import PRELOAD, WAIT_SECONDS, Nodes
 
 KEYS = "abcdef"
 """Some are in each of two shards."""
-
-
-class Bell(otp.Actor):
-    rings = 0
-
-    def ring(self, times: int) -> int:
-        self.rings += times
-        return self.rings
-
-
-class Wallet(otp.Durable):
-    cents: int = 0
-
-    def add(self, cents: int) -> int:
-        self.cents += cents
-        return self.cents
-
-    def ring(self) -> None:
-        self.otp.later(Bell, "bell").ring(1)
-
-
-class Renamed(otp.Durable):
-    balance: int = 0
-
-    def add(self, cents: int) -> int:
-        self.balance += cents
-        return self.balance
-
-
-def note(saved, version):
-    with open(os.environ["UPGRADES"], "a") as file:
-        file.write("x")
-    return saved
-
-
-class Newer(Wallet, version=2, upgrade=note): ...
-
-
-class Crashing(Wallet, version=2, upgrade=lambda *_: os._exit(1)): ...
 
 
 class Machine:
@@ -68,7 +29,7 @@ class Machine:
             self.node.stop()
         child = {"env": {"UPGRADES": str(self.upgrades)}}
         tree = bank(self.folder, cls, *others, child=child, shards=2, protect=protect)
-        self.node = self._start(tree, preload=(*PRELOAD, __name__))
+        self.node = self._start(tree, preload=(*PRELOAD, Wallet.__module__))
 
     def wallet(self, key="ann-in-debt"):
         return self.node.ref(Wallet, "accounts", key=key, timeout=WAIT_SECONDS)
@@ -114,7 +75,7 @@ def test_a_warning_outlasts_calls_and_restarts_and_so_does_its_override(machine)
     machine.start(Renamed)
     assert machine.wallet().add(1) == 1
     assert machine.warns()
-    check = on(machine.node, "durable", "accounts", "--check", f"{__name__}:Renamed")
+    check = on(machine.node, "durable", "accounts", "--check", f"{Renamed.__module__}:Renamed")
     assert "still stands" in check.stderr
     machine.start(Renamed, protect=True)
     for key in KEYS:
