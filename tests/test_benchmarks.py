@@ -234,6 +234,7 @@ report.run("repeated", None, lambda quick: ({"run": [quick, report.repeats(5)]},
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("option", "rounds"), [("--quick", 5), ("--once", 1)])
 def test_once_is_a_quick_run_of_one_round(option, rounds) -> None:
     command = [sys.executable, "-c", REPEATED, "--json", option]

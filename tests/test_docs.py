@@ -441,6 +441,7 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
         yield Shell(tmp_path, run_dirs)
 
 
+@pytest.mark.long
 def test_otp_import_prints_the_tree_of_the_guide_but_for_its_changes(shell: Shell) -> None:
     imported = otp.loads(shell.otp("import", "supervisord.conf"), imports=False)
     shown = otp.loads((shell.folder / "supervisors.yaml").read_text(), imports=False)

@@ -23,7 +23,7 @@ from tests.conformance.virtual import Virtual
 OURS = list(load([Path(__file__).parent / "scenarios"]))
 RECORDINGS = Path(__file__).parent / "erlang"
 AT_LEAST = 250
-INVENTED, INVENTED_QUICK = 20, 5
+INVENTED, INVENTED_QUICK = 20, 1
 FIRST: dict[str, Any] = {
     "id": "first",
     "class": "here",

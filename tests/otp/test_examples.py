@@ -188,7 +188,13 @@ def as_module(folder: Path, code: str) -> subprocess.CompletedProcess[str]:
     return run_python("-c", program, cwd=folder)
 
 
-@pytest.mark.parametrize("run", [as_script, from_standard_input, as_module])
+@pytest.mark.parametrize(
+    "run",
+    [
+        as_script,
+        *(pytest.param(run, marks=pytest.mark.long) for run in (from_standard_input, as_module)),
+    ],
+)
 @pytest.mark.parametrize(
     "name",
     ["tree", *(pytest.param(name, marks=pytest.mark.long) for name in EXAMPLES if name != "tree")],

@@ -32,6 +32,7 @@ def test_the_earlier_end_counts(tmp_path: Path, days: int, authority_days: int) 
     assert at == pytest.approx(time.time() + 40 * DAY, abs=60)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("other", "days"), [("a", 825), ("b", 10)])
 def test_a_second_authority_counts_if_it_has_the_key(tmp_path: Path, other: str, days: int) -> None:
     tls = files(tmp_path / "a", 825, 10)

@@ -153,6 +153,7 @@ def test_a_backup_is_locked_and_private(file):
     assert file.stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.long
 def test_an_election_that_sleeps_goes_on_sleeping(server):
     server.put_to_sleep(FINAL)
     new = restored(server)
@@ -460,6 +461,7 @@ def test_a_restored_server_does_not_start_beside_the_old_one(server, monkeypatch
     start.check_no_twin(new.folder, new.node)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 def test_root_restores_its_private_backup_for_the_owner_of_the_folder(file):
     file.chmod(0o600)

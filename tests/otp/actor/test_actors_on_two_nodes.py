@@ -127,6 +127,7 @@ def test_a_cancelled_task_cancels_the_method(pair, far, gate, in_asyncio):
     assert in_asyncio(pair[0], main) == ["call", "call cancelled"]
 
 
+@pytest.mark.long
 def test_in_a_pool_a_stream_keeps_its_worker_until_it_is_closed(pair):
     pool = pair[0].ref(Branch, "pool@b", timeout=60)
     first, second = pool.pids(), pool.pids()

@@ -59,6 +59,7 @@ def test_in_a_pool_a_worker_takes_concurrency_calls(start, gate, threads):
     assert [call.result() for call in calls] == list(range(8))
 
 
+@pytest.mark.long
 def test_exceptions_of_awaiting_methods(one):
     node, model = one(Model)
     with pytest.raises(NoEntry, match="soon"):

@@ -32,6 +32,7 @@ def statuses(site, *ids):
 # ---------------------------------------------------------------- stop, migrate, restart
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--rolling",)])
 def test_a_pattern_restarts_what_it_has_stopped_except_kept_children_and_jobs(site, options):
     site.start(
@@ -73,6 +74,7 @@ def follows_link(site, **fields):
     return {**child, "command": [*child["command"], f"--chdir={site.folder}/current"]}
 
 
+@pytest.mark.long
 def test_a_program_that_names_the_link_gets_its_signal_and_rolls_back_to_that_release(site):
     switch = releases(site)
     site.start(follows_link(site))

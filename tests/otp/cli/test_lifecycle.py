@@ -79,12 +79,14 @@ def test_children_that_are_started_by_hand(
     assert log.read_text() == "x\nx\nx\n"  # of `migrate`
 
 
+@pytest.mark.long
 def test_ps_shows_what_is_below_a_path(node: otp.Node, otp_main: Command) -> None:
     rows = json.loads(otp_main("ps", "pool", "once", "--json").stdout)
     below = ["root/pool", *(f"root/pool/w{n}" for n in (1, 2, 3)), "root/once"]
     assert [row["path"] for row in rows] == below
 
 
+@pytest.mark.long
 def test_stop_a_supervisor(node: otp.Node, otp_main: Command) -> None:
     with node.expect(otp.ChildExited, "root/pool") as ended:
         assert otp_main("stop", "pool").returncode == 0
@@ -143,6 +145,7 @@ def test_a_program_with_a_reload_signal_replaces_its_own_processes(
     assert otp_main("restart", "web").stdout != f"root/web: started, pid {pid}\n"
 
 
+@pytest.mark.long
 def test_rolling_restart_with_pauses(node: otp.Node, otp_main: Command) -> None:
     pauses = 2  # between three children
     began = time.monotonic()
@@ -262,6 +265,7 @@ def test_stop_a_child_of_a_template(node: otp.Node, otp_main: Command) -> None:
     assert "root/jobs/first" not in pids(node)
 
 
+@pytest.mark.long
 def test_timeout_of_stop(node: otp.Node, otp_main: Command, tmp_path: Path) -> None:
     deaf = ["sh", "-c", f"trap '' TERM; touch {tmp_path}/deaf; sleep 600"]
     node.start_child("/", otp.ChildSpec("slow", command=deaf, shutdown=600))

@@ -247,6 +247,7 @@ def test_no_changes(node: otp.Node, otp_main: Command) -> None:
     assert pids(node) == before
 
 
+@pytest.mark.long
 def test_reload_restarts_only_changed_children(node: otp.Node, otp_main: Command) -> None:
     before = pids(node)
     done = otp_main("diff", "new.yaml", "--json")

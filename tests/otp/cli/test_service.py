@@ -345,6 +345,7 @@ def test_two_services_need_two_node_names(config: Path, otp_main: Command, tmp_p
     assert otp_main(*words, "--name", "blog").stderr == ""
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 @pytest.mark.parametrize("file", ["tree.yaml", "sudo_shop:tree"])
 def test_sudo_imports_as_the_user_of_the_service(
@@ -431,6 +432,7 @@ def package_of_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
         yield package
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("mode", "cause"), [(0o700, "root_app"), (0o755, "database file")])
 def test_access_may_be_granted_after_the_installation(
     otp_main: Command, package_of_root: Path, tmp_path: Path, mode: int, cause: str
@@ -442,6 +444,7 @@ def test_access_may_be_granted_after_the_installation(
     assert not Path("db").exists()
 
 
+@pytest.mark.long
 def test_an_unreadable_python_tree_keeps_its_unit(
     otp_main: Command, package_of_root: Path, tmp_path: Path
 ) -> None:

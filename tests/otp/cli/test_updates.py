@@ -185,6 +185,7 @@ def test_children_stop_before_those_that_they_depend_on(site):
     eventually(lambda: site.log("db", "exits"))
 
 
+@pytest.mark.long
 def test_start_names_what_a_child_depends_on_and_does_not_run(site):
     site.start(site.child("db"), site.child("app", depends_on=["db"]), parallel=True)
     site.otp("stop", "app", "db")
@@ -575,6 +576,7 @@ def test_the_file_of_a_unix_socket_stays_until_the_last_process_has_exited(site)
         assert os.listdir(folder) == []
 
 
+@pytest.mark.long
 def test_a_reload_moves_a_socket_to_another_address_with_the_same_port(site, address):
     site.start(site.child("web", socket=address))
     site.start(site.child("web", socket=address.replace("127.0.0.1", "127.0.0.2")))

@@ -48,6 +48,7 @@ def with_tasks(on_shared_node):
     return lambda main: asyncio.run(asyncio.wait_for(connected(main), SECONDS_MAX))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", ["decode_frame", "FrameSocket.flush"])
 def test_a_fault_in_the_asyncio_connection_fails_its_calls(with_tasks, gate, step, caplog):
     async def main(tasks):

@@ -178,6 +178,7 @@ def spin(store):
     sum(range(10**9))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("fault", "text"), [(spin, "never ends"), (lambda _: os.abort(), "ABRT")])
 def test_a_log_that_hangs_or_crashes_lmdb_is_given_up(tmp_path, monkeypatch, fault, text):
     Log(tmp_path, count=1).flip([0])

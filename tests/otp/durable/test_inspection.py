@@ -146,6 +146,7 @@ def test_what_counts_as_missing(copies, writer, problem):
     assert Health(3, [shard], "").problems() == ([f"shard 0: {problem}"] if problem else [])
 
 
+@pytest.mark.long
 def test_a_problem_of_the_record_store_is_shown_but_is_no_failure(grow, folder, on, monkeypatch):
     node, shards = grow(bank(folder)), [shard_health(0, 1, "a", {"a": WRITER})]
     health = Health(1, shards, "etcd is away")

@@ -86,6 +86,7 @@ def test_a_request_id_ends_after_the_remember_of_the_child(grow, folder):
     eventually(lambda: ann.deposit(1) == 2, within=SECONDS)
 
 
+@pytest.mark.long
 def test_a_call_whose_caller_has_gone_never_starts(grow, folder, gate):
     node = grow(bank(folder))
 

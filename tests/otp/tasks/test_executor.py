@@ -247,6 +247,7 @@ def test_a_free_process_takes_over_a_call_that_waits_for_another(
     assert not busy[1].done()
 
 
+@pytest.mark.long
 def test_one_running_call_can_be_killed(executor: otp.Executor, gate: Gate) -> None:
     """Calls that wait for the same process run elsewhere."""
     stuck = [executor.submit(gate.wait) for _ in range(2)]

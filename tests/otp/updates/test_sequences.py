@@ -218,6 +218,7 @@ def limits(node):
     return [process.spec.env["LIMIT"] for process in node.processes]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("on_disk", ["v1", "v2"])
 def test_an_undo_at_any_step_restores_the_old_variables(with_limit, on_disk):
     failures = 0

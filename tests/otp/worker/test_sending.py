@@ -80,6 +80,7 @@ def test_a_server_that_saves_when_drained_replies_after_that(start, gate, thread
         assert reply.result() == b"done"
 
 
+@pytest.mark.long
 def test_such_a_server_can_reply_at_once(start, gate):
     node = start(otp.ChildSpec("server", senders.EagerSaver))
     assert node.call("server", Do("answer", gate), timeout=LONG) == b"done"

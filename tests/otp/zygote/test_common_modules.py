@@ -38,6 +38,7 @@ def payments(node, name):
     return node.ref(Till, name, timeout=SECONDS_MAX).payments()
 
 
+@pytest.mark.long
 def test_plug_ins_register_in_order_and_see_the_workers_env(node):
     assert payments(node, "forked") == ["till_cash in EUR", "till_card in EUR"]
     assert payments(node, "fresh") == ["till_cash in CHF", "till_card in CHF"]

@@ -104,6 +104,7 @@ def test_a_worker_imports_preload_then_calls_setup_then_imports_its_module(write
     assert ask(node, "a", "','.join(steps)") == "inn_first,inn_second,setup,inn_desk"
 
 
+@pytest.mark.long
 def test_a_preload_that_leaves_a_file_open_still_runs_first(write, otp_start):
     write("site-packages", inn_library=WORKER)
     log = "import inn_library\nlog = open('log', 'a')"
@@ -141,6 +142,7 @@ def test_modules_that_cannot_be_repeated_stay_shared_with_a_warning(write, otp_s
     assert sum("before inn_first" in text for text in notices(node)) == len(held)
 
 
+@pytest.mark.long
 def test_a_repeated_import_does_not_find_its_own_pid_file(write, otp_start, tmp_path):
     locks = """
 import fcntl, os
@@ -160,6 +162,7 @@ foreign = open('other.pid', 'a')
     assert (tmp_path / "other.pid").read_text() == str(os.getpid())
 
 
+@pytest.mark.long
 def test_a_locked_pid_file_is_shared_but_locked_data_is_not(write, otp_start):
     locks = (
         "import fcntl, os\nfile = open({!r}, 'a+')\nfcntl.{}(file, fcntl.LOCK_EX | fcntl.LOCK_NB)\n"

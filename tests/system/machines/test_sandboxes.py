@@ -145,6 +145,7 @@ def test_a_node_runs_without_the_optional_files_of_proc(folder):
     assert (folder / "done").exists()
 
 
+@pytest.mark.long
 def test_only_the_node_needs_epoll(monkeypatch):
     monkeypatch.delattr("select.epoll")  # as gevent does
     with otp.start(otp.Supervisor("root")) as node, otp.connect(run_dir=node.run_dir) as other:

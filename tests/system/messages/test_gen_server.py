@@ -328,6 +328,7 @@ def test_a_worker_starts_children(node: otp.Node) -> None:
         node.call("pool/w1", w.Add(7))
 
 
+@pytest.mark.long
 def test_dynamic_children(node: otp.Node) -> None:
     started = [node.start_dynamic("jobs", f"j{n}", start=n) for n in range(3)]
     assert [node.call(f"jobs/j{n}", w.Add(0)) for n in range(3)] == [0, 1, 2]

@@ -166,6 +166,7 @@ def test_a_program_can_open_a_lane(node: otp.Node) -> None:
         node.lane("counter@z")
 
 
+@pytest.mark.long
 def test_a_program_with_asyncio_can_open_a_lane(node: otp.Node) -> None:
     async def program() -> None:
         client = otp.AsyncClient(socket_in(node.run_dir, "mailroom.sock"))

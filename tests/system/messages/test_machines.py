@@ -97,6 +97,7 @@ def test_a_handler_whose_init_raises_does_not_crash_the_manager(node: otp.Node) 
     assert row(node, "root/events").pid == before
 
 
+@pytest.mark.long
 def test_events_of_unknown_types_do_not_crash_the_manager(node: otp.Node) -> None:
     before = row(node, "root/events").pid
     for event in (5, "text", None, b"bytes", [w.Alarm], w.OtherAlarm(7), w.Alarm("last")):

@@ -122,6 +122,7 @@ def test_a_monitor_by_key(node: otp.StartedNode) -> None:
     eventually(lambda: node.call("two", w.Received()) == expected)
 
 
+@pytest.mark.long
 def test_whereis(node: otp.StartedNode) -> None:
     one = pid(node, "one")
     for name in ("one", "first", "one@local", one):

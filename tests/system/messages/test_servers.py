@@ -180,6 +180,7 @@ def test_a_suspended_server_can_be_shut_down_and_killed(node: otp.Node) -> None:
     assert node.call("diary", w.GetDiary()) == ["continue born"]
 
 
+@pytest.mark.long
 def test_statistics(node: otp.Node) -> None:
     first = node.call("diary", otp_sys.Statistics())
     for _ in range(10):

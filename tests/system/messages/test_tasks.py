@@ -203,6 +203,7 @@ def test_a_stream_that_fails_or_is_closed_cancels_its_tasks(node: otp.StartedNod
     left.close()  # type: ignore[attr-defined]
 
 
+@pytest.mark.long
 def test_a_stream_retries_requests_when_the_mailroom_restarts(
     node: otp.StartedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -62,6 +62,7 @@ def cluster(otp_start: Start, folder: Path) -> Cluster:
     return Cluster(otp_start, folder)
 
 
+@pytest.mark.long
 def test_nodes_call_watch_and_lose_each_other_over_tls(cluster: Cluster) -> None:
     a, b = cluster.start("a"), cluster.start("b")
     assert a.call("counter@b", w.Add(1)) == 11

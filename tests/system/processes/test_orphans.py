@@ -47,6 +47,7 @@ def kin(node: otp.Node) -> set[int]:
     return set(node.call("parent", odd.Kin()))
 
 
+@pytest.mark.long
 def test_what_a_worker_started_goes_with_it(on_shared_node: Grow) -> None:
     node = on_shared_node(TREE)
     before = kin(node)
@@ -137,6 +138,7 @@ def test_restarts_leak_no_descriptors(otp_start: Start) -> None:
     eventually(lambda: all(open_files(pid) <= before[pid] for pid in pids))
 
 
+@pytest.mark.long
 def test_children_inherit_no_sockets_of_each_other(on_shared_node: Grow) -> None:
     node = on_shared_node(TREE)
     sockets = {}

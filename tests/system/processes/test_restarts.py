@@ -120,10 +120,10 @@ def test_give_up_can_wait(on_shared_node: Grow, otp_expect: Expect) -> None:
     ("child", "code"),
     [
         ("command: [sh, -c, 'exit 7'], restart: temporary", 7),
-        ("command: [sh, -c, 'exit 78'], ready: {after: 1m}", 78),
         *(
             pytest.param(*case, marks=pytest.mark.long)
             for case in (
+                ("command: [sh, -c, 'exit 78'], ready: {after: 1m}", 78),
                 ("command: [sh, -c, 'exit 0'], restart: transient", 0),
                 ("command: [sh, -c, 'kill -TERM $$'], restart: temporary", 143),
                 ("command: [sh, -c, 'exit 5']", 5),

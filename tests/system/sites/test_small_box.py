@@ -15,7 +15,7 @@ from tests.system.visitors.officers import seen, verify
 from tests.system.visitors.pages import hidden, request
 from tests.system.visitors.secret_votes import SecretVote
 
-pytestmark = [pytest.mark.long, IN_MEMORY]
+pytestmark = [IN_MEMORY, pytest.mark.long]
 
 NAMES = ("Ada", "Bea", "Cyd", "Dov", "Eli", "Fay", "Gus", "Hal", "Ivy", "Jon")
 LIST = "\n".join(["name,email", *(f"{name},{name}@x.example" for name in NAMES)]).encode()

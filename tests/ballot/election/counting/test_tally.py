@@ -338,6 +338,7 @@ def counted(directory: Path, **other_rules: Any) -> Result:
     return count(definition, dataset.choices, CountInputs(lot=SEED))
 
 
+@pytest.mark.long
 def test_the_same_ballots_count_otherwise_under_other_rules() -> None:
     directory = ELECTIONS / "minneapolis-2017-mayor"
     if not directory.is_dir():

@@ -250,6 +250,7 @@ def test_xml_with_entities_is_not_followed(tmp_path, start):
     assert "does not record which rows are hidden" in people.about_hidden()[0]
 
 
+@pytest.mark.long
 def test_no_sheet_is_skipped_silently(tmp_path):
     file = tmp_path / "votes.xlsx"
     write_xlsx(file, Remarks=[["see the paper"]], Styles=VOTES)

@@ -87,6 +87,7 @@ def test_one_button_can_say_several_things(page):
     assert "Plum wins" in text and "--read shape=long --read columns=1,2,3" in text
 
 
+@pytest.mark.long
 def test_what_is_told_about_another_format_gets_a_warning(page):
     assert "--read last was ignored" in answer_to(page, "3:Ann>Ben\n", read="last")
 
@@ -122,6 +123,7 @@ def test_bad_input_has_an_error_on_the_page(page, content, fields, expected):
     assert "wins" not in text
 
 
+@pytest.mark.long
 def test_a_file_that_is_no_table_has_its_own_title_and_seats(page):
     blt = '3 2\n4 1 2 0\n3 2 3 0\n2 3 1 0\n0\n"Ann"\n"Ben"\n"Carla"\n"Board <2027>"\n'
     text = answer_to(page, blt, "board.blt")
@@ -129,6 +131,7 @@ def test_a_file_that_is_no_table_has_its_own_title_and_seats(page):
     assert "Ann and Ben win" in text
 
 
+@pytest.mark.long
 def test_a_ballot_with_too_many_marks_stands_there_in_words(page):
     text = answer_to(page, "Name,1st choice,2nd choice\nA,Ann,overvote\nB,Ann,Ben\nC,Ben,Ann\n")
     assert "Line 2: 1. Ann, 2. too many marks" in text

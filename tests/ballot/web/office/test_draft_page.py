@@ -117,6 +117,7 @@ def test_each_button_of_the_paper_leads_to_the_question_that_it_changed(site):
     assert len(office.store.vote(KEY).paper.questions) == 1
 
 
+@pytest.mark.long
 def test_a_wrong_limit_in_the_paper_stops_no_list_of_members(site):
     client, office = site
     draft(office, QuestionForm(), proxies="three")

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
 Scheme = Literal["light", "dark"]
-QUICK = ("runoff", PHONE, "light")
+pytestmark = pytest.mark.long
 
 ROWS = """Array.from(document.querySelectorAll("table tr"), row =>
     Array.from(row.cells, cell => cell.textContent.trim()))"""
@@ -36,11 +36,7 @@ def opened(browser: Browser, html: str, width: int, scheme: Scheme, **options: A
 
 @pytest.mark.parametrize(
     ("name", "width", "scheme"),
-    [
-        pytest.param(name, *look, marks=() if (name, *look) == QUICK else pytest.mark.long)
-        for look in ((PHONE, "light"), (DESKTOP, "dark"))
-        for name in results.ELECTIONS
-    ],
+    [(name, *look) for look in ((PHONE, "light"), (DESKTOP, "dark")) for name in results.ELECTIONS],
 )
 def test_axe_finds_no_violation_and_only_boxes_scroll_sideways(
     browser: Browser, name: str, width: int, scheme: Scheme
@@ -50,7 +46,6 @@ def test_axe_finds_no_violation_and_only_boxes_scroll_sideways(
     page.context.close()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", ["runoff", "many", "council"])
 def test_the_tables_have_the_numbers_of_the_result(browser: Browser, name: str) -> None:
     shown = page_of(name)
@@ -69,7 +64,6 @@ def test_the_tables_have_the_numbers_of_the_result(browser: Browser, name: str) 
     page.context.close()
 
 
-@pytest.mark.long
 def test_the_page_works_without_javascript_and_asks_for_no_other_file(browser: Browser) -> None:
     page = opened(browser, "", PHONE, "dark", java_script_enabled=False)
     html, requests = render(page_of("runoff")), list[str]()
@@ -83,7 +77,6 @@ def test_the_page_works_without_javascript_and_asks_for_no_other_file(browser: B
     page.context.close()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", ["many", "hostile"])
 def test_print_shows_folded_parts_and_cuts_nothing(browser: Browser, name: str) -> None:
     page = opened(browser, render(page_of(name)), 700, "dark")
@@ -95,7 +88,6 @@ def test_print_shows_folded_parts_and_cuts_nothing(browser: Browser, name: str) 
     page.context.close()
 
 
-@pytest.mark.long
 def test_a_keyboard_reaches_the_content_and_each_box_that_scrolls(browser: Browser) -> None:
     page = opened(browser, render(page_of("many")), PHONE, "light")
     page.keyboard.press("Tab")
@@ -105,7 +97,6 @@ def test_a_keyboard_reaches_the_content_and_each_box_that_scrolls(browser: Brows
     page.context.close()
 
 
-@pytest.mark.long
 def test_labels_of_the_diagram_do_not_overlap(browser: Browser) -> None:
     for name in ("runoff", "many", "council", "hostile"):
         for width in (PHONE, DESKTOP):

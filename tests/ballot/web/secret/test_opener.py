@@ -361,6 +361,7 @@ def test_when_keys_are_deleted(cluster, monkeypatch, status, days, is_kept):
         assert (private[name] in content) == is_kept
 
 
+@pytest.mark.long
 def test_a_site_without_its_key_starts_no_process_again_and_again(cluster, capsys):
     hold(cluster)
     keys_file(cluster.folder, "CA").unlink()
@@ -417,6 +418,7 @@ def test_after_a_recovery_nobody_opens_other_envelopes(cluster, monkeypatch):
     assert opened(cluster, "outer", "CA").report.envelopes == 6
 
 
+@pytest.mark.long
 def test_a_site_that_goes_on_reads_the_log_again_after_a_recovery(cluster):
     """The recovered log has neither the last ballot, nor the report of the site."""
     hold(cluster, CODES[:6])

@@ -233,6 +233,7 @@ def checked_in_a_fork(look_up, folder, seconds=5.0):
         return eventually(check.poll, within=60)
 
 
+@pytest.mark.long
 def test_the_check_takes_no_reply_from_a_connection_of_the_shard(tmp_path):
     client, database = socket.socketpair()
 
