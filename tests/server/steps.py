@@ -209,7 +209,9 @@ def reboot(guest: Guest) -> None:
     guest.root.run("rm /etc/hold-volume")
     _wait_for_shop(guest)
     _expect(visit(guest, "shop").json(), state)
-    _expect(guest.root.run("journalctl -q -b -1 --grep 'Failed with result'", code=None), "")
+    failures = guest.root.run("journalctl -q -b -1 -o cat --grep 'Failed with result'", code=None)
+    # The step `singleton` kills this unit once, on purpose.
+    _expect(failures.replace("left.service: Failed with result 'signal'.", "", 1), "")
 
 
 def power_cut_in_deploy(guest: Guest) -> None:
