@@ -76,7 +76,7 @@ help:
 	@echo 'Maintain the repository'
 	@echo '  make references     regenerate the reference pages from the code'
 	@echo '  make texts          update the translation files from the code'
-	@echo '  make pictures       regenerate the screenshots and charts'
+	@echo '  make pictures       regenerate the screenshots'
 	@echo '  make upgrade        lock the newest dependencies, then run make test'
 	@echo '  make clean          remove .venv, build output and caches'
 	@echo

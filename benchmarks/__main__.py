@@ -73,12 +73,6 @@ def recovery_figures(lines: Sequence[bytes]) -> dict[str, Any]:
     return {name: value for output in outputs for name, value in output.items()}
 
 
-def recovery_rows(lines: Sequence[bytes]) -> list[Row]:
-    """The targets of restart and recovery."""
-    outputs = [msgspec.json.decode(line, type=Output) for line in lines]
-    return [row for output in outputs if output.benchmark in SOURCES for row in output.rows]
-
-
 def machine_of(lines: Sequence[bytes]) -> Machine:
     """The machine of a run, as its first benchmark has found it."""
     return msgspec.json.decode(lines[0], type=Output).machine

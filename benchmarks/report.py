@@ -38,9 +38,14 @@ class Machine(msgspec.Struct, frozen=True):
     """Whether Python was built with `--enable-optimizations`, or with a profile in another way."""
 
     def __str__(self) -> str:
+        return f"{self.setup}, load {self.load_1min:.1f}"
+
+    @property
+    def setup(self) -> str:
+        """What stays the same during a run."""
         build = "optimised build" if self.optimised else "build without optimisations"
         python = f"Python {self.python} ({build})"
-        return f"{self.cores} cores, {python}, Linux {self.kernel}, load {self.load_1min:.1f}"
+        return f"{self.cores} cores, {python}, Linux {self.kernel}"
 
 
 class Row(msgspec.Struct, frozen=True):

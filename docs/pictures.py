@@ -1,17 +1,14 @@
 """Renders the pictures of the documentation from the real programs: `make pictures`.
 
 Programs run in a terminal of their own (tmux), and pages in Chromium. Needs tmux, gunicorn and
-chromium. With names, it renders only these: `python docs/pictures.py restarts`.
+chromium. With names, it renders only these: `python docs/pictures.py top`.
 
-`restarts` and `peers` need none of these programs. Each runs benchmarks, renews their tables in the
-docs, and draws the picture of restart times. With `--from FILE`, they use an earlier run. `peers`
-runs only by name, with PEERS_PYTHON set to a Python that has the peers: see docs/benchmarks.md.
+`python -m benchmarks.manual` draws the picture of recovery times.
 """
 
 from __future__ import annotations
 
 import argparse
-import math
 import os
 import re
 import shutil
@@ -23,7 +20,6 @@ import time
 from base64 import b64encode
 from collections.abc import Callable, Iterator
 from contextlib import chdir, contextmanager
-from functools import partial
 from io import StringIO
 from pathlib import Path
 
@@ -305,132 +301,25 @@ def office() -> None:
         screenshot(page, "office", last=".panel >> nth=2")
 
 
-BAR = """\
-<rect x="{left}" y="{top}" width="{width:.1f}" height="{height}" rx="2" fill="{colour}"/>
-<text x="{right:.1f}" y="{y}" fill="#e6edf3">{text}</text>
-"""
-LABEL = '<text x="{x:.1f}" y="{y}" text-anchor="{anchor}" fill="{colour}">{text}</text>\n'
-OUR_COLOUR, PEER_COLOUR = "#3fb950", "#6e7681"
-
-
-def bar(left: int, y: int, width: float, text: str, *, ours: bool) -> str:
-    """A bar with its text on the right. `y` is the baseline of the text."""
-    place = {"left": left, "top": y - 14, "y": y, "right": left + width + 8}
-    colour = OUR_COLOUR if ours else PEER_COLOUR
-    return BAR.format(**place, width=width, height=18, colour=colour, text=text)
-
-
-def label(x: float, y: int, text: str, anchor: str = "end", colour: str = "#e6edf3") -> str:
-    """A text that ends at `x`, or has its middle there."""
-    return LABEL.format(x=x, y=y, text=text, anchor=anchor, colour=colour)
-
-
-def save_chart(name: str, title: str, body: str, width: int, height: int) -> None:
-    """Writes a chart as an SVG picture."""
-    svg = f"""\
-<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" role="img" \
-font-family="system-ui, sans-serif" font-size="15">
-<title>{title}</title>
-<rect width="{width}" height="{height}" rx="8" fill="#161b22"/>
-<text x="20" y="30" fill="#b1bac4">{title}</text>
-{body}</svg>
-"""
-    (FOLDER / f"{name}.svg").write_text(svg, encoding="utf-8")
-    print(f"docs/pictures/{name}.svg")
-
-
-def draw_recovery(rows: dict[str, dict[str, float]]) -> None:
-    """Bars on a logarithmic scale from 1 ms on. Ours is the first of each row."""
-    left, decade, body, y = 400, 100, "", 66
-    for title, times in rows.items():
-        body += label(left - 12, y, title)
-        ours = next(iter(times))
-        for name, ms in times.items():
-            text = f"{ms:,.{int(ms < 10)}f} ms" + ("" if name == ours else f", {name}")
-            width = max(2.0, decade * math.log10(ms))
-            body += bar(left, y, width, text, ours=name == ours)
-            y += 22
-        y += 12
-    grid = ""
-    for power, text in enumerate(("1 ms", "10 ms", "100 ms", "1 s", "10 s")):
-        x = left + decade * power
-        grid += f'<path d="M{x} 46V{y - 18}" stroke="#30363d"/>\n'
-        grid += label(x, y, text, "middle", "#b1bac4")
-    title = "Time until the next answer, on a logarithmic scale. Green: otp and ballot"
-    save_chart("recovery", title, grid + body, 980, y + 18)
-
-
-def renew(lines: list[bytes], tables: Callable[[list[bytes]], dict[str, str]]) -> None:
-    """Writes the tables of a run into the docs, and draws the picture of restart times."""
-    from benchmarks.support import pages
-
-    try:
-        renewed = tables(lines)
-        print(*renewed.values(), sep="\n\n")
-        pages.write(renewed)
-    except ValueError as error:
-        sys.exit(f"nothing was written, since {error}")
-    draw_recovery(pages.recovery_times())
-
-
-def restarts(saved: Path | None = None) -> None:
-    """Restart and recovery, from one run."""
-    from benchmarks.__main__ import run_benchmarks, saved_lines
-    from benchmarks.recovery.table import SOURCES
-    from benchmarks.support.pages import recovery_tables
-
-    with chdir(ROOT):
-        renew(saved_lines(saved) if saved else [*run_benchmarks(SOURCES, [])], recovery_tables)
-
-
-def peers(saved: Path | None = None) -> None:
-    """Actors and durable actors beside their peers and their floors, from one run."""
-    from benchmarks.__main__ import BENCHMARK_S_MAX, saved_lines
-    from benchmarks.support.pages import PARTS_WITH_PEERS, peer_tables
-
-    def measure(python: str, name: str, *options: str) -> bytes:
-        print("measuring", name, *options, file=sys.stderr)
-        command = [os.path.abspath(python), "-m", f"benchmarks.{name}", "--json", *options]
-        try:
-            return subprocess.check_output(command, cwd=ROOT, timeout=BENCHMARK_S_MAX)
-        except (OSError, subprocess.SubprocessError) as error:
-            sys.exit(f"nothing was written, since a benchmark has failed: {error}")
-
-    if saved:
-        lines = saved_lines(saved)
-    else:
-        lines = [measure(os.environ.get("PEERS_PYTHON", sys.executable), "peers")]
-        for name, parts in PARTS_WITH_PEERS.items():
-            lines += [measure(sys.executable, name, "--part", part) for part in parts]
-    renew(lines, peer_tables)
-
-
 PICTURES: dict[str, Callable[[], None]] = {
-    one.__name__: one for one in (top, demo, pages, vote, office, dashboard, restarts)
+    one.__name__: one for one in (top, demo, pages, vote, office, dashboard)
 }
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", help="the pictures (default: all)")
-    parser.add_argument(
-        "--from", dest="saved", type=Path, metavar="FILE", help="output of `make bench ARGS=--json`"
-    )
     options = parser.parse_args()
     wanted = options.names or list(PICTURES)
-    saved = options.saved and options.saved.resolve()
-    measured = {one.__name__: partial(one, saved) for one in (restarts, peers)}
-    pictures = PICTURES | measured
-    if unknown := [name for name in wanted if name not in pictures]:
-        sys.exit(f"no such picture: {', '.join(unknown)}; use {', '.join(pictures)}")
-    sys.path.insert(0, str(ROOT))  # for the benchmarks
+    if unknown := [name for name in wanted if name not in PICTURES]:
+        sys.exit(f"no such picture: {', '.join(unknown)}; use {', '.join(PICTURES)}")
     os.environ["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     for program in ("tmux", "gunicorn", "chromium"):
-        if {*wanted} - {*measured} and shutil.which(program) is None:
+        if shutil.which(program) is None:
             sys.exit(f"`make pictures` needs {program}, which is not installed")
     FOLDER.mkdir(exist_ok=True)
     for name in wanted:
-        pictures[name]()
+        PICTURES[name]()
 
 
 if __name__ == "__main__":

@@ -18,10 +18,14 @@ import pytest
 from benchmarks import __main__ as everything
 from benchmarks import report
 from benchmarks.durable import __main__ as durable
+from benchmarks.manual import __main__ as manual
+from benchmarks.manual import pages
+from benchmarks.manual.steps import STEPS
+from benchmarks.peers import comparison
 from benchmarks.recovery import __main__ as recovery
 from benchmarks.recovery import cuts, table
 from benchmarks.report import Row
-from benchmarks.support import etcd_client, pages
+from benchmarks.support import etcd_client
 from tests import etcd
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -107,27 +111,101 @@ def test_the_output_begins_with_recovery_and_ends_with_the_missing_peers() -> No
     assert text.endswith("1 of 2 targets are met.\n\nNot installed, so not measured: PM2, NATS.")
 
 
+QUESTIONS = """\
+durable: kill -9 of the writer's node to an answer; floor: etcd
+durable: one change with three copies; floor: a put to etcd
+singleton: its node is killed; floor: etcd
+singleton: its node is stopped; floor: etcd
+singleton: its node is frozen; floor: lease
+singleton: its node is cut off; floor: lease
+call from worker to worker (median)
+call from client to worker (median)
+call through a lane (median)
+start 200 workers, in order
+start 200 workers, as replicas
+private memory of one of 200 workers
+restart a worker with 1,000 siblings; floor: one
+restart a worker with numpy and pandas; floor: a plain one
+election: one in flight; floor: NATS
+election: 256 in flight; floor: NATS
+Executor: 500 tasks of 0.5 ms; floor: ProcessPoolExecutor
+5,000 tiny tasks, chunksize=100; floor: the same
+first result of a new program; floor: the same with "spawn"
+web: a result page, and the smallest page
+votes: a ballot from the page
+hall: the slowest page while 80 vote at once
+server: memory with officers and 4 open questions
+server: the same with 20 final ones
+server: each further open question
+server: first start, until the site answers
+server: a start with all these questions
+cluster: memory of one of 40 running elections
+cluster: cores that 40 running elections use when idle
+count 100,000 different rankings by IRV, and pyrcv
+count 100,000 ballots, all different
+count 100,000 ballots, all different: memory
+""".splitlines()
+
+
 @pytest.fixture
-def _copied_pages(tmp_path, monkeypatch) -> None:
+def saved_run(tmp_path, monkeypatch) -> Path:
+    """A run in which everything took 1.5 s. `manual.main` writes it to copies of the pages."""
     copies = [shutil.copy(page, tmp_path / page.parent.name) for page in pages.PAGES]
     monkeypatch.setattr(pages, "PAGES", copies)
-
-
-@pytest.mark.usefixtures("_copied_pages")
-def test_a_run_of_recovery_renews_its_tables_on_both_pages_and_no_others() -> None:
-    before = pages.recovery_times()
+    monkeypatch.setattr(pages, "PICTURE", tmp_path / "recovery.svg")
+    systems = comparison.ACTOR_SYSTEMS | comparison.DURABLE_SYSTEMS
     figures = report.spreads_ms({name: [1.5] for name in table.missing_figures({})})
-    line = report.line("recovery", figures | {"ballots": 1_000_000})
-    pages.write(pages.recovery_tables([line.encode()]))
-    after = pages.recovery_times()
-    assert after.pop("an actor is killed") == before.pop("an actor is killed")
-    assert after == {title: dict.fromkeys(row, 1_500) for title, row in before.items()}
+    figures |= {name: dict.fromkeys(systems, 1.5) for name in comparison.LINES}
+    for name in ("restarts", "broken", "circus", "supervisord"):
+        figures[name] = {"slowest_ms": 1_500}
+    figures |= {"mode": "quick", "processor": "Z80", "busy_percent": 1}
+    rows = [Row(question, "ms", 1_500, 1_500) for question in QUESTIONS]
+    lines = [report.line(step.split(":")[0], {"step": step} | figures, rows) for step in STEPS]
+    file = tmp_path / "run.jsonl"
+    file.write_text("\n".join(lines) + "\n")
+    monkeypatch.setattr(sys, "argv", ["manual", str(file), "--saved"])
+    return file
 
 
-@pytest.mark.parametrize("tables", [pages.recovery_tables, pages.peer_tables])
-def test_an_incomplete_run_renews_no_table(tables) -> None:
-    with pytest.raises(ValueError, match="kill"):
-        tables([report.line("restart", {}).encode()])
+@pytest.mark.usefixtures("saved_run")
+def test_a_run_renews_every_table_and_names_its_machine_once() -> None:
+    before = pages.read()
+    manual.main()
+    assert not pages.read().items() & before.items()
+    assert "".join(pages.read().values()).count("Z80") == 1
+    assert {ms for row in pages.recovery_times().values() for ms in row.values()} == {1_500}
+    assert "1,500 ms, Ray" in pages.PICTURE.read_text()
+
+
+@pytest.mark.parametrize(
+    ("lost", "count", "error"),
+    [
+        ("recovery:cuts", -1, "--only recovery:cuts"),
+        ("through a lane", -1, "--only call:calls"),
+        ("nats_cut", -1, "nats_cut"),
+        ("xoscar", -1, "kill_time of xoscar"),
+        ("Z80", 1, "differ in machine"),
+    ],
+)
+def test_an_incomplete_or_mixed_run_renews_no_table(saved_run, lost, count, error) -> None:
+    before = pages.read()
+    saved_run.write_text(saved_run.read_text().replace(lost, "other", count))
+    with pytest.raises(SystemExit, match=error):
+        manual.main()
+    assert pages.read() == before
+
+
+def test_a_failed_step_does_not_fall_back_on_its_earlier_result(saved_run, monkeypatch) -> None:
+    options = ["--only", "peers:many", "--peers-python", shutil.which("false")]
+    monkeypatch.setattr(sys, "argv", ["manual", str(saved_run), *options])
+    monkeypatch.setattr(manual, "LOAD_S", 0)
+    with pytest.raises(SystemExit, match="`--only peers:many`"):
+        manual.main()
+
+
+def test_the_manual_has_no_table_of_benchmarks_that_is_written_by_hand() -> None:
+    for page in pages.PAGES[:2]:
+        assert "\n|" not in pages.BLOCK.sub("", page.read_text(encoding="utf-8"))
 
 
 def test_the_picture_shows_the_times_of_the_pages() -> None:

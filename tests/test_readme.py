@@ -14,7 +14,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from benchmarks.support.pages import recovery_times
+from benchmarks.manual.pages import recovery_times
 from tests.ports import ports_in_a_row
 from tests.test_docs import BLOCKS, ROOT, TEXTS
 

@@ -29,6 +29,7 @@ from benchmarks.report import Results, not_installed, note, repeats, run
 
 TURNS: Final = 5
 STARTS: Final = 3
+COLD_CALLS: Final = 3
 LOAD_S: Final = 0.5
 
 Running = Mapping[str, Sandbox]
@@ -97,6 +98,9 @@ def measure_arrays(quick: bool) -> Results:
     part = Part("arrays", ACTOR_SYSTEMS, quick)
     with on_disk() as folder, part.all_running(folder) as running:
         part.take_turns(running, "medium_array", "large_array", "shared_array")
+        for _ in range(repeats(COLD_CALLS)):
+            for system, box in running.items():
+                part.add("cold_array", system, box.measure("cold_array"))
     return part.results()
 
 

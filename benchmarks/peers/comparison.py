@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from benchmarks.peers.meters import INFLIGHT
@@ -30,6 +30,8 @@ class Line(NamedTuple):
     title: str
     unit: str
     guards: Mapping[str, float] = {}
+    unsupported: tuple[str, ...] = ()
+    """The systems that lack the feature."""
 
 
 ACTOR_SYSTEMS: Final = {
@@ -49,14 +51,22 @@ ACTOR_LINES: Final = {
     "calls_time": Line(f"a call, with {INFLIGHT} in flight", "µs"),
     "stream_time": Line("an item of a stream", "µs"),
     "prefetch_time": Line("the same, with `prefetch`", "µs", {"Ray": 0.2}),
-    "kill_time": Line("`kill -9` to the next answer", "ms", {"Ray": 0.03}),
+    "kill_time": Line(
+        "`kill -9` to the next answer",
+        "ms",
+        {"Ray": 0.03},
+        unsupported=("multiprocessing.managers",),
+    ),
     "start_time": Line("start to the first answer", "ms", {"Ray": 0.15}),
     "many_time": Line(f"start of {ACTORS} actors", "ms", {"Ray": 0.06}),
     "idle_memory": Line("idle memory", "MiB", {"Ray": 0.15}),
     "many_memory": Line("memory of each further actor", "MiB"),
     "medium_array_cpu": Line("CPU time of a 1 MB array", "ms", {"Ray": 1}),
-    "large_array_cpu": Line("CPU time of a 100 MB array", "ms", {"Ray": 1.7}),
-    "shared_array_cpu": Line("the same array again, shared", "ms"),
+    "cold_array_cpu": Line("CPU time of a 100 MB array, cold", "ms"),
+    "large_array_cpu": Line("CPU time of a 100 MB array, warm", "ms", {"Ray": 1.7}),
+    "shared_array_cpu": Line(
+        "the same array again, shared", "ms", unsupported=("xoscar", "multiprocessing.managers")
+    ),
 }
 DURABLE_LINES: Final = {
     "change_time": Line("a durable change", "µs", {"DBOS": 0.25}),
@@ -84,20 +94,17 @@ def rows(figures: Figures) -> list[Row]:
     return found
 
 
-def side_by_side(figures: Figures) -> str:
-    """Two Markdown tables with a column for each system. The best figure of a line is bold."""
-    tables = []
-    for heading, systems, lines in (
-        ("actors", ACTOR_SYSTEMS, ACTOR_LINES),
-        ("durable state", DURABLE_SYSTEMS, DURABLE_LINES),
-    ):
-        cells = [[heading, *systems]]
-        for name, line in lines.items():
-            if name not in figures:
-                continue
-            cells.append([line.title, *(_cell(figures[name], one, line.unit) for one in systems)])
-        tables.append(markdown(cells))
-    return "\n\n".join(tables)
+def side_by_side(figures: Figures, names: Sequence[str]) -> str:
+    """A table of these lines, with the best in bold. Raises ValueError if one is missing."""
+    is_durable = names[0] in DURABLE_LINES
+    systems = DURABLE_SYSTEMS if is_durable else ACTOR_SYSTEMS
+    cells = [["durable state" if is_durable else "actors", *systems]]
+    for name in names:
+        line = LINES[name]
+        if missing := systems.keys() - {*figures.get(name, ()), *line.unsupported}:
+            raise ValueError(f"`peers` has not measured {name} of {', '.join(sorted(missing))}")
+        cells.append([line.title, *(_cell(figures[name], system, line.unit) for system in systems)])
+    return markdown(cells)
 
 
 def _cell(values: Mapping[str, float], system: str, unit: str) -> str:
@@ -105,14 +112,3 @@ def _cell(values: Mapping[str, float], system: str, unit: str) -> str:
         return ""
     text = f"{number(values[system] * SCALES[unit])} {unit}"
     return f"**{text}**" if values[system] == min(values.values()) else text
-
-
-def guard_table(figures: Figures) -> str:
-    """The ratios that have a guard, without the figures of `side_by_side`."""
-    cells = [("otp divided by the peer", "peer", "ratio", "guard", "met")]
-    for row in rows(figures):
-        if row.target and row.floor:
-            title, peer = row.question.split("; floor: ")
-            ratio = f"{row.figure / row.floor:.2g} x"
-            cells.append((title, peer, ratio, row.target, "yes" if row.ok else "**no**"))
-    return markdown(cells)

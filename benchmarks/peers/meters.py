@@ -46,9 +46,10 @@ def memory_mib() -> float:
 
 
 class Turn:
-    """A loop over a turn runs for TURN_S, and `least` times. Several loops may share one turn."""
+    """A loop over a turn runs for `seconds`, and `least` times. Several loops may share it."""
 
-    def __init__(self, least: int = 1) -> None:
+    def __init__(self, least: int = 1, seconds: float = TURN_S) -> None:
+        self._seconds = seconds
         self._least = least
         self._durations: list[float] = []
         self._cpu = _cpu_by_pid()
@@ -60,7 +61,7 @@ class Turn:
             yield
             after = perf_counter()
             self._durations.append(after - before)
-            if after - self._start >= TURN_S and len(self._durations) >= self._least:
+            if after - self._start >= self._seconds and len(self._durations) >= self._least:
                 return
 
     def latency(self) -> Sample:

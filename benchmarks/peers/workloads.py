@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from time import perf_counter
 from typing import Any, Final
 
-from benchmarks.peers.meters import Sample, in_threads, memory_mib, repeated, retry
+from benchmarks.peers.meters import Sample, Turn, in_threads, memory_mib, repeated, retry
 
 ACTORS: Final = 50
 ITEMS: Final = 200  # of one stream
 FLOATS_PER_PAGE: Final = 512
 SETTLE_S: Final = 1.0
+COLD_S: Final = 3.0  # Linux reports free pages to a hypervisor after two seconds
 POLL_S_MAX: Final = 0.5  # the longest interval at which a peer looks for exits
 
 
@@ -108,6 +109,16 @@ class Actors(ABC):
     def large_array(self) -> Sample:
         array = ones(100)
         return self._send(array, array, least=3)
+
+    def cold_array(self) -> Sample:
+        """A single call after a pause."""
+        array = ones(100)
+        self.sleep(COLD_S)
+        turn = Turn(seconds=0)
+        for _ in turn:
+            expect(self.ask("read_pages", array), len(array[::FLOATS_PER_PAGE]))
+        self.ask("add", 1)  # as in `_send`, freeing the array counts too
+        return turn.latency()
 
     def shared_array(self) -> Sample:
         array = ones(100)

@@ -49,11 +49,11 @@ def missing_figures(figures: Mapping[str, Any]) -> list[str]:
     return [name for row in ROWS.values() for name in row.values() if f"{name}_ms" not in figures]
 
 
-def recovery_table(figures: Mapping[str, Any], rows: Rows = ROWS) -> str:
-    """Formats the medians as a Markdown table."""
+def recovery_table(figures: Mapping[str, Any], rows: Rows = ROWS, *, ours: str = OURS) -> str:
+    """Formats the medians as a Markdown table. `ours` is the heading of our column."""
     columns = [name for name in COLUMNS if any(name in row for row in rows.values())]
     cells = [
         (title, *(f"{number(ms[column])} ms" if column in ms else "" for column in columns))
         for title, ms in milliseconds(figures, rows).items()
     ]
-    return markdown([("time until the next answer", *columns), *cells])
+    return markdown([("time until the next answer", ours, *columns[1:]), *cells])

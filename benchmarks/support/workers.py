@@ -9,7 +9,7 @@ from typing import Final
 import otp
 
 DESCRIPTORS_PER_WORKER: Final = 4  # of the node, while the worker starts
-BYTES_PER_WORKER: Final = 3 << 20  # three times the memory of an idle worker
+BYTES_PER_WORKER: Final = 3 << 20  # a little more than an idle worker needs
 
 
 class GetPid(otp.Request[int], frozen=True):

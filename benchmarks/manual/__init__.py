@@ -1,0 +1,1 @@
+"""The command that measures and writes the tables of the manual."""

@@ -1,0 +1,72 @@
+"""The benchmarks that the manual shows, and access to their saved results."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Any, Final, Literal
+
+import msgspec
+
+from benchmarks.report import Row
+
+STEPS: Final[dict[str, Literal["full", "quick", "either"]]] = {
+    "restart:workers": "full",
+    "restart:programs": "either",
+    "spawn_many": "full",
+    "call:calls": "full",
+    "tasks": "either",
+    "peers:calls": "full",
+    "peers:arrays": "full",
+    "peers:starts": "full",
+    "peers:many": "full",
+    "peers:durable": "full",
+    "durable:etcd": "either",
+    "deploys:web": "either",
+    "recovery:kills": "full",
+    "recovery:cuts": "either",
+    "recovery:sizes": "either",
+    "recovery:rolling": "either",
+    "recovery:singletons": "either",
+    "elections:nats": "full",
+    "web": "either",
+    "votes:page": "either",
+    "hall": "either",
+    "server": "either",
+    "cluster:running": "quick",  # its full size needs tens of gigabytes
+    "count:large": "either",
+    "count:pyrcv": "either",
+}
+"""Each benchmark or `benchmark:part`, and its mode. "either" follows the option `--quick`."""
+
+
+class Run:
+    """The latest JSON line of each step. Whatever is missing raises ValueError."""
+
+    def __init__(self, lines: Iterable[bytes]) -> None:
+        latest = {output.get("step"): output for output in map(msgspec.json.decode, lines)}
+        if missing := [step for step in STEPS if step not in latest or latest[step]["missing"]]:
+            raise ValueError(f"steps are missing; measure them with `--only {' '.join(missing)}`")
+        self.outputs: dict[str, dict[str, Any]] = {step: latest[step] for step in STEPS}
+
+    def figures(self, *benchmarks: str) -> dict[str, Any]:
+        """All figures of these benchmarks, by name."""
+        outputs = [output for output in self.outputs.values() if output["benchmark"] in benchmarks]
+        return {name: value for output in outputs for name, value in output.items()}
+
+    def figure(self, step: str, name: str) -> Any:
+        """One figure of a step."""
+        if name not in self.outputs[step]:
+            raise ValueError(f"`{name}` is missing; measure it with `--only {step}`")
+        return self.outputs[step][name]
+
+    def rows(self, step: str) -> list[Row]:
+        """All rows of a step."""
+        return msgspec.convert(self.outputs[step]["rows"], list[Row])
+
+    def row(self, step: str, pattern: str, title: str) -> Row:
+        """The row that matches a pattern, with a new title. Each `{}` in it takes a group."""
+        for row in self.rows(step):
+            if match := re.search(pattern, row.question):
+                return msgspec.structs.replace(row, question=title.format(*match.groups()))
+        raise ValueError(f"the row `{pattern}` is missing; measure it with `--only {step}`")

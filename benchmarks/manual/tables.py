@@ -1,0 +1,162 @@
+"""Turns the results of a run into the tables of the manual."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from benchmarks.manual.steps import STEPS, Run
+from benchmarks.peers import comparison
+from benchmarks.recovery import table as recovery
+from benchmarks.report import Machine, Row, markdown, number, table
+from benchmarks.support.web_clients import Requests
+
+QUIET_PERCENT_MAX: Final = 20
+TEXT_COLUMNS: Final = 140
+
+PEER_TABLES: Final = {
+    "actor restarts": ("kill_time",),
+    "calls": ("call_time", "calls_time", "stream_time", "prefetch_time"),
+    "arrays": ("medium_array_cpu", "cold_array_cpu", "large_array_cpu", "shared_array_cpu"),
+    "actors": ("start_time", "many_time", "idle_memory", "many_memory"),
+    "durable": tuple(comparison.DURABLE_LINES),
+}
+ROW_TABLES: Final[dict[str, tuple[Sequence[str], Sequence[tuple[str, str, str]]]]] = {
+    "lost nodes": (("time until the next answer", "otp", "etcd"), [
+        ("recovery:kills", "^durable: kill", "a durable actor's node is killed"),
+        ("recovery:singletons", "is killed", "a singleton's node is killed"),
+    ]),
+    "messages": (("a call of a `GenServer`, on one core", "otp", "multiprocessing.Pipe"), [
+        ("call:calls", "client to worker", "from a client"),
+        ("call:calls", r"worker to worker \(", "from another worker"),
+        ("call:calls", "through a lane", "through a lane"),
+    ]),
+    "tasks": (("two processes", "otp.Executor", "ProcessPoolExecutor"), [
+        ("tasks", "^Executor: (.+?);", "{}"),
+        ("tasks", r"(\S+) tiny tasks", "{} tiny tasks, with `chunksize=100`"),
+        ("tasks", "^first result", 'the first result of a new program (the pool uses "spawn")'),
+    ]),
+    "copies": (("three copies", "otp", "etcd"), [
+        ("durable:etcd", "one change with three copies", "a durable change"),
+    ]),
+    "workers": (("workers", "otp"), [
+        ("spawn_many", r"(\S+) workers, in order", "start of {}, in order"),
+        ("spawn_many", r"(\S+) workers, as replicas", "start of {}, as `replicas`"),
+        ("spawn_many", "private memory", "private memory of each"),
+        ("restart:workers", r"with (\S+) siblings", "restart of one with {} siblings"),
+        ("restart:workers", "numpy and pandas", "restart of one with numpy and pandas"),
+    ]),
+    "ballots": (("five copies", "ballot", "NATS"), [
+        ("elections:nats", "one in flight", "one ballot at a time"),
+        ("elections:nats", r"(\d+) in flight", "ballots, with {} in flight"),
+    ]),
+    "hall": (("one site", "ballot"), [
+        ("web", "a result page, and", "a result page"),
+        ("votes:page", "from the page", "casting a ballot from its page"),
+        ("hall", r"while (\S+) vote", "the slowest page while {} members vote at once"),
+    ]),
+    "server": (("one server", "ballot"), [
+        ("server", r"and (\S+) open", "memory with officers and {} open questions"),
+        ("server", r"with (\S+) final", "the same, plus {} final questions"),
+        ("server", "each further", "each further open question"),
+        ("server", "first start", "first start, until the site answers"),
+        ("server", "a start with all", "a start with all these questions"),
+    ]),
+    "cluster": (("a cluster", "ballot"), [
+        ("cluster:running", "memory of one of (.+)", "memory of each of {}"),
+        ("cluster:running", "cores that", "cores that they use together when idle"),
+    ]),
+    "counts": (("a count", "ballot", "pyrcv"), [
+        ("count:pyrcv", r"(\S+) different rankings", "IRV, {} ballots: CPU time"),
+        ("count:large", r"(\S+) ballots, all different$", "STV, {} ballots: CPU time"),
+        ("count:large", r"(\S+) ballots, all different: memory", "STV, {} ballots: memory"),
+    ]),
+}  # fmt: skip
+"""The headings of each table, and the arguments of `Run.row`. A third column shows the floor."""
+
+
+def tables(run: Run) -> dict[str, str]:
+    """All measured blocks by name. Raises ValueError if a figure is missing."""
+    times = run.figures(*recovery.SOURCES)
+    if missing := recovery.missing_figures(times):
+        raise ValueError(f"`restart` and `recovery` have not measured {', '.join(missing)}")
+    targets = table(row for step in STEPS for row in run.rows(step) if row.target)
+    blocks = {
+        "machine": _conditions(run),
+        "restarts": recovery.recovery_table(times, recovery.RESTARTS, ours="otp"),
+        "failovers": recovery.recovery_table(times, recovery.FAILOVERS, ours="ballot"),
+        "singletons": _singletons(run),
+        "deploys": _deploys(run),
+        "targets": targets,
+    }
+    for name, lines in PEER_TABLES.items():
+        blocks[name] = comparison.side_by_side(run.figures("peers"), lines)
+    for name, (headings, rows) in ROW_TABLES.items():
+        blocks[name] = _table(headings, [run.row(*row) for row in rows])
+    return blocks
+
+
+def _quantity(value: float | None, unit: str) -> str:
+    if value is None:
+        return ""
+    return f"{number(value)} {'µs' if unit == 'us' else unit}".strip()
+
+
+def _table(headings: Sequence[str], rows: Sequence[Row]) -> str:
+    cells = [
+        (row.question, _quantity(row.figure, row.unit), _quantity(row.floor, row.unit))
+        for row in rows
+    ]
+    return markdown([headings, *(row[: len(headings)] for row in cells)])
+
+
+def _singletons(run: Run) -> str:
+    rows = [
+        run.row("recovery:singletons", f"is ({fault})", "its node is {}")
+        for fault in ("stopped", "frozen", "cut off")
+    ]
+    lease = _quantity(rows[-1].floor, "ms")
+    return _table((f"a singleton with a lease of {lease}", "time until the next answer"), rows)
+
+
+def _deploys(run: Run) -> str:
+    cells = [("gunicorn under load", "requests lost", "slowest request")]
+    for name, title in {
+        "restarts": "`otp restart`",
+        "broken": "`otp restart`, to a version that fails to start",
+        "circus": "`circusctl reload`",
+        "supervisord": "`supervisorctl restart`",
+    }.items():
+        requests = msgspec.convert(run.figure("deploys:web", name), Requests)
+        lost = f"{requests.lost:,} of {requests.sent:,}"
+        cells.append((title, lost, _quantity(requests.slowest_ms, "ms")))
+    return markdown(cells)
+
+
+def _conditions(run: Run) -> str:
+    outputs = run.outputs.values()
+    setups = {
+        (output["processor"], msgspec.convert(output["machine"], Machine).setup, output["mode"])
+        for output in outputs
+    }
+    if len(setups) > 1:
+        raise ValueError(
+            f"the steps differ in machine or mode: {sorted(setups)}; measure all again"
+        )
+    processor, machine, mode = setups.pop()
+    busy = max(output["busy_percent"] for output in outputs)
+    versions = ", ".join(
+        f"{name.removeprefix('version_of_')} {version}"
+        for name, version in run.figures("peers").items()
+        if name.startswith("version_of_")
+    )
+    text = (
+        f"Measured in {mode} mode on one machine: {processor}, {machine}. Between the steps, other "
+        f"programs used up to {busy:.0f}% of the CPU. Versions: {versions}."
+    )
+    if busy > QUIET_PERCENT_MAX:
+        text += " **The machine was busy,** so times are longer than usual."
+    return textwrap.fill(text, TEXT_COLUMNS, break_on_hyphens=False)
