@@ -133,8 +133,9 @@ test: $(READY)
 	@$(MAKE) --no-print-directory --jobs 2 --keep-going lint-to-log test-quick; \
 		code=$$?; cat $(LINT_LOG); exit $$code
 
+# At a lower priority, lint uses the time in which tests wait for their processes.
 lint-to-log:
-	@$(MAKE) lint >$(LINT_LOG) 2>&1
+	@nice -n 7 $(MAKE) lint >$(LINT_LOG) 2>&1
 
 test-quick: $(READY)
 	$(PYTEST) -m 'not long' $(ARGS)
@@ -237,7 +238,7 @@ texts: $(READY)
 			--no-wrap --ignore-obsolete --ignore-pot-creation-date || exit 1; \
 	done
 
-# Needs tmux and chromium; for the picture of recovery also pm2, etcd, nats-server and root.
+# Needs tmux and chromium.
 pictures: $(READY)
 	$(INSTALL) -e '.[bench]'
 	$(BIN)/python docs/pictures.py
