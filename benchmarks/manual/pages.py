@@ -42,8 +42,8 @@ def write(tables: Mapping[str, str]) -> None:
 
 
 def milliseconds(name: str) -> dict[str, dict[str, float]]:
-    """The cells in ms of the first table of a block, by row and column."""
-    lines = read()[name].strip().partition("\n\n")[0].splitlines()
+    """The cells in ms of a table, by row and column."""
+    lines = read()[name].strip().splitlines()
     headings, _, *rows = ([cell.strip(" *") for cell in line.split("|")[1:-1]] for line in lines)
     return {
         row[0]: {

@@ -147,10 +147,12 @@ def _conditions(run: Run) -> str:
             f"the steps differ in machine or mode: {sorted(setups)}; measure all again"
         )
     processor, machine, mode = setups.pop()
-    busy = max(output["busy_percent"] for output in outputs)
+    peers = run.figures("peers")
+    loads = [output["busy_percent"] for output in outputs]
+    busy = max(loads + [load for name, load in peers.items() if name.startswith("busy_percent_")])
     versions = ", ".join(
         f"{name.removeprefix('version_of_')} {version}"
-        for name, version in run.figures("peers").items()
+        for name, version in peers.items()
         if name.startswith("version_of_")
     )
     text = (
