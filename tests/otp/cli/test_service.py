@@ -38,18 +38,19 @@ def config(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     return tmp_path / "config"
 
 
-def verify(unit: Path, *, user: bool, runtime_dir: Path) -> None:
+def verify(unit: Path, *, user: bool) -> None:
     """Lets systemd check a unit, if it is installed."""
     if shutil.which("systemd-analyze") is None:
         pytest.skip("systemd-analyze is not installed")
-    runtime_dir.mkdir()
-    done = subprocess.run(
-        ["systemd-analyze", "verify", "--user" if user else "--system", str(unit)],
-        env={**os.environ, "XDG_RUNTIME_DIR": str(runtime_dir)},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    # The system's own units put sockets there, and `tmp_path` can be too long for a socket.
+    with tempfile.TemporaryDirectory() as runtime_dir:
+        done = subprocess.run(
+            ["systemd-analyze", "verify", "--user" if user else "--system", str(unit)],
+            env={**os.environ, "XDG_RUNTIME_DIR": runtime_dir},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
     assert (done.returncode, done.stderr) == (0, "")
 
 
@@ -63,7 +64,7 @@ def test_systemd_accepts_the_unit(config: Path, otp_main: Command, tmp_path: Pat
     assert "TimeoutStopSec=30\n" in text
     assert "\nOOMPolicy=continue\n" in text
     assert f'Environment="PATH={Path(sys.executable).parent}:/usr/local/sbin:' in text
-    verify(unit, user=True, runtime_dir=tmp_path / "run")
+    verify(unit, user=True)
 
 
 def test_systemd_accepts_a_unit_of_the_system(
@@ -75,7 +76,7 @@ def test_systemd_accepts_a_unit_of_the_system(
     unit = tmp_path / "shop.service"
     unit.write_text(otp_main(*words, str(tmp_path / ODD_NAME)).stdout)
     assert f"\nEnvironmentFile={tmp_path}/shop [[]1].env\n" in unit.read_text()  # it is a pattern
-    verify(unit, user=False, runtime_dir=tmp_path / "run")
+    verify(unit, user=False)
 
 
 def test_only_units_of_otp_are_overwritten(config: Path, otp_main: Command, tmp_path: Path) -> None:
@@ -330,7 +331,7 @@ def test_a_unit_waits_for_its_volumes(
     assert wanted <= {*values(text, "RequiresMountsFor")} and "/dev/null" not in text
     assert [shlex.split(line)[1] for line in values(text, "ExecStartPre")] == ["/mnt/my disk"]
     (tmp_path / "shop.service").write_text(text)
-    verify(tmp_path / "shop.service", user=True, runtime_dir=tmp_path / "run")
+    verify(tmp_path / "shop.service", user=True)
 
 
 def test_two_services_need_two_node_names(config: Path, otp_main: Command, tmp_path: Path) -> None:

@@ -279,7 +279,7 @@ def test_systemd_accepts_the_unit(run: Serve, folder, tmp_path, system: bool) ->
     unit = tmp_path / "ballot.service"
     unit.write_text(server_unit(folder, load_node(folder / "node.yaml"), system=system).text())
     assert f"\nRequiresMountsFor={folder}/" in unit.read_text()
-    verify(unit, user=not system, runtime_dir=tmp_path / "verify")
+    verify(unit, user=not system)
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
