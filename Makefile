@@ -85,10 +85,11 @@ help:
 	@echo '  ARGS="..."          extra arguments for the demo, pytest or the benchmarks'
 	@echo '  PYTHON=python3.12   the Python for a new .venv (3.11 or later)'
 
+# Making the environment uses one core, so another compiles our modules meanwhile.
 $(VENV):
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 		|| { echo 'Python >= 3.11 is needed: make PYTHON=python3.12 ...' >&2; exit 1; }
-	$(PYTHON) -m venv .venv
+	$(PYTHON) -m compileall -qq otp ballot & $(PYTHON) -m venv .venv; code=$$?; wait; exit $$code
 	@touch $@
 
 .venv/.installed-demo: $(VENV) pyproject.toml requirements.lock
@@ -135,7 +136,7 @@ test: $(READY)
 
 # At a lower priority, lint uses the time in which tests wait for their processes.
 lint-to-log:
-	@nice -n 7 $(MAKE) lint >$(LINT_LOG) 2>&1
+	@nice -n 10 $(MAKE) lint >$(LINT_LOG) 2>&1
 
 test-quick: $(READY)
 	$(PYTEST) -m 'not long' $(ARGS)

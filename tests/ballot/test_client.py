@@ -253,6 +253,7 @@ def test_one_copy_is_asked_by_its_own_address_and_not_again(connect: Connect) ->
     ]
 
 
+@pytest.mark.long
 def test_the_end_of_the_block_closes_all_connections(connect: Connect) -> None:
     mailrooms, elections = connect()
 

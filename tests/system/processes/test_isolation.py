@@ -31,6 +31,7 @@ with otp.start(tree, isolation="pidns") as node:
 """
 
 
+@pytest.mark.long
 def run(*before: str) -> subprocess.CompletedProcess[str]:
     """The script under another program, which is skipped where it is not installed."""
     if shutil.which(before[0]) is None:

@@ -46,6 +46,7 @@ def answer_to(page, content, name="votes.csv", **fields):
     return " ".join(html.unescape(sent.text).split())
 
 
+@pytest.mark.long
 def menus(text):
     """Returns the menu of each column: its values, the present one first."""
     found = re.findall(r'<th scope="row"[^>]*><bdi>([^<]*)</bdi></th><td><select.*?</select>', text)
