@@ -20,6 +20,10 @@ class SlowGroupsFirst(LoadGroupScheduling):
         for group in reversed(SLOW_GROUPS):
             if group in self.workqueue:
                 self.workqueue.move_to_end(group, last=False)
+        # After each test, xdist counts the pending tests in all groups that the worker has had.
+        assigned = self.assigned_work[node]
+        for group in [name for name, done in assigned.items() if all(done.values())]:
+            del assigned[group]
         super()._assign_work_unit(node)
 
 
