@@ -448,9 +448,16 @@ def releases(site):
     return switch
 
 
-def test_a_rollback_starts_in_the_folder_of_the_old_release(site):
+@pytest.mark.parametrize(
+    "check",
+    [
+        pytest.param({"ready": {"exec": ["test", "!", "-e", "broken"]}}, id="probe"),
+        pytest.param({"update": LONG_TRIAL}, id="trial", marks=pytest.mark.long),
+    ],
+)
+def test_a_rollback_starts_in_the_folder_of_the_old_release(site, check):
     switch = releases(site)
-    site.start(site.child("web", cwd="current", update=LONG_TRIAL))
+    site.start(site.child("web", cwd="current", **check))
     (site.folder / "v2" / "broken").touch()
     switch()
     fails(site.otp("restart", "web", "--rolling"), "its previous version is running again")
