@@ -253,7 +253,6 @@ def test_one_copy_is_asked_by_its_own_address_and_not_again(connect: Connect) ->
     ]
 
 
-@pytest.mark.long
 def test_the_end_of_the_block_closes_all_connections(connect: Connect) -> None:
     mailrooms, elections = connect()
 
@@ -265,6 +264,7 @@ def test_the_end_of_the_block_closes_all_connections(connect: Connect) -> None:
     assert mailrooms.closed == [f"/run/{i}/mailroom.sock" for i in range(3)]
 
 
+@pytest.mark.long
 def test_few_requests_retry_in_an_outage_and_all_follow_the_first_answer(monkeypatch) -> None:
     monkeypatch.setattr(module, "OUTAGE_SECONDS", 0.0)
     count = 100

@@ -94,6 +94,7 @@ def test_one_more_yes_never_makes_a_motion_fail(yes, no, law):
 PEOPLE = st.lists(st.tuples(st.sampled_from("abc"), st.integers(1, 9)), min_size=1, max_size=12)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", sorted({*METHODS} - {"motion"}))
 @given(people=PEOPLE)
 def test_two_halves_of_a_share_count_like_one(method, people):

@@ -42,6 +42,7 @@ def sites():
         server.shutdown()
 
 
+@pytest.mark.long
 def test_the_definition_gets_the_keys_that_the_sites_show(sites):
     found = holders_of(sites[0])
     assert [each.name for each in found] == [*NAMES]

@@ -209,6 +209,7 @@ def test_logs_are_read_before_their_records_and_the_file_of_the_officers(server,
     assert (vote.contact, vote.closed_at, vote.ended_at) == ("later", 0, 0)
 
 
+@pytest.mark.long
 def test_the_logs_know_each_code_that_a_member_gets_during_the_backup(server, monkeypatch):
     def change_people() -> None:
         server.add(FINAL, m.VotersAdded, (bytes(16),))
@@ -220,6 +221,7 @@ def test_the_logs_know_each_code_that_a_member_gets_during_the_backup(server, mo
     assert new.ledger("CLUB/new").election.status == "open"
 
 
+@pytest.mark.long
 def test_an_election_whose_first_writer_has_not_begun_is_left_out(server):
     server.set_record("CLUB/begun", status="pending")
     assert restored(server).record("CLUB/begun") is None

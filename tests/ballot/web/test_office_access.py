@@ -202,6 +202,7 @@ def test_nobody_gets_a_vote_while_one_of_its_questions_does_not_answer(closed, m
     assert everything(closed) == before
 
 
+@pytest.mark.long
 def test_the_form_of_the_officers_names_who_is_one_for_only_some_questions(board):
     id, left = b"1" * 16, (officer("Ann"), officer("Bob"))
     board.command("Ann", CHAIR, ChangeOfficers, command_id=id, officers=left)

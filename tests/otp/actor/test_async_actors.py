@@ -115,6 +115,7 @@ def test_a_cancelled_task_cancels_its_call_and_a_waiting_one_never_starts(
     assert in_asyncio(node, main) == [0, "0 cancelled"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cls", [Shop, Model])
 def test_calls_that_time_out_behind_a_def_never_start(one, gate, threads, cls):
     node, shop = one(cls)
@@ -169,6 +170,7 @@ def test_a_cancellation_goes_on_to_nested_calls(start, gate, in_asyncio):
     assert in_asyncio(node, main) == ["cancelled"]
 
 
+@pytest.mark.long
 def test_the_call_of_a_killed_caller_is_cancelled_at_its_timeout(one):
     node, _ = one(Model)
 

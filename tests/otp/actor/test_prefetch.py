@@ -123,6 +123,7 @@ def test_closing_ends_a_step_that_runs_ahead(one, cls):
     eventually(lambda: node.ref(cls, "shop", timeout=20).state()[1])
 
 
+@pytest.mark.long
 def test_a_slow_generator_that_awaits_runs_ahead_to_its_limit(one, gate):
     _, actor = one(AsyncRows)
     stream = actor.slow(30, gate)

@@ -152,6 +152,7 @@ def _is_drawn(rows: dict[str, dict[str, Any]], otp_main: Command) -> None:
     assert tree["children"][2]["children"][0] == rows["root/seen"] | {"children": []}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("path", "message"),
     [

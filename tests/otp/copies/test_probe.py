@@ -128,6 +128,7 @@ def test_randomly_damaged_files_are_repaired_or_given_up(tmp_path):
     assert done.returncode == 0, done.stderr[-2000:]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("bit", "fate"), [(12, "rewritten"), (30, "refilled"), (41, "refilled")])
 def test_a_wrong_page_count_is_damage(tmp_path, bit, fate):
     log = Log(tmp_path, count=3)
@@ -142,6 +143,7 @@ def test_a_wrong_flag_of_the_free_list_is_damage(tmp_path):
         check(tmp_path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [b"meta", b"log"])
 def test_a_flag_that_allows_duplicate_keys_is_removed(tmp_path, name):
     log = Log(tmp_path, count=3)

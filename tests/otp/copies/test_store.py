@@ -374,6 +374,7 @@ def test_no_flipped_bit_changes_what_is_read(tmp_path: Path) -> None:
 # --- deleted files and damaged copies ----------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("deleted", ["the folder", "data.mdb", "owner.lock and data.mdb"])
 def test_deleted_files_are_written_again(tmp_path: Path, deleted: str) -> None:
     copy = Store(tmp_path / "copy", key=KEY)

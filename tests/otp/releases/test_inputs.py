@@ -68,6 +68,7 @@ def test_worktrees_and_submodules_are_listed_without_a_monitor(disk, monkeypatch
     assert not (disk / "ran").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "cause"),
     [("", "not installed"), ("exit 1", "failed"), ("/bin/sleep 100", "took more than")],

@@ -75,6 +75,7 @@ def test_the_old_environment_is_accepted_while_it_has_the_same_packages(top):
     assert f"packages of {top}/1/.venv" in problem_of(top, f"../1/.venv/{PYTHON}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("layout", "is_wrong"), [("src", True), (".", False)])
 def test_a_copied_editable_install_is_found_unless_the_release_comes_first(top, layout, is_wrong):
     for name in "12":

@@ -72,6 +72,7 @@ def test_a_stop_that_timed_out_is_not_kept_later(disk, reactor, monkeypatch) -> 
     assert not kept_by(None).below("")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("folder", "expected"), [("", ["y"]), ("/srv/shop", ["x", "y"])])
 def test_two_nodes_take_turns_with_one_file(tmp_path, monkeypatch, folder, expected) -> None:
     monkeypatch.setenv("OTP_RUNS_DIR", str(tmp_path))

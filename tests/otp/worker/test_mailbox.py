@@ -139,6 +139,7 @@ def test_flush_raises_eof_error(room: Room) -> None:
     channel.close()
 
 
+@pytest.mark.long
 def test_sending_times_out_when_the_mailroom_does_not_read(
     room: Room, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -84,6 +84,7 @@ def test_errors_of_an_event_manager(node: otp.Node) -> None:
     eventually(lambda: ask(node, "first") == [], ignoring=(otp.NoProcess, otp.ServerDown))
 
 
+@pytest.mark.long
 def test_a_handler_whose_init_raises_does_not_crash_the_manager(node: otp.Node) -> None:
     before = row(node, "root/events").pid
     with pytest.raises(

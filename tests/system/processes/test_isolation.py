@@ -31,7 +31,6 @@ with otp.start(tree, isolation="pidns") as node:
 """
 
 
-@pytest.mark.long
 def run(*before: str) -> subprocess.CompletedProcess[str]:
     """The script under another program, which is skipped where it is not installed."""
     if shutil.which(before[0]) is None:
@@ -40,6 +39,7 @@ def run(*before: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
+@pytest.mark.long
 def test_pids_are_those_outside_for_the_node_and_those_inside_for_a_worker(
     otp_start: Start, pidns: None
 ) -> None:

@@ -62,6 +62,7 @@ def test_no_worker_removes_what_a_preloaded_module_has_made(otp_start: Start) ->
     os.rmdir(folder)
 
 
+@pytest.mark.long
 def test_a_function_that_hangs_at_the_end_of_a_crash_delays_the_restart_only(
     on_shared_node: Grow,
 ) -> None:

@@ -170,6 +170,7 @@ def test_a_question_leads_to_the_right_result(table, text, method, offer, winner
     assert (winner, ballots) in map(winner_and_ballots, results)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "method", "possible"),
     [

@@ -62,6 +62,7 @@ def test_a_ballot_that_arrives_keeps_its_place(port: int) -> None:
         assert ballot.recv(1 << 16).startswith(b"HTTP/1.1 200 OK")
 
 
+@pytest.mark.long
 def test_a_connection_that_is_answered_keeps_its_place(
     port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -85,6 +86,7 @@ def test_readers_of_changes_at_one_address_leave_places_for_others(port: int) ->
         assert get(port, VOTE)[0] == 200
 
 
+@pytest.mark.long
 def test_answers_on_a_kept_connection_do_not_wait_for_the_client(
     port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -38,7 +38,6 @@ def has_ended(process):
         return True
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("kind", "nice"), [("results", 10), ("files", 15)])
 def test_a_job_has_limits_and_the_language_of_its_request(kind, nice):
     def look():
@@ -49,6 +48,7 @@ def test_a_job_has_limits_and_the_language_of_its_request(kind, nice):
         assert run(look, kind=kind) == (min(19, os.nice(0) + nice), 1000, 4 << 30, "pl")
 
 
+@pytest.mark.long
 def test_each_job_has_a_new_process_with_its_modules_and_no_web_framework():
     def look():
         return os.getpid(), {"ballot.web.results.count_job", "litestar"} & sys.modules.keys()
@@ -73,6 +73,7 @@ def test_a_caller_learns_why_a_job_has_failed_but_not_the_text_of_a_crash():
         run(bytes, ANSWER_BYTES_MAX)
 
 
+@pytest.mark.long
 def test_a_job_is_killed_after_its_time_and_when_nobody_waits_for_it(monkeypatch):
     def running():
         return NODE.running().count_children("files").active

@@ -46,7 +46,6 @@ def answer_to(page, content, name="votes.csv", **fields):
     return " ".join(html.unescape(sent.text).split())
 
 
-@pytest.mark.long
 def menus(text):
     """Returns the menu of each column: its values, the present one first."""
     found = re.findall(r'<th scope="row"[^>]*><bdi>([^<]*)</bdi></th><td><select.*?</select>', text)
@@ -56,6 +55,7 @@ def menus(text):
     }
 
 
+@pytest.mark.long
 def test_a_question_has_a_button_for_each_answer_and_the_table_beside_it(page):
     text = answer_to(page, SHARES)
     assert "Does 'Shares' say how many ballots" in text

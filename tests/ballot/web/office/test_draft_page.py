@@ -149,6 +149,7 @@ def test_doubts_forbid_nothing(site):
     assert "Another vote has the same title" not in page
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("key", "status", "says"),
     [

@@ -82,6 +82,7 @@ def test_the_page_asks_which_equal_lines_are_one_owner_and_adds_their_shares(pag
     assert page.uses() == ["0:name", "1:email", "2:share", "3:proxy"]
 
 
+@pytest.mark.long
 def test_lines_that_stay_apart_are_named_before_sealing_if_a_rule_counts_members(page):
     page.send(text=FLATS)
     page.answer(answer="keep", owner=["1", "4"])
@@ -138,6 +139,7 @@ def test_a_filled_column_that_is_not_used_is_named_and_can_be_chosen(page):
     assert "Choose only one column for “Email address”." in problem
 
 
+@pytest.mark.long
 def test_a_proxy_who_is_no_member_is_refused_until_the_column_is_left_out(page):
     refused = page.send(text="Name;Anteil;Vollmacht\nAnn;5;Verwaltung Meier\nBo;5;\n")
     assert (
@@ -170,6 +172,7 @@ def test_a_list_that_is_too_large_for_the_page_has_its_columns_without_menus(pag
     assert "name Name Ann share Votes 5 Unit not used 7a" in shown and page.uses() == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("table", [b"", b"\xc1", (["name"], [], None), (["name"], [[2, []]], None)])
 def test_a_damaged_table_changes_nothing(page, table):
     content = table if isinstance(table, bytes) else msgspec.msgpack.encode(table)
@@ -195,6 +198,7 @@ def test_a_repeated_number_is_pointed_out_until_sealing_and_in_a_copy(page):
     assert warning in words(page.board.send("Bob", "/office/ca/next").text)
 
 
+@pytest.mark.long
 def test_a_question_about_the_list_keeps_its_member_numbers(page):
     page.paper()
     page.send(text=f"{TWICE},Total: 2,\n")

@@ -34,6 +34,7 @@ def test_both_officers_learn_that_a_new_member_may_be_on_the_list_already(board)
     assert other.headers["location"] == MEMBERS
 
 
+@pytest.mark.long
 def test_the_page_and_its_button_warn_that_an_invalid_ballot_is_revealed(board):
     board.both(action="open")
     board.both(action="close")

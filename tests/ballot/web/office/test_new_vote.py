@@ -82,6 +82,7 @@ def test_the_pages_of_one_server_name_no_community_node_or_second_link(board, mo
     assert not re.search("communit|nodes|second link", " ".join(shown))
 
 
+@pytest.mark.long
 def test_the_page_proposes_to_copy_members_without_their_proxies(board):
     zoe, yan, _ = board.store.members(KEY)
     board.store.save_members(KEY, [replace(zoe, proxy=Proxy(yan.number, yan.name, yan.email))])

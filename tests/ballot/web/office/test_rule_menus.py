@@ -212,6 +212,7 @@ def test_a_rule_that_menus_cannot_show_keeps_its_text_until_it_is_emptied(site):
     assert stored(site).questions[0].majority == "2/3"
 
 
+@pytest.mark.long
 def test_a_motion_that_becomes_an_election_loses_the_rules_that_the_page_hides(site):
     draft(site[1], QuestionForm(majority="2/3", quorum="5"))
     assert "Seal the vote" in save(site, method1="irv", candidates1="Ann\nBo")

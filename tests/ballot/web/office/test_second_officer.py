@@ -214,6 +214,7 @@ def test_a_form_without_the_hash_agrees_only_to_a_request_that_is_clear(board):
     assert [board.state(key).status for key in board.writers] == ["open", "open"]
 
 
+@pytest.mark.long
 def test_nobody_agrees_to_a_request_that_has_spread_since_the_page_was_shown(board):
     board.command("Ann", CHAIR, m.OpenElection, command_id=ID)
     ((_, fields),) = board.requests("Bob")
@@ -296,6 +297,7 @@ def test_a_changed_text_leaves_only_when_each_question_has_recorded_it(board):
     assert mails(board) == 3
 
 
+@pytest.mark.long
 def test_a_changed_text_does_not_leave_under_the_id_of_a_harmless_mail(board):
     assert LOOK_AGAIN in ask_for_mail(board, seen="").text
     template = Template("Vote", "Send Ann this: {link}\n")

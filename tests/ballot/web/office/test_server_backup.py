@@ -32,6 +32,7 @@ def test_mails_need_no_backup_of_the_vote(board):
     assert "3 emails are on the way" in words(board.press("Ann", f"{PATH}/mail", **form).text)
 
 
+@pytest.mark.long
 def test_officers_read_whether_the_server_has_a_backup(board, tmp_path):
     def pages():
         sent = (board.send("Ann", f"{PATH}/{page}").text for page in ("mail", "backup"))
@@ -46,6 +47,7 @@ def test_officers_read_whether_the_server_has_a_backup(board, tmp_path):
     assert "This server was last backed up on 2027-01-15 08:00 (UTC)." in backup
 
 
+@pytest.mark.long
 def test_no_page_makes_or_loads_the_backup_of_one_vote(board):
     answers = [
         board.press("Ann", f"{PATH}/backup", passphrase="four odd little words"),
@@ -55,6 +57,7 @@ def test_no_page_makes_or_loads_the_backup_of_one_vote(board):
     assert [each.status_code for each in answers] == [404] * 3
 
 
+@pytest.mark.long
 def test_after_a_restore_officers_are_asked_to_tell_the_members(board):
     assert "must vote again" not in board.send("Ann", f"{PATH}/mail").text
     event = BackupRestored(2, "CA-A-1", AT, recovered=True, backup_at=AT)

@@ -75,6 +75,7 @@ def test_no_route_names_a_vote_that_was_not_asked_for(lists_votes, naming):
     assert {path.partition("?")[0] for path in found if "dispute" in found[path]} == naming
 
 
+@pytest.mark.long
 def test_a_page_gets_the_changes_of_its_own_vote():
     reader = ClubReader(lists_votes=False)
     keys = (PAPER, QUESTIONS[1], "ca/roof", "")
@@ -83,6 +84,7 @@ def test_a_page_gets_the_changes_of_its_own_vote():
     assert named == [QUESTIONS, QUESTIONS[1:], (), ()]
 
 
+@pytest.mark.long
 def test_pages_have_the_name_of_the_organisation_and_anyone_with_the_link_reads_them():
     with running(ClubReader(lists_votes=False)) as port:
         paths = ("/", f"/elections/{PAPER}", f"/elections/{OTHER}", f"/elections/{OTHER}/map")

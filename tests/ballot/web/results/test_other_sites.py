@@ -284,6 +284,7 @@ def test_of_a_large_result_only_the_signed_hash_is_compared() -> None:
     assert mark(http(msgspec.json.encode(other)), own()).differs == marks.TOO_LARGE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("sent", "expected"),
     [
