@@ -10,13 +10,14 @@ class Leaver(otp.Actor):
     def __init__(self, gate, call_timeout=None):
         self.gate = gate
         self.call_timeout = call_timeout
-        self.otp.register("leavers", gate.folder)
 
     def on_stop(self, reason):
         self.gate.another(reason.kind).report()
         self.gate.wait()
 
     def end(self, error):
+        # Not at the start: the next process could get the key before a call is resent.
+        self.otp.register("leavers", self.gate.folder)
         self.gate.another("ran").report()
         raise error
 
