@@ -41,6 +41,11 @@ TRIP_SECONDS = 0.002
 passes = asyncio.sleep  # noqa: TID251  # the time of `SkippingTime`, for which nobody waits
 
 
+@pytest.fixture(scope="module")
+def unlimited_look_ups():
+    """Overrides the fixture of conftest.py: these tests need the real limit."""
+
+
 class SkippingTime(selectors.DefaultSelector):
     """Moves its clock instead of waiting, so times are exact also on a busy machine."""
 
