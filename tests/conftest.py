@@ -30,6 +30,9 @@ if TYPE_CHECKING:
 # On a busy machine, a writer that works can need longer than a site waits for it.
 os.environ.setdefault("BALLOT_WRITER_SECONDS", "3")
 
+# It has a target of its own, `make test-compat`. Pytest collects it only if it is named.
+collect_ignore = ["compat"]
+
 
 def pytest_configure() -> None:
     """What runs in a shell's background has these ignored, and so has all that it starts."""
