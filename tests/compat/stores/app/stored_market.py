@@ -1,0 +1,67 @@
+"""A user's actors, written against 39bb7efe. Archives depend on each name and field."""
+
+import os
+import sys
+from decimal import Decimal
+
+import pydantic
+
+import otp
+
+
+def setup() -> None:
+    sys.tracebacklimit = 0  # saved exceptions would have the paths of the machine that made them
+
+
+class Short(Exception):
+    def __init__(self, missing: Decimal) -> None:
+        super().__init__("not enough")
+        self.missing = missing
+
+
+class Sign(pydantic.BaseModel, extra="allow"):
+    text: str = pydantic.Field(alias="Text")
+
+
+class Till(otp.Durable):
+    cents: int = 0
+
+    def add(self, cents: int) -> int:
+        self.cents += cents
+        return self.cents
+
+
+class RenamedTill(otp.Durable):
+    """A mistake: it has no `upgrade`."""
+
+    amount: int = 0
+
+    def add(self, cents: int) -> int:
+        self.amount += cents
+        return self.amount
+
+
+class Stall(otp.Durable):
+    sign: Sign | None = None
+
+    def pay(self, cents: int, times: int) -> None:
+        for _ in range(times):
+            self.otp.later(Till, "tills", key="main", retry=True).add(cents)
+
+    def hang(self, sign: Sign) -> None:
+        self.sign = sign
+
+    def get_sign(self) -> Sign | None:
+        return self.sign
+
+    def buy_sign(self) -> None:
+        if self.sign is None:
+            raise Short(Decimal("2.50"))
+
+
+class Crier(otp.Actor):
+    def fence(self) -> int:
+        return int(os.environ["OTP_FENCE"])
+
+
+SIGN = Sign(Text="Plums", text="an extra field with the name of a declared one")

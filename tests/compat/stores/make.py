@@ -1,0 +1,37 @@
+"""Fills a new folder with the `data/` of a `*-stores.tar.xz`. It takes about six minutes."""
+
+import argparse
+import json
+import shutil
+from pathlib import Path
+
+from tests.compat.sandbox import sandbox
+from tests.compat.stores.bank import make_bank
+from tests.compat.stores.market import make_market
+from tests.compat.stores.nodes import wait_until
+from tests.compat.stores.server import make_servers
+
+
+def make(target: Path) -> None:
+    # In a folder with a long path, `ballot serve` would save an absolute path for its sockets.
+    with sandbox() as folder:
+        data = folder / "data"
+        missed = make_market(data / "market")
+        make_bank(data)
+        final = make_servers(data)
+        (data / "stores.json").write_text(json.dumps({"final": final}))
+        wait_until(missed)  # the tests expect a job that was due while no node ran
+        shutil.copytree(data, target, ignore=sockets)
+
+
+def sockets(folder: str, names: list[str]) -> list[str]:
+    return [name for name in names if Path(folder, name).is_socket()]
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser("python -m tests.compat.stores.make", description=__doc__)
+    parser.add_argument("folder", type=Path)
+    target = parser.parse_args().folder.resolve()
+    if target.exists():
+        parser.error(f"{target} already exists: name a new folder")
+    make(target)
