@@ -15,9 +15,10 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from ballot.cluster.embedded import find_cluster, site_addresses
 from otp.testing import eventually
 from tests.ports import ports_in_a_row
-from tests.system.elections.clusters import HOST_NODES_AND_SITES, Done, ballot
+from tests.system.elections.clusters import HOST_NODES_AND_SITES, Done, ballot, wait_for_site
 
 BALLOT = (sys.executable, "-m", "ballot")
 SECONDS_MAX = 180.0
@@ -34,8 +35,8 @@ def run(*words: object) -> str:
 class Cluster:
     """A running cluster. Commands find it with the options in `where`."""
 
-    def __init__(self, folder: Path, process: subprocess.Popen, output: Path) -> None:
-        self.folder, self._process, self._output = folder, process, output
+    def __init__(self, folder: Path, process: subprocess.Popen, output: Path, port: int) -> None:
+        self.folder, self._process, self._output, self._port = folder, process, output, port
         self.where = ("--run-dir", str(folder))
 
     def ballot(self, *words: str) -> Done:
@@ -53,9 +54,13 @@ class Cluster:
     def sites(self) -> dict[str, str]:
         """Waits for the sites. Returns their addresses by community, without a final slash."""
         lines = self.printed(r"(  [A-Z]{2} .*\n){4}")
-        found = dict(re.findall(r"^  ([A-Z]{2}) (http://[\d.:]+)/?$", lines, re.MULTILINE))
-        assert len(found) == 4, f"not all sites have started:\n{self._output.read_text()}"
-        return found
+        addresses = site_addresses(find_cluster(self.folder).nodes, self._port)
+        urls = {name: f"http://{address}" for name, address in addresses.items()}
+        for url in urls.values():
+            if url not in lines:  # on a busy machine, its supervisor may need another attempt
+                print(lines, file=sys.stderr)
+                wait_for_site(f"{url}/")
+        return urls
 
     def printed(self, pattern: str) -> str:
         """Waits until the cluster has printed a match, and returns it."""
@@ -73,15 +78,14 @@ def running(folder: Path, *options: str, **environ: str) -> Iterator[Cluster]:
 
     Its other files go into the parent of `folder`. Its sites send mails only with `SMTP_URL=...`.
     """
-    output = folder.with_suffix(".log")
+    output, port = folder.with_suffix(".log"), ports_in_a_row(HOST_NODES_AND_SITES)
     words = [*BALLOT, "cluster", "--dir", folder, "--data-dir", folder.parent / "ram", *options]
-    words += ["--run-dir", folder.parent / "runs"]
-    words += ["--base-port", str(ports_in_a_row(HOST_NODES_AND_SITES))]
+    words += ["--run-dir", folder.parent / "runs", "--base-port", str(port)]
     env = os.environ | {"SMTP_URL": "", "MAIL_FROM": "office@club.example"} | environ
     with output.open("w") as file:
         process = subprocess.Popen(words, stdout=file, stderr=file, env=env)
     try:
-        cluster = Cluster(folder, process, output)
+        cluster = Cluster(folder, process, output, port)
         cluster.printed("are ready")
         yield cluster
     finally:

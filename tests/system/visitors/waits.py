@@ -58,6 +58,21 @@ def in_background(read: Callable[[], Answer], *texts: str) -> Answer:
     return eventually(found, within=SECONDS_MAX, what=f"a page with {texts}")
 
 
+def caught_up(problem: Callable[[], object], within: float = 2 * SECONDS_MAX) -> None:
+    """Repeats a step of `tests/compat` until it neither returns a problem nor raises one.
+
+    Its clusters start with dozens of stored elections, which they load and audit in the background.
+    Unlike the other conditions, a step may send a form that is safe to repeat.
+    """
+
+    def is_solved() -> bool:
+        found = problem()
+        assert not found, found
+        return True
+
+    eventually(is_solved, within=within, ignoring=(Exception,), what="success")
+
+
 def opening(cluster: AnyCluster, key: str) -> Opening:
     """Returns what the communities have done for the envelopes of a secret election."""
     answer = cluster.run(lambda elections: elections.projection(key, ENVELOPES))
