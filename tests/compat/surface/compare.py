@@ -1,0 +1,51 @@
+"""Decides which differences between two surfaces break a program. Additions are fine."""
+
+import math
+from typing import Any
+
+from tests.compat.surface.files import SEPARATOR, Surface
+
+RESTRICTIONS = ("required", "choices", "type", "$ref", "enum", "const", "minimum", "maximum")
+"""Facts that may disappear, since more is accepted without them."""
+
+
+def breaks(recorded: Surface, today: Surface) -> list[str]:
+    """Returns a sentence for each break."""
+    found = []
+    gone = recorded.keys() - today.keys()
+    found += [f"{SEPARATOR.join(name)} is gone" for name in gone if name[:-1] not in gone]
+    for name, facts in today.items():
+        shown, before = SEPARATOR.join(name), recorded.get(name, {})
+        # A new function or command may require what it likes.
+        if facts.get("required") and not before.get("required") and name[:-1] in recorded:
+            found.append(f"{shown} is required now")
+        for fact, old in before.items():
+            if not _is_kept(fact, old, facts.get(fact)):
+                found.append(f"{shown}: {fact} was {old}, and is {facts.get(fact, 'gone')}")
+    return sorted(found)
+
+
+def _is_kept(fact: str, old: Any, new: Any) -> bool:
+    # Most changes of a type hint only accept more. The diff of the next recording shows them.
+    if new == old or fact == "hint":
+        return True
+    if new is None:
+        return fact in RESTRICTIONS
+    match fact:
+        case "default":
+            return False
+        case "passed":
+            return new == "positional_or_keyword"
+        case "nargs":
+            (old_min, old_max), (new_min, new_max) = value_counts(old), value_counts(new)
+            return new_min <= old_min and new_max >= old_max
+        case "prints":  # a program that reads an output is not prepared for another type
+            return set(new) <= set(old)
+    return isinstance(old, list) and isinstance(new, list) and all(one in new for one in old)
+
+
+def value_counts(nargs: str) -> tuple[float, float]:
+    """Returns how many values an argument of a command takes, at least and at most."""
+    if nargs.isdigit():
+        return int(nargs), int(nargs)
+    return 1 if nargs in ("+", "A...") else 0, 1 if nargs == "?" else math.inf
