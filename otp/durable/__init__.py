@@ -29,6 +29,7 @@ runner           runs one method on an object that it decodes for this call
 classes/         the fields and versions of a class, and how a state is encoded
 deferred_sender  sends the calls of `self.otp.later`
 error_tracking   reports failures that no caller sees
+reporter         calls the error tracker, whose hook may end the process
 rows             all that is stored in a log, or sent between the processes
 requests         the requests for a whole shard: keys, calls, snapshots, an import
 folder           the files of a child

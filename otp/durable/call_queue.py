@@ -60,6 +60,8 @@ class CallQueue:
         self.finished: list[tuple[Waiting, Answer | None]] = []
         self.sent: list[Waiting] = []
         self.unsent: deque[Waiting] = deque()
+        self.may_exit = False
+        """The shard has called `sys.excepthook` since its last answer, so no call is to blame."""
         self._front = front
         self._last_number = self._bytes = 0
         self._sent_at = self._causes_wait_until = 0.0
@@ -112,6 +114,7 @@ class CallQueue:
 
     def answered(self, answers: list[Answer]) -> None:
         """The shard has answered the first calls of the batch, and has not begun the others."""
+        self.may_exit = False
         sent, self.sent = self.sent, []
         for waiting, answer in zip(sent, answers, strict=False):
             self._suspects.pop(waiting.later, None)
@@ -120,6 +123,9 @@ class CallQueue:
 
     def failed(self, crash: Reason | None, now: float) -> None:
         """The batch has no answer, but may have been saved. `crash`: why its shard has exited."""
+        if crash is not None and self.may_exit:
+            self.may_exit = False
+            crash = None
         sent, self.sent = self.sent, []
         for waiting in sent:
             waiting.call.repeated = True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 import traceback
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -14,7 +15,8 @@ from otp.core.errors import Overloaded
 from otp.core.frames import CALL, ERROR, SAVED, Envelope
 from otp.core.messages import Via, parse_via, wire_address
 from otp.core.tree import FRONT
-from otp.durable.error_tracking import report_in_sender
+from otp.durable.error_tracking import trace_in_sender
+from otp.durable.reporter import HeldReport
 from otp.durable.rows import LATER_ID, Later
 from otp.durable.shard_copy import ShardCopy
 from otp.durable.state.attempt import Attempt
@@ -47,8 +49,17 @@ class DeferredSender:
     """Makes deferred calls as `server`, and reports their outcomes to the copy."""
 
     def __init__(
-        self, server: CopyServer, copy: ShardCopy, numbers: CallNumbers, group: str, shards: int
+        self,
+        server: CopyServer,
+        copy: ShardCopy,
+        numbers: CallNumbers,
+        group: str,
+        shards: int,
+        report: HeldReport,
     ) -> None:
+        self._report = report
+        # These calls still count as sent, so the outbox limits their number.
+        self._unreported: deque[tuple[_LaterCall, Exception]] = deque()
         self._server = server
         self._copy = copy
         self._numbers = numbers
@@ -99,10 +110,29 @@ class DeferredSender:
     def _later_ended(self, call: _LaterCall) -> None:
         later = call.request
         error = call.error
+        if (
+            error is not None
+            and trace_in_sender(later, error, has_raised=call.has_raised)
+            and self._report.wants(later.id)
+        ):
+            self._unreported.append((call, error))
+        else:
+            self._save_outcome(call)
+
+    def save_next_failure(self) -> bool:
+        """Saves one failure that needs a report, if no other is held. Returns whether it did."""
+        if not self._unreported or self._report.is_waiting:
+            return False
+        call, error = self._unreported.popleft()
+        self._save_outcome(call)
+        self._report.hold(error, call.request.id)
+        return True
+
+    def _save_outcome(self, call: _LaterCall) -> None:
+        later = call.request
+        error = call.error
         what = f"the call of key {later.key!r} to {call.to}"
         failures = self._copy.call_ended(later, time.time(), Attempt(error, call.has_raised))
-        if error is not None:
-            report_in_sender(later, error, has_raised=call.has_raised)
         if call.has_raised and failures <= 1:
             text = "".join(traceback.format_exception(error)).rstrip()
             fate = "will be retried" if later.retry else "is kept as failed"

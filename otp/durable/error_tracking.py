@@ -10,7 +10,6 @@ Exactly one process reports each kind of failure to the tracker:
 from __future__ import annotations
 
 import time
-from collections import OrderedDict
 
 import msgspec
 
@@ -21,17 +20,14 @@ from otp.core.messages import DEFAULTS
 from otp.core.system import trackers
 from otp.durable.fit_record import CHECKING, REFUSING
 from otp.durable.missing.messages import NO_DATA
+from otp.durable.reporter import Reporter
 from otp.durable.rows import LATER_ID, Later
 from otp.telemetry.durable_health import UNFINISHED_IMPORT
 from otp.worker.hooks.call_hooks import active_hooks, note_failure
 from otp.worker.hooks.headers import HEADERS, Headers
 
-REPORTED_MAX = 100_000
-"""So many reported calls are remembered, in case they are retried."""
 _OUT_OF_SERVICE = (UNFINISHED_IMPORT, NO_DATA, CHECKING, REFUSING)
 """These refusals are no fault of a deferred call, so they must not use up its report."""
-
-_reported: OrderedDict[str, None] = OrderedDict()
 
 
 class _Notes(msgspec.Struct, frozen=True):
@@ -44,30 +40,19 @@ class _Body(msgspec.Struct):
     notes: _Notes = msgspec.field(default=_Notes(), name=DEFAULTS)
 
 
-def report_once(error: Exception, id: str = "") -> None:
-    """Reports the first failure of the deferred call with this id. A cast has no id."""
-    if id in _reported or not trackers.is_listening():
-        return
-    if id:
-        _reported[id] = None
-        if len(_reported) > REPORTED_MAX:
-            _reported.popitem(last=False)
-    trackers.report(error)
-
-
-def report_in_front(failure: Failure, to: str, id: str = "") -> None:
+def report_in_front(reporter: Reporter, failure: Failure, to: str, id: str = "") -> None:
     """Takes the answer to a cast, or to the deferred call with this id."""
     is_temporary = failure.kind == "overloaded" or failure.text.startswith(_OUT_OF_SERVICE)
     has_raised = failure.kind == "refused" or bool(failure.error)
     if not has_raised and not (id and is_temporary):
         what = "deferred call" if id else "cast"
-        report_once(codec.to_exception(failure, what=what, to=to), id)
+        reporter.report(codec.to_exception(failure, what=what, to=to), id)
 
 
-def report_in_sender(later: Later, error: Exception, *, has_raised: bool) -> None:
-    """Takes a failed attempt of a deferred call."""
+def trace_in_sender(later: Later, error: Exception, *, has_raised: bool) -> bool:
+    """Traces a failed attempt of a deferred call. Returns whether the sender must report it."""
     if not (active_hooks or trackers.is_listening()):
-        return
+        return False
     try:
         body = msgspec.msgpack.decode(later.body, type=_Body)
     except (ValueError, RecursionError):  # the request for a server may be an array
@@ -78,5 +63,4 @@ def report_in_sender(later: Later, error: Exception, *, has_raised: bool) -> Non
     # An actor that crashes reports that itself. One that is away is no fault of this call.
     is_killed = isinstance(error, ServerDown) and "call_timeout" in str(error)
     is_faulty = is_killed or isinstance(error, Undecodable | HookFailed | CallTimeout)
-    if not body.id and (has_raised or is_faulty):
-        report_once(error, later.id)
+    return not body.id and (has_raised or is_faulty)

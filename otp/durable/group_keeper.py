@@ -50,6 +50,8 @@ from otp.durable.folder import (
 from otp.durable.missing.guard import DataGuard
 from otp.durable.missing.messages import AcceptData, CreateData, DataRequest, GetDataStatus
 from otp.durable.missing.peers import DataPeers
+from otp.durable.reporter import ReportedCalls
+from otp.durable.requests import GetReported, Reporting
 from otp.durable.rows import KnownRecords
 from otp.replication.messages import Record, holders
 from otp.spec.etcd import EtcdOptions
@@ -88,7 +90,7 @@ class GroupKeeper(Coordinator):
     """
 
     _otp_rights: ClassVar[Rights] = grant(
-        Senders.NODES, Greet | StartCopy | RecordsChanged | GetDataStatus
+        Senders.NODES, Greet | StartCopy | RecordsChanged | GetDataStatus | Reporting
     )
 
     def __init__(self, config: DurableConfig) -> None:
@@ -96,6 +98,7 @@ class GroupKeeper(Coordinator):
         self._numbers = {log_key(n, config.shards): n for n in range(config.shards)}
         new = Layout(FORMAT, config.shards, config.copies, node=self.node, id=secrets.token_hex(8))
         self._data = DataGuard(self, config, new)
+        self._reported = ReportedCalls()
         self._peers = DataPeers(self, self._data)
         self._claimed_at = float("inf")  # when this folder has claimed a name that another one owns
         self._stored_group = ""  # the id in the record store
@@ -171,8 +174,12 @@ class GroupKeeper(Coordinator):
     # ------------------------------------------------------------ messages
 
     def handle_call(
-        self, request: RecordRequest | Greet | DataRequest | CheckStore, sender: From[Any]
+        self,
+        request: RecordRequest | Greet | DataRequest | CheckStore | Reporting | GetReported,
+        sender: From[Any],
     ) -> Any:
+        if isinstance(request, Reporting | GetReported):
+            return self._reported.answer(request)
         if isinstance(request, DataRequest):
             return self._handle_data(request, sender)
         if isinstance(request, CheckStore):

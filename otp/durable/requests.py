@@ -123,6 +123,19 @@ class ReadsReceipts(Request[bool], frozen=True, tag="otp.ReadsReceipts"):
     """Asks whether a shard supports receipts. Version 0.3 and older refuse the request."""
 
 
+class Reporting(Request[None], frozen=True, tag="otp.DurableReporting"):
+    """The front or a shard is about to call `sys.excepthook`. Version 0.4 and older refuse it."""
+
+    process: str
+    id: str
+
+
+class GetReported(Request[list[str]], frozen=True, tag="otp.DurableGetReported"):
+    """Asks `records` for the ids of the deferred calls that the front or a shard has reported."""
+
+    process: str
+
+
 class CompareFields(Request[tuple[set[str], set[str]]], frozen=True, tag="otp.CompareFields"):
     """Returns the unknown and the missing fields of a state or call, for the running class."""
 

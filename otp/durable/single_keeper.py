@@ -25,6 +25,8 @@ from otp.durable.folder import (
 )
 from otp.durable.missing.guard import DataGuard
 from otp.durable.missing.messages import AcceptData, CreateData, DataRequest, GetDataStatus
+from otp.durable.reporter import ReportedCalls
+from otp.durable.requests import GetReported, Reporting
 from otp.replication.messages import Record
 from otp.worker.gen_server import From
 from otp.worker.rights import Rights
@@ -42,11 +44,16 @@ class SingleKeeper(Coordinator):
 
     def __init__(self, config: DurableConfig) -> None:
         self._config = config
+        self._reported = ReportedCalls()
         self._child = self.path.rpartition("/")[0]
         self._data = DataGuard(self, config, Layout(FORMAT, config.shards, 1, id=token_hex(8)))
         self._poll_for_folder()
 
-    def handle_call(self, request: RecordRequest | DataRequest, sender: From[Any]) -> Any:
+    def handle_call(
+        self, request: RecordRequest | DataRequest | Reporting | GetReported, sender: From[Any]
+    ) -> Any:
+        if isinstance(request, Reporting | GetReported):
+            return self._reported.answer(request)
         data = self._data
         if not data.is_open and (isinstance(request, CreateData) or data.may_open()):
             self._open()

@@ -5,7 +5,9 @@ import json
 import os
 import threading
 from collections import Counter
+from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +16,7 @@ from otp.cli.main import main
 from otp.durable.error_tracking import report_in_front
 from otp.durable.fit_record import CHECKING, REFUSING
 from otp.durable.missing.messages import no_data
+from otp.durable.reporter import Reporter
 from otp.durable.state.commands import not_run
 from otp.testing import DurableKit, eventually
 
@@ -196,10 +199,13 @@ def test_the_kit_lists_only_pending_timers(tmp_path, monkeypatch):
 def test_a_deferred_call_that_waits_for_a_protected_child_is_no_event(monkeypatch):
     events = []
     monkeypatch.setattr("sys.excepthook", lambda _, error, __: events.append(error))
+    server = Mock(path="orders/front")
+    server.call.return_value = []
+    report = partial(report_in_front, Reporter(server))
     id = os.urandom(8).hex()
     for text in (no_data("orders"), CHECKING, f"{REFUSING} Order does not fit its data"):
-        report_in_front(not_run(text).failure, "orders", id)
+        report(not_run(text).failure, "orders", id)
     assert not events
-    report_in_front(not_run("no such method").failure, "orders", id)
-    report_in_front(not_run(CHECKING).failure, "orders")  # a cast is lost
+    report(not_run("no such method").failure, "orders", id)
+    report(not_run(CHECKING).failure, "orders")  # a cast is lost
     assert [error.problem for error in events] == ["no such method", CHECKING]

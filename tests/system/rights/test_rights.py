@@ -58,13 +58,16 @@ ALLOWED = {
     "Runner": {NONE: RUNS},
     "PoolRunner": {NONE: f"{RUNS} UseClaims"},
     "Coordinator": {(PEER,): RECORDS, NONE: "Wake"},
-    "SingleKeeper": {NONE: f"{RECORDS} Wake CreateData AcceptData GetDataStatus"},
+    "SingleKeeper": {
+        NONE: f"{RECORDS} Wake CreateData AcceptData GetDataStatus Reporting GetReported"
+    },
     "GroupKeeper": {
-        (PEER,): "Greet StartCopy RecordsChanged GetDataStatus",
-        NONE: f"{RECORDS} CopyReady Wake _Scan Down CreateData AcceptData CheckStore",
+        (PEER,): "Greet StartCopy RecordsChanged GetDataStatus Reporting",
+        NONE: f"{RECORDS} CopyReady Wake _Scan Down CreateData AcceptData CheckStore GetReported",
     },
     "Front": {
         ALL: "ListKeys CountShards GetHealth GetNodeStats",
+        (PEER,): "Reporting",
         NONE: "ListOverdue DropCall GetImport BeginImport ImportRows EndImport CopyReady "
         "CreateData AcceptData GetDataStatus DataStatus AcceptClass PingShard "
         "ListStates ListFailed SettleFailed EraseKeys TakeSnapshot ReadSnapshot CompareFields "
