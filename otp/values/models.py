@@ -12,7 +12,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections import deque
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import Any, get_args
 
 import msgspec
@@ -189,6 +189,24 @@ def unvalidated(cls: Any, fields: dict[str, Any]) -> Any:
     if hasattr(record, "__post_init__"):
         record.__post_init__()
     return record
+
+
+def timeless_validator(cls: Any, annotation: Any) -> Callable[[Any], Any]:
+    """Returns a validator for a field of `cls` that takes `FutureDate` as any date, and so on."""
+
+    def timeless(schema: Any) -> Any:
+        if type(schema) in (list, tuple):
+            return type(schema)(map(timeless, schema))
+        if type(schema) is not dict:
+            return schema
+        if schema.get("type") in ("date", "datetime"):
+            return {key: part for key, part in schema.items() if key != "now_op"}
+        return {key: timeless(part) for key, part in schema.items()}
+
+    # pydantic takes no `config` for a bare record.
+    adapter = sys.modules["pydantic"].TypeAdapter(list[annotation], config=config_of(cls))
+    validator = sys.modules["pydantic_core"].SchemaValidator(timeless(adapter.core_schema))
+    return lambda given: validator.validate_python([given], strict=False)[0]
 
 
 def validated(cls: Any, given: Any) -> Any:
