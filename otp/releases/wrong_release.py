@@ -6,6 +6,7 @@ virtual environment also keeps the paths of its original. Everything here blocks
 The check reads the working directory, executable, script and virtual environment of each new
 process and its descendants from `/proc`. A path in another release is accepted if the tree names
 it, or if the new release links to it. A process that the node may not inspect gets a note.
+So does the working directory of a Python worker, whose code comes from the saved sources.
 """
 
 from __future__ import annotations
@@ -76,6 +77,8 @@ class Findings(msgspec.Struct):
 
     problem: str = ""
     unchecked: list[str] = []
+    working_elsewhere: dict[str, str] = {}
+    """The Python workers whose working directory is in another release, with that directory."""
 
 
 # ---------------------------------------------------------------- imports of workers
@@ -124,11 +127,17 @@ class _Process(msgspec.Struct, frozen=True):
     command: list[str]
     env: dict[str, str]
 
+    @property
+    def is_fork(self) -> bool:
+        """A fork has the command of its fork server, which says nothing about its code."""
+        return any("otp.zygote." in word for word in self.command)
+
 
 def check_processes(children: Iterable[NewChild], folders: ReleaseFolders) -> Findings:
     """Checks that neither these children nor their descendants run from another release."""
     findings = Findings()
     for child in children:
+        worker_folders = set()  # the subprocesses of a worker inherit its working directory
         for pid in (pid for top in child.pids for pid in subtree(top)):
             try:
                 process = _read_process(pid)
@@ -138,8 +147,14 @@ def check_processes(children: Iterable[NewChild], folders: ReleaseFolders) -> Fi
                 if child.path not in findings.unchecked:
                     findings.unchecked.append(child.path)
                 continue
-            if problem := next(_problems(process, child.spec, folders), ""):
+            if child.spec.kind != "program" and (pid == child.pids[0] or process.is_fork):
+                worker_folders.add(process.cwd)
+            checks_cwd = process.cwd not in worker_folders
+            if problem := next(_problems(process, child.spec, folders, checks_cwd=checks_cwd), ""):
                 return Findings(f"{child.path} {problem}")
+        for folder in sorted(worker_folders - _intended_paths(child.spec)):
+            if folders.counterpart(folder):
+                findings.working_elsewhere[child.path] = folder
     return findings
 
 
@@ -155,14 +170,19 @@ def _read_process(pid: int) -> _Process:
     )
 
 
-def _problems(process: _Process, spec: WireChild, folders: ReleaseFolders) -> Iterator[str]:
-    # The node may have been started inside a release, and the tree may name one on purpose.
+def _intended_paths(spec: WireChild) -> set[str]:
+    """The node may have been started inside a release, and the tree may name one on purpose."""
     start = spec.cwd or os.readlink("/proc/self/cwd")
-    intended = {os.path.normpath(os.path.join(start, word)) for word in (".", *spec.command)}
-    # A fork has the command of its fork server, which says nothing about the code that it runs.
-    is_fork = any("otp.zygote." in word for word in process.command)
+    return {os.path.normpath(os.path.join(start, word)) for word in (".", *spec.command)}
+
+
+def _problems(
+    process: _Process, spec: WireChild, folders: ReleaseFolders, *, checks_cwd: bool
+) -> Iterator[str]:
+    intended = _intended_paths(spec)
+    is_fork = process.is_fork
     script = "" if is_fork else _script(process)
-    paths = [process.cwd]
+    paths = [process.cwd] if checks_cwd else []
     # A tool in an environment that only the other release has is shared.
     if script and (not _is_in_venv(script) or _is_in_venv(folders.counterpart(script))):
         paths.append(script)

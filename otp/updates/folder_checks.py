@@ -11,6 +11,7 @@ from otp.releases import current_link, wrong_release
 from otp.releases.table import Release
 from otp.releases.wrong_release import Findings, NewChild, ReleaseFolders
 from otp.supervisor.release_manager import ReleaseManager
+from otp.updates.input_checks import listed
 from otp.updates.members import Member
 from otp.updates.progress import DeploySummary
 from otp.updates.steps import Steps
@@ -113,6 +114,14 @@ class FolderChecks:
         for path in findings.unchecked:
             why = "the node has no access to one of its processes"
             self._summary.warn(f"could not check which release folder {path} runs from: {why}")
+        elsewhere = findings.working_elsewhere
+        for folder in dict.fromkeys(elsewhere.values()):
+            paths = [path for path in elsewhere if elsewhere[path] == folder]
+            self._summary.warn(
+                f"the working directory of {listed(paths)} is {folder}, so relative paths lead to "
+                "the files of another release; set `cwd` in the tree instead of calling "
+                f"`os.chdir`, since {self._releases.link} moves only after the trial"
+            )
         return findings.problem
 
     def _in_thread(self, work: Callable[[], T], seconds: float) -> Steps[T | str]:

@@ -163,9 +163,15 @@ class CodeReloader:
                 raise UpdateAborted(f"{failure} ({cause})", state=failure.state) from None
 
         def apply_change(change: AnyChange) -> Steps[None]:
-            if isinstance(change, Add) and address_of(change) in added:
-                return self._apply_with_code(new, upgrading=(), change=change)
-            return self._reloader.apply(change)
+            if not (isinstance(change, Add) and address_of(change) in added):
+                return (yield from self._reloader.apply(change))
+            yield from self._apply_with_code(new, upgrading=(), change=change)
+            path = self._supervisors.display_path(tuple(address_of(change).split("/")))
+            self._summary.warn(
+                f"{path} has a new module or class, so the project was imported again: it shares "
+                "no objects, such as a multiprocessing.Value, with the earlier workers; "
+                "`otp deploy` gives all workers the same import"
+            )
 
         yield from self._reload(planned, history, apply_change)
 

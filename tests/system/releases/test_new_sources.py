@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 
@@ -16,6 +17,14 @@ from tests.system.releases.test_one_version import FORKED, FRESH, READS_ENV, cra
 pytestmark = pytest.mark.long
 
 STEP = {"id": "step", "command": ["sh", "-c", "cp next/*.py ."], "ready": "exit"}
+COUNTS = """
+import multiprocessing
+COUNT = multiprocessing.Value("i", 0)
+class Plain(otp.Actor):
+    def version(self) -> int:
+        COUNT.value += 1
+        return COUNT.value
+"""
 
 
 def plain(id: str, **fields: object) -> dict[str, object]:
@@ -64,8 +73,24 @@ def test_a_reload_loads_code_only_for_an_added_class_that_is_new(project: Projec
     project.tree(plain("changed", args={"key": 1}), plain("old"), plain("new", start="shop:Mailer"))
     done = project.otp("reload")
     assert done.returncode == 0, done.stderr
+    (note,) = [line for line in done.stderr.splitlines() if "shares no objects" in line]
+    assert "shop/new" in note and "shares no objects" not in done.stdout
     crash(project, "new")
     assert project.versions("changed", "old", "new") == [1, 1, 22]
+
+
+def test_a_child_with_a_new_module_shares_objects_after_the_advised_deploy(project):
+    project.code(1, COUNTS)
+    project.run(plain("old"))
+    (project.folder / "mail.py").write_text("import shop\nclass Mailer(shop.Plain): ...")
+    project.tree(plain("old"), plain("new", start="mail:Mailer"))
+    done = project.otp("reload", "--json")
+    assert done.returncode == 0, done.stderr
+    assert any("shares no objects" in note for note in json.loads(done.stdout)["notes"])
+    assert project.versions("old", "new") == [1, 1]
+    assert not project.deploy().problem
+    first, second = project.versions("old", "new")
+    assert second == first + 1
 
 
 def test_a_worker_with_undeployed_files_is_shown_and_replaced(project: Project) -> None:
