@@ -1,4 +1,7 @@
-"""Fills a new folder with the `data/` of a `*-stores.tar.xz`. It takes about six minutes."""
+"""Fills a new folder with the `data/` of a `*-stores.tar.xz`.
+
+It takes about six minutes. Use a quiet machine: nodes must stop before jobs and timers fall due.
+"""
 
 import argparse
 import json

@@ -169,7 +169,7 @@ def make_cluster(folder: Path) -> dict[str, Any]:
     for file in folder.glob("cluster.sqlite*"):
         file.unlink()
     (folder / "held").rename(folder / "cluster.sqlite")
-    assert runs(folder) == ["done"], "the nodes ran until the second job was due: try again"
+    assert runs(folder) == ["done"], "the second job fell due: try again on a quieter machine"
     return {"due": due, "fence": fence}
 
 
