@@ -88,6 +88,9 @@ def running(folder: Path, *options: str, **environ: str) -> Iterator[Cluster]:
         cluster = Cluster(folder, process, output, port)
         cluster.printed("are ready")
         yield cluster
+    except BaseException:
+        print(f"{output} ends with:\n{output.read_text()[-3000:]}", file=sys.stderr)
+        raise
     finally:
         interrupt(process)
     assert process.returncode == 0, f"the cluster did not stop cleanly:\n{output.read_text()}"

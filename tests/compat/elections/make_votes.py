@@ -315,7 +315,7 @@ def make_follow(folder: Path, site: str, key: str) -> None:
         "--state",
         str(state),
     )
-    process = subprocess.Popen([*BALLOT, *words])
+    process = subprocess.Popen([*BALLOT, *words], stderr=subprocess.DEVNULL)
 
     def has_written_its_state() -> bool:
         assert process.poll() is None, "`ballot follow` has exited"

@@ -20,7 +20,10 @@ from tests.system.visitors.waits import answered, caught_up
 
 def fetch(url: str, body: bytes | None = None, headers: Mapping[str, str] = {}) -> Answer:
     """Repeats a request while its site is unavailable. Each form allows that."""
-    answer = answered(lambda: request(url, body, headers))
+    try:
+        answer = answered(lambda: request(url, body, headers))
+    except TimeoutError as error:
+        raise TimeoutError(f"{url} stays unavailable") from error
     if answer.status == 500:  # `pytest.fail` also ends the caller's wait, which would be in vain
         pytest.fail(f"{url} has failed: {answer.text[:500]}")
     return answer
