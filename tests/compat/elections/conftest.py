@@ -8,11 +8,6 @@ import subprocess
 import pytest
 
 
-def pytest_configure(config):
-    # The helpers of tests/system create this mark when they are imported.
-    config.addinivalue_line("markers", "cluster(kind): see tests/system/conftest.py")
-
-
 @pytest.fixture
 def data(archive, tmp_path_factory, monkeypatch):
     """The unpacked archive. Its parent is free for other files."""
