@@ -18,9 +18,11 @@ DEMO := .venv/.installed-$(if $(findstring --play,$(ARGS)),play,demo)
 # jobs than there are cores. Long ones start whole clusters, and get one job for each core.
 JOBS ?= $(shell expr $$(nproc) + 1)
 ifeq ($(origin JOBS),file)
-test-long soak: JOBS = $(shell nproc)
+test-long test-compat soak: JOBS = $(shell nproc)
 endif
 PYTEST = $(BIN)/python -m pytest -n $(JOBS) --dist loadgroup
+# With ALL=1, `make test-compat` opens every archive, and not just one of each format.
+ALL :=
 # The Python of `make test-python`.
 VERSION := 3.14
 LINT_LOG := .venv/lint.log
@@ -45,6 +47,7 @@ SOAK_CLASSES ?= 2000
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-quick test-otp test-long test-lowest test-next test-portable soak lint \
+	test-compat test-previous record-release \
 	test-otp-only test-python test-libraries test-server lint-to-log upgrade docs pictures references texts bench simulate chaos clean
 
 help:
@@ -57,6 +60,8 @@ help:
 	@echo '  make test           run lint and the quick tests'
 	@echo '  make test-otp       run only the quick tests of otp'
 	@echo '  make test-long      run the slow tests: more faults, rare cases, etcd and browsers'
+	@echo '  make test-compat    check that programs and data of all releases still work (ALL=1: every archive)'
+	@echo '  make test-previous  run the quick tests of the last release on the current code'
 	@echo '  make lint           check style, types and import rules'
 	@echo
 	@echo 'Test other installations'
@@ -78,6 +83,7 @@ help:
 	@echo '  make texts          update the translation files from the code'
 	@echo '  make pictures       regenerate the screenshots'
 	@echo '  make upgrade        lock the newest dependencies, then run make test'
+	@echo '  make record-release record the current commit as a release, in tests/compat'
 	@echo '  make clean          remove .venv, build output and caches'
 	@echo
 	@echo 'Options, as in: make test JOBS=8'
@@ -147,6 +153,16 @@ test-otp: $(READY)
 # Properties run again, with ten times as many examples.
 test-long: $(READY)
 	$(PYTEST) -m 'long or hypothesis' --hypothesis-profile thorough $(ARGS)
+
+# The test of one archive can take minutes.
+test-compat: $(READY)
+	$(PYTEST) -o faulthandler_timeout=900 $(if $(ALL),,-m 'not same_formats') tests/compat $(ARGS)
+
+test-previous: $(READY)
+	$(BIN)/python -m tests.previous -n $(JOBS) --dist loadgroup $(ARGS)
+
+record-release: $(READY)
+	$(BIN)/python -m tests.compat.record
 
 # The lock file gives the test tools; then the product's own dependencies get their lowest versions.
 # pip warns that import-linter needs a newer rich: only pytest runs here.

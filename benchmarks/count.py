@@ -32,6 +32,7 @@ from benchmarks.report import (
     at_most,
     at_most_times,
     not_installed,
+    note,
     percentile,
     repeats,
     run,
@@ -102,7 +103,10 @@ def seconds(command: list[str]) -> float:
 def measure(quick: bool) -> Results:
     """Counts and decodes in turns."""
     with tempfile.TemporaryDirectory(prefix="ballot") as folder:
-        where = REAL if REAL.is_dir() else random_election(Path(folder))
+        where = REAL
+        if not REAL.is_dir():
+            note(f"Skipped: {REAL.name} is not in ../shared, so random ballots are counted.")
+            where = random_election(Path(folder))
         count = [sys.executable, "-m", "ballot", "count", str(where)]
         decode = [sys.executable, "-c", DECODE, str(where / "ballots.jsonl.gz")]
         pairs = [

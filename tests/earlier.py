@@ -8,13 +8,24 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 
 
+def has_commit(commit: str) -> bool:
+    command = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
+    try:
+        return subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode == 0
+    except FileNotFoundError:
+        return False
+
+
+def git(commit: str, *words: str) -> bytes:
+    """Returns the output of a git command that needs `commit`. Skips the test if it is missing."""
+    if not has_commit(commit):
+        pytest.skip(f"needs git, and the commit {commit[:8]} in the history of this folder")
+    return subprocess.run(["git", *words], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
+
+
 def code_of(commit: str, parent: Path) -> Path:
     """Returns a new folder with both packages. Skips the test in a shallow clone."""
-    command = ["git", "archive", commit, "otp", "ballot", "supervisors.yaml"]
-    try:
-        archive = subprocess.run(command, cwd=ROOT, check=True, capture_output=True).stdout
-    except (FileNotFoundError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git, and the commit {commit[:8]} in the history of this folder")
+    archive = git(commit, "archive", commit, "otp", "ballot", "supervisors.yaml")
     folder = parent / "earlier"
     folder.mkdir()
     subprocess.run(["tar", "-xC", folder], input=archive, check=True)

@@ -163,7 +163,9 @@ def packages() -> Iterator[dict[str, Path]]:
             subprocess.run(["tar", "-xC", folder], input=archive, check=True)
             found["earlier"] = Path(folder)
         except (OSError, subprocess.CalledProcessError):
-            note(f"Two floors need the commit {WITHOUT_RELEASES[:8]} in the history of git.")
+            note(
+                f"Skipped: two floors need the commit {WITHOUT_RELEASES[:8]} in the history of git."
+            )
         for package in found.values():
             compileall.compile_dir(package / "otp", quiet=2)
         yield found

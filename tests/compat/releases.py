@@ -29,7 +29,7 @@ def archives(suffix: str, *, since: str) -> list:
         pytest.param(
             ARCHIVES / f"{commit}{suffix}.tar.xz",
             id=commit,
-            marks=[pytest.mark.same_formats] if ONLY_WITH_ALL in words else [],
+            marks=[pytest.mark.same_formats] if ONLY_WITH_ALL + suffix in words else [],
         )
         for commit, *words in _rows()[releases().index(since) :]
     ]

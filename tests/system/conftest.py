@@ -104,6 +104,5 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Installed, the plugin is there already; in a plain checkout it has no entry point."""
-    config.addinivalue_line("markers", "cluster(kind): what the fixture `cluster` is")
     if not config.pluginmanager.is_registered(testing):
         config.pluginmanager.register(testing, "otp")

@@ -18,7 +18,7 @@ TABLES = FILES.parent / "ballot-tables"
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.skipif(not FILES.is_dir(), reason="no real files beside the repository"),
+    pytest.mark.skipif(not FILES.is_dir(), reason="needs the real ballot files in ../shared/data"),
 ]
 
 

@@ -314,7 +314,7 @@ def test_i4_every_ballot_is_accounted_for(election: tuple[Definition, list[Choic
 
 def real_elections() -> list[Any]:
     if not ELECTIONS.is_dir():
-        why = f"no real elections beside the repository ({ELECTIONS.name} folder is absent)"
+        why = "needs the real elections in ../shared/data"
         return [pytest.param(None, marks=pytest.mark.skip(reason=why), id="absent")]
     found = sorted(path.parent for path in ELECTIONS.glob("*/election.json"))
     return [pytest.param(path, id=path.name) for path in found]
@@ -342,7 +342,7 @@ def counted(directory: Path, **other_rules: Any) -> Result:
 def test_the_same_ballots_count_otherwise_under_other_rules() -> None:
     directory = ELECTIONS / "minneapolis-2017-mayor"
     if not directory.is_dir():
-        pytest.skip("no real elections beside the repository")
+        pytest.skip("needs the real elections in ../shared/data")
     last = counted(directory, max_skipped_ranks=1).rounds[-1].tally
     assert sorted(last.values()) == [34_970, 46_704]
 
