@@ -146,6 +146,8 @@ def test_cast_and_send_do_not_wait(client: Client, mailroom: FakeMailroom) -> No
 
 
 def test_a_late_reply_after_a_timeout_is_skipped(client: Client, mailroom: FakeMailroom) -> None:
+    client.cast("counter", Say("a"))  # connects, which can take longer than the first call has
+    eventually(lambda: mailroom.received)
     mailroom.answer = lambda call: [] if call.ref == 1 else [reply(call, 1, ref=1), reply(call, 2)]
     with pytest.raises(CallTimeout, match=r"call Ask to counter: no reply within 0.05 s"):
         client.call("counter", Ask(1), timeout=0.05)
