@@ -5,11 +5,6 @@ import pytest
 from tests.compat.sandbox import sandbox
 
 
-def pytest_configure(config):
-    """`Server` imports a module that uses this mark of `tests/system`."""
-    config.addinivalue_line("markers", "cluster(kind): what the fixture `cluster` is")
-
-
 @pytest.fixture
 def data(archive):
     """A copy of the archive's content, which the test may change."""
