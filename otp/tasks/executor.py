@@ -17,6 +17,7 @@ The path of a call. Each file has one part of it:
 from __future__ import annotations
 
 import math
+import operator
 import os
 import sys
 import threading
@@ -27,7 +28,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, SupportsIndex, TypeVar
 
 import msgspec
 
@@ -52,6 +53,8 @@ from otp.tasks.pool_calls import (
 from otp.worker.call import PackedFunction, pack_call
 
 if TYPE_CHECKING:
+    from multiprocessing.context import BaseContext
+
     from otp.client.aio import AsyncNode
 
 P = ParamSpec("P")
@@ -72,7 +75,11 @@ class Executor(futures.Executor):
     process twice in a row, pending calls raise `BrokenProcessPool`, and the next call tries again.
     `max_tasks_per_child` replaces a process after that many calls. A call that takes longer than
     `call_timeout` seconds fails with `TaskFailed`, and its process is killed. `finalizer()` runs
-    when a process exits, except after a kill. `mp_context` has no effect.
+    when a process exits, except after a kill. `mp_context` has no effect. The standard pool's order
+    works too: `Executor(4, mp_context, initializer, initargs)`.
+
+    `preload=["scipy.optimize"]` imports these modules once, in the node, so that no process has to
+    import them, not even after a crash. If one does not exist, the first call raises `SpecError`.
 
     `Executor(node, "pool")` uses a pool of a running node, which is declared with `otp.task_pool`.
 
@@ -86,20 +93,26 @@ class Executor(futures.Executor):
 
     def __init__(
         self,
-        node: Node | AsyncNode | int | None = None,
-        pool: str = "pool",
-        *,
-        max_workers: int | None = None,
-        mp_context: Any = None,
+        node: Node | AsyncNode | SupportsIndex | None = None,
+        pool: str | BaseContext | None = "pool",
         initializer: Callable[..., object] | None = None,
         initargs: tuple[Any, ...] = (),
-        max_tasks_per_child: int | None = None,
+        *,
+        max_workers: SupportsIndex | None = None,
+        mp_context: Any = None,
+        max_tasks_per_child: SupportsIndex | None = None,
         call_timeout: float | None = None,
         finalizer: Callable[[], object] | None = None,
+        preload: Iterable[str] = (),
     ) -> None:
+        if isinstance(preload, str):
+            raise TypeError(f"preload must be a list of module names: write preload=[{preload!r}]")
+        self._preload = tuple(preload)
+        if pool is None or hasattr(pool, "Process"):  # the standard pool has `mp_context` here
+            pool = "pool"
         self._pool, self._run_dir = pool, ""
-        if node is None or isinstance(node, int):
-            workers = node if max_workers is None else max_workers
+        if node is None or isinstance(node, SupportsIndex):
+            workers = _plain_int(node if max_workers is None else max_workers)
             if workers is not None and workers < 1:
                 raise ValueError(f"max_workers must be greater than 0, not {workers}")
             self._max_workers = workers or cpu_count()
@@ -110,7 +123,7 @@ class Executor(futures.Executor):
                 size=self._max_workers,
                 initializer=initializer,
                 initargs=initargs,
-                max_tasks_per_child=max_tasks_per_child,
+                max_tasks_per_child=_plain_int(max_tasks_per_child),
                 call_timeout=call_timeout,
                 finalizer=finalizer,
             )
@@ -119,6 +132,8 @@ class Executor(futures.Executor):
         elif any((initializer, max_tasks_per_child, call_timeout, finalizer)):
             text = "initializer, max_tasks_per_child, call_timeout and finalizer"
             raise ValueError(f"{text}: pass them to otp.task_pool, which declares the pool")
+        elif self._preload:
+            raise ValueError("preload: pass it to otp.start, which starts the node of this pool")
         else:
             self._run_dir = node.run_dir
             with Node(node.run_dir) as found:
@@ -303,7 +318,8 @@ class Executor(futures.Executor):
                 levels = program_levels()
             program = {"argv": tuple(sys.argv), "log_levels": levels}
             spec = msgspec.structs.replace(self._spec, args={**self._spec.args, **program})
-            own = start(Supervisor("executor", [spec]), preload=("logging",) if levels else ())
+            preload = (*self._preload, "logging") if levels else self._preload
+            own = start(Supervisor("executor", [spec]), preload=preload)
             try:
                 thread = OwnPoolThread(own, self._pool, self._max_workers)
             except BaseException:
@@ -314,6 +330,11 @@ class Executor(futures.Executor):
         _threads.add(thread)
         weakref.finalize(self, thread.finish).atexit = False
         return thread
+
+
+def _plain_int(number: SupportsIndex | None) -> int | None:
+    """Converts an integer of numpy. Other values are left to the check of the tree."""
+    return operator.index(number) if isinstance(number, SupportsIndex) else number
 
 
 def _map_calls(
