@@ -79,7 +79,7 @@ class Executor(futures.Executor):
     works too: `Executor(4, mp_context, initializer, initargs)`.
 
     `preload=["scipy.optimize"]` imports these modules once, in the node, so that no process has to
-    import them, not even after a crash. If one does not exist, the first call raises `SpecError`.
+    import them, not even after a crash. If one does not exist, a call raises `StartError`.
 
     `Executor(node, "pool")` uses a pool of a running node, which is declared with `otp.task_pool`.
 
@@ -105,9 +105,9 @@ class Executor(futures.Executor):
         finalizer: Callable[[], object] | None = None,
         preload: Iterable[str] = (),
     ) -> None:
-        if isinstance(preload, str):
-            raise TypeError(f"preload must be a list of module names: write preload=[{preload!r}]")
         self._preload = tuple(preload)
+        if isinstance(preload, str) or not all(isinstance(name, str) for name in self._preload):
+            raise TypeError(f"preload is {preload!r}; use a list of names, such as ['scipy']")
         if pool is None or hasattr(pool, "Process"):  # the standard pool has `mp_context` here
             pool = "pool"
         self._pool, self._run_dir = pool, ""
@@ -311,6 +311,8 @@ class Executor(futures.Executor):
         if self._run_dir:
             thread = PoolThread(self._run_dir, self._pool, self._max_workers)
         else:
+            for problem in filter(None, map(importer.missing_module, self._preload)):
+                raise StartError(who="otp.Executor", reason=f"preload: {problem}")
             levels: dict[str, int] = {}
             if "logging" in sys.modules:
                 from otp.tasks.program_logging import program_levels

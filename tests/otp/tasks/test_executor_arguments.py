@@ -44,13 +44,14 @@ def test_a_preloaded_module_is_imported_once_despite_a_crash(tmp_path, monkeypat
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["no_such_module", "json.no_such_module", "scipy.optimise"])
 def test_an_unknown_module_gets_one_error(name, capfd):
-    with otp.Executor(2, preload=[name]) as executor, raises(otp.SpecError, "preload", name):
+    with otp.Executor(2, preload=[name]) as executor, raises(otp.StartError, "preload", name):
         executor.submit(abs, 0)
     assert capfd.readouterr().err == ""
 
 
 def test_preload_is_a_list_for_a_node_of_its_own():
-    with raises(TypeError, "['scipy']"):
-        otp.Executor(preload="scipy")
+    for wrong in ("numpy", [numpy]):
+        with raises(TypeError, "preload", "numpy"):
+            otp.Executor(preload=wrong)
     with raises(ValueError, "otp.start"):
         otp.Executor(object(), preload=["scipy"])
