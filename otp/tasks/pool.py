@@ -308,12 +308,17 @@ class OwnPoolThread(PoolThread):
 
     def _read_reports(self, control: ControlConnection) -> None:
         try:
+            has_started = False
             while control.readable:
                 match control.report():
                     case ChildExited(path, at, _, reason) | ChildStartFailed(path, at, reason):
                         self._exited(path.partition("/")[2], reason, at)
                     case ChildStarted():
-                        self._open_missing()
+                        has_started = True
+            # Connecting waits for the processes. In a crash loop, doing that for each report would
+            # be slower than new ones arrive, and the exits that fail a call would be read too late.
+            if has_started:
+                self._open_missing()
         except EOFError:
             self.is_lost = True
             self.poll.unregister(control.fileno())
