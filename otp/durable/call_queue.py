@@ -61,7 +61,7 @@ class CallQueue:
         self.sent: list[Waiting] = []
         self.unsent: deque[Waiting] = deque()
         self.may_exit = False
-        """The shard has called `sys.excepthook` since its last answer, so no call is to blame."""
+        """The shard is in `sys.excepthook`, so no call is to blame for an exit."""
         self._front = front
         self._last_number = self._bytes = 0
         self._sent_at = self._causes_wait_until = 0.0

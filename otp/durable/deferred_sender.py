@@ -119,14 +119,19 @@ class DeferredSender:
         else:
             self._save_outcome(call)
 
-    def save_next_failure(self) -> bool:
-        """Saves one failure that needs a report, if no other is held. Returns whether it did."""
-        if not self._unreported or self._report.is_waiting:
-            return False
-        call, error = self._unreported.popleft()
-        self._save_outcome(call)
-        self._report.hold(error, call.request.id)
-        return True
+    def save_failures(self) -> bool:
+        """Saves failures that need a report, until one is held. Returns whether it saved any."""
+        count = len(self._unreported)
+        while self._unreported and not self._report.is_waiting:
+            call, error = self._unreported.popleft()
+            self._save_outcome(call)
+            self._report.hold(error, call.request.id)
+        return len(self._unreported) < count
+
+    def report_unsaved(self) -> None:
+        """The shard ends. The next writer repeats these calls, but they may not fail again."""
+        for call, error in self._unreported:
+            self._report.report_now(error, call.request.id)
 
     def _save_outcome(self, call: _LaterCall) -> None:
         later = call.request

@@ -3,12 +3,15 @@
 - The process `records`, which reports nothing, remembers the reported calls for the next process.
 - The fronts are told not to blame a call for the exit.
 - A shard first commits the failure. It holds one report at a time, as an exit would lose a second.
+
+The last two cost a commit and several messages per failure, so a burst goes without them.
 """
 
 from __future__ import annotations
 
+import math
 import time
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
@@ -26,6 +29,9 @@ RECALL_SECONDS_MAX = 1.0
 """How long the first report of a process waits for `records`. It may then be a duplicate."""
 HOLD_SECONDS_MAX = 10.0
 """How long a report waits for a commit, which never comes without a quorum."""
+BURST_REPORTS = 10
+BURST_SECONDS = 10.0
+"""A hook that has returned `BURST_REPORTS` times within this time is expected to return again."""
 
 
 class ReportedCalls:
@@ -38,9 +44,8 @@ class ReportedCalls:
         return report in self._reports
 
     def add(self, report: Reporting) -> None:
-        """Remembers a report, unless it is for a cast."""
-        if report.id:
-            self._reports[report] = None
+        """Remembers a report."""
+        self._reports[report] = None
         if len(self._reports) > REPORTED_MAX:
             self._reports.popitem(last=False)
 
@@ -60,6 +65,12 @@ class Reporter:
         self._group, _, self._name = server.path.rpartition("/")
         self._reported = ReportedCalls()
         self._has_recalled = False
+        self._returned_at = deque([-math.inf] * BURST_REPORTS, BURST_REPORTS)
+
+    @property
+    def is_in_burst(self) -> bool:
+        """Whether the hook has just returned many times."""
+        return time.monotonic() - self._returned_at[0] < BURST_SECONDS
 
     def wants(self, id: str) -> bool:
         """Whether a tracker listens, and is not known to have this call."""
@@ -72,14 +83,25 @@ class Reporter:
         if not self.wants(id):
             return
         report = Reporting(self._name, id)
-        self._reported.add(report)
-        for suffix in ("", *(f"@{node}" for node in nodes)):
-            for name in (RECORDS,) if self._name == FRONT else (RECORDS, FRONT):
-                with suppress(Overloaded):
-                    address = f"{self._group}/{name}{suffix}"
-                    self._server.send_request(address, report, lambda *_: None)
+        if id:
+            self._reported.add(report)
+            self._tell(RECORDS, nodes, report)
+        warns_fronts = self._name != FRONT and not self.is_in_burst
+        if warns_fronts:
+            self._tell(FRONT, nodes, report)
         self._server._process.flush()  # also the replies that it has held
         trackers.report(error)
+        self._returned_at.append(time.monotonic())
+        if warns_fronts:
+            self._tell(FRONT, nodes, Reporting(self._name, id, has_returned=True))
+            self._server._process.flush()  # the next method may crash
+
+    def _tell(self, process: str, nodes: Sequence[str], report: Reporting) -> None:
+        """Uses calls, since older nodes would log a cast that they do not know."""
+        for suffix in ("", *(f"@{node}" for node in nodes)):
+            with suppress(Overloaded):
+                address = f"{self._group}/{process}{suffix}"
+                self._server.send_request(address, report, lambda *_: None)
 
     def _recall(self) -> None:
         self._has_recalled = True
@@ -115,8 +137,10 @@ class HeldReport:
         return self._held is not None
 
     def hold(self, error: Exception, id: str) -> None:
-        """Takes a failure that the shard is about to save."""
-        if self.wants(id):
+        """Takes a failure that the shard is about to save. In a burst, it is reported at once."""
+        if self._reporter.is_in_burst:
+            self.report_now(error, id)
+        elif self.wants(id):
             self._held = _Held(error, id, time.monotonic() + HOLD_SECONDS_MAX)
             self._position = None
             self._copy.commands.is_held = True
@@ -135,15 +159,21 @@ class HeldReport:
         return True
 
     def release(self) -> None:
-        """Reports now."""
+        """Reports the held failure, if there is one."""
         if self._held is None:
             return
         error, id, _ = self._held
         self._held = None
         self._copy.commands.is_held = False
+        self.report_now(error, id)
+
+    def report_now(self, error: Exception, id: str) -> None:
+        """Reports a failure, whether it is saved or not."""
         stack = error.__traceback__
+        context = error.__context__
         try:
             raise error  # a hook may read `sys.exc_info()`, as `logging.exception` does
         except Exception:
             BaseException.with_traceback(error, stack)
+            BaseException.__setattr__(error, "__context__", context)  # its class may be frozen
             self._reporter.report(error, id, self._copy.other_members)

@@ -128,6 +128,8 @@ class Reporting(Request[None], frozen=True, tag="otp.DurableReporting"):
 
     process: str
     id: str
+    has_returned: bool = False
+    """Tells the fronts afterwards that the hook has not ended the shard."""
 
 
 class GetReported(Request[list[str]], frozen=True, tag="otp.DurableGetReported"):

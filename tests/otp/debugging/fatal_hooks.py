@@ -20,6 +20,8 @@ def setup():
         frames = [frame.name for frame in traceback.extract_tb(stack)]
         note("contexts", f"{error} {tags.get('call')} {frames[-1:]} {sys.exception() is error}")
         note("events", error if kind is ValueError else kind.__name__)
+        if str(error).startswith("harmless"):
+            return
         if number := os.environ.get("HOOK_SIGNAL"):
             os.kill(os.getpid(), int(number))
         else:
@@ -52,6 +54,10 @@ class Order(otp.Durable):
 
     def plan_unknown(self) -> None:
         self.otp.later(Other, "accounts", key="other").unknown()
+
+    def crash(self) -> None:
+        note("runs", "crash")
+        os._exit(1)
 
     def ping(self) -> None:
         tags["call"] = "ping"

@@ -2,10 +2,16 @@
 
 import signal
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
 import otp
+from otp.durable.deferred_sender import DeferredSender
+from otp.durable.local_copy import RunningCopy
+from otp.durable.reporter import BURST_REPORTS, BURST_SECONDS, HeldReport, Reporter
+from otp.durable.rows import Later
+from otp.durable.shard import Shard
 from otp.testing import eventually
 from tests.otp.debugging.fatal_hooks import Mailer, Order
 from tests.otp.debugging.test_unseen_failures import notes
@@ -70,8 +76,8 @@ def test_failed_casts_run_once(start, tmp_path):
 def test_a_hook_may_send_a_signal(start, tmp_path, monkeypatch, number):
     monkeypatch.setenv("HOOK_SIGNAL", str(number))
     order = one_order(start, tmp_path)
-    order.plan("timer", True, ["a"])
-    assert_reported_once(order, "a", runs=4)
+    order.plan("timer", True, [*"abc"])
+    assert_reported_once(order, "abc", runs=4)
 
 
 @long
@@ -97,3 +103,65 @@ def test_the_next_writer_does_not_report_again(start, tmp_path, retry):
     runs = max(notes("runs").values()) + 2 if retry else 1
     assert_reported_once(nodes.ref(min(nodes.running)), "xyz", runs)
     assert retry or notes("runs") == notes("events")
+
+
+@long
+def test_a_hook_that_has_returned_excuses_no_crash(start, tmp_path):
+    order = one_order(start, tmp_path)
+    order.fail.cast("harmless")
+    eventually(lambda: notes("events"), within=WAIT_SECONDS)
+    with pytest.raises(otp.ServerDown):
+        order.crash()
+    assert notes("runs")["crash"] == 2
+
+
+@long
+@pytest.mark.parametrize("kind", ["timer", "key", "actor"])
+def test_an_exit_in_a_burst_doubles_no_report(start, tmp_path, kind):
+    order = one_order(start, tmp_path)
+    texts = [f"harmless {n}" for n in range(4 * BURST_REPORTS)]
+    texts.insert(3 * BURST_REPORTS, "fatal")
+    order.plan(kind, False, texts)
+    assert_reported_once(order, texts)
+
+
+@pytest.fixture
+def events(monkeypatch):
+    events = []
+    monkeypatch.setattr("sys.excepthook", lambda _, error, __: events.append(error))
+    return events
+
+
+def held_report():
+    server = Mock(path="orders/0", call=Mock(return_value=[]))
+    return HeldReport(Reporter(server), Mock(other_members=[]))
+
+
+def test_a_burst_does_not_wait_for_a_commit_per_failure(events, monkeypatch):
+    clock = Mock(return_value=0.0)
+    monkeypatch.setattr("otp.durable.reporter.time", Mock(monotonic=clock))
+    report = held_report()
+
+    def waits():
+        report.hold(ValueError(), "")
+        is_waiting = report.is_waiting
+        report.release()
+        return is_waiting
+
+    assert sum(waits() for _ in range(30)) == BURST_REPORTS
+    assert len(events) == 30
+    clock.return_value = BURST_SECONDS
+    assert waits()
+
+
+def test_a_shard_that_ends_reports_the_failures_behind_a_held_one(events):
+    report = held_report()
+    copy = Mock(call_ended=Mock(return_value=0))
+    sender = DeferredSender(Mock(), copy, Mock(shards={}), "orders", 1, report)
+    for id in "abc":
+        later = Later("7", id, 0.0, "mailer", b"", 5.0)
+        sender._later_ended(Mock(request=later, error=ValueError(id), has_raised=True))
+    sender.save_failures()
+    assert not events
+    Shard.terminate(Mock(_local=Mock(RunningCopy, sender=sender), _held_report=report), None)
+    assert [str(error) for error in events] == [*"abc"]
