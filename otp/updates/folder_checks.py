@@ -119,7 +119,7 @@ class FolderChecks:
             paths = [path for path in elsewhere if elsewhere[path] == folder]
             self._summary.warn(
                 f"the working directory of {listed(paths)} is {folder}, so relative paths lead to "
-                "the files of another release; set `cwd` in the tree instead of calling "
+                "the files of another release; set `cwd` in the tree and remove the call of "
                 f"`os.chdir`, since {self._releases.link} moves only after the trial"
             )
         return findings.problem
