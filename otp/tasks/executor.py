@@ -28,7 +28,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, ParamSpec, SupportsIndex, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, SupportsIndex, TypeVar, cast
 
 import msgspec
 
@@ -108,8 +108,8 @@ class Executor(futures.Executor):
         self._preload = tuple(preload)
         if isinstance(preload, str) or not all(isinstance(name, str) for name in self._preload):
             raise TypeError(f"preload is {preload!r}; use a list of names, such as ['scipy']")
-        if pool is None or hasattr(pool, "Process"):  # the standard pool has `mp_context` here
-            pool = "pool"
+        is_context = pool is None or hasattr(pool, "Process")  # as in the standard pool
+        pool = "pool" if is_context else cast(str, pool)
         self._pool, self._run_dir = pool, ""
         if node is None or isinstance(node, SupportsIndex):
             workers = _plain_int(node if max_workers is None else max_workers)
