@@ -14,6 +14,7 @@ import traceback
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from otp.core import python_path
 from otp.core.text import did_you_mean, format_value, is_dotted, is_import_path
 
 TEXT_CHARS_MAX = 300  # of the text of another error in a message
@@ -29,16 +30,14 @@ workers would import the same modules, and start another one."""
 
 
 def with_python_path(environ: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Returns the environment for a node, with a PYTHONPATH that finds this package.
+    """Returns the environment for a node, with a PYTHONPATH that finds otp and its libraries.
 
     The zygote restores the PYTHONPATH for its children.
     """
-    package = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
     environ = os.environ if environ is None else environ
-    python_path = environ.get("PYTHONPATH", "")
-    paths = [package, *filter(None, python_path.split(os.pathsep))]
-    path = os.pathsep.join(dict.fromkeys(paths))
-    return {**environ, "PYTHONPATH": path, USER_PYTHONPATH: python_path}
+    given = environ.get("PYTHONPATH", "")
+    entries = python_path.for_node([*filter(None, given.split(os.pathsep))])
+    return {**environ, "PYTHONPATH": os.pathsep.join(entries), USER_PYTHONPATH: given}
 
 
 def without_python_path(environ: Mapping[str, str]) -> dict[str, str]:
@@ -173,6 +172,21 @@ def import_failure(name: str, error: BaseException) -> str:
 def _no_module(name: str) -> str:
     advice = f"install it for {sys.executable}, or run from the folder that contains it"
     return f"there is no module {format_value(name)}; {advice}"
+
+
+_REMEDY = (
+    "; the sender has this module, but the receiver cannot find it: add its folder to PYTHONPATH, "
+    "or to sys.path before the node or executor starts"
+)
+
+
+def add_remedy(error: ModuleNotFoundError) -> None:
+    """Completes the error of a pickle that refers to a module which this process cannot find."""
+    frames = traceback.walk_tb(error.__traceback__)
+    is_from_module = any(frame.f_code.co_name == "<module>" for frame, _ in frames)
+    if not is_from_module and _REMEDY not in str(error):
+        error.msg = f"{error}{_REMEDY}"
+        error.args = (error.msg,)
 
 
 def is_importable(cls: Any) -> bool:

@@ -12,6 +12,7 @@ from contextlib import suppress
 
 import msgspec
 
+from otp.core.importer import without_python_path
 from otp.core.messages import AUTO_SHUTDOWN
 from otp.core.reactor import Reactor, Timer
 from otp.core.reports import BACKOFF, EssentialEnded, GaveUp, Report, RestartDelayed
@@ -77,7 +78,7 @@ class Alarm:
             self._pid = os.posix_spawnp(
                 self._command[0],
                 [*self._command],
-                {**os.environ, **variables},
+                without_python_path(os.environ) | variables,
                 file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)],
                 setpgroup=0,
                 setsigmask=[],

@@ -12,7 +12,8 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from otp.core import importer
+from otp.core import importer, off_path
+from otp.core.frames import Place
 from otp.core.release import Code
 from otp.spec import check_process
 from otp.spec.facts import Facts, ModuleFacts, Query
@@ -38,16 +39,24 @@ def ask(
     `extension`.
     """
     environ = importer.without_python_path(os.environ if environ is None else environ)
+    job = partial(answer, queries, preloads=preloads, is_release=code is not None)
     if code is None:
         setting = check_process.Setting(tuple(sys.path), environ)
+        job = partial(job, places=off_path.of_program())
     else:
         setting = check_process.Setting(code.path, environ, python=code.python)
-    job = partial(answer, queries, preloads=preloads, is_release=code is not None)
     return check_process.run(job, setting, IMPORT_SECONDS_MAX + extension)
 
 
-def answer(queries: Sequence[Query], *, preloads: bool = True, is_release: bool = False) -> Answers:
+def answer(
+    queries: Sequence[Query],
+    *,
+    preloads: bool = True,
+    is_release: bool = False,
+    places: Mapping[str, Place] | None = None,
+) -> Answers:
     """Does the work of `ask`, in the short-lived process."""
+    off_path.install(places or {})
     if is_release:
         check_process.ignore_bytecode()
     answers = []
