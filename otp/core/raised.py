@@ -267,7 +267,7 @@ def unpack(raised: Raised, *, trusted: bool, where: str) -> Exception:
     Only with `trusted` is anything unpickled. If this process does not have the class, the result
     is an OtpError, and also of the nearest base class that it has.
     """
-    error = _unpack(raised, trusted)
+    error = restore(raised, trusted=trusted)
     if not isinstance(error, Exception):
         error = _stand_in(raised, [])
     if raised.traceback:
@@ -277,14 +277,15 @@ def unpack(raised: Raised, *, trusted: bool, where: str) -> Exception:
     return error
 
 
-def _unpack(raised: Raised, trusted: bool) -> BaseException:
-    members = [_unpack(member, trusted) for member in raised.members]
+def restore(raised: Raised, *, trusted: bool) -> BaseException:
+    """Returns the exception as it was raised: without a note, and also if it is no `Exception`."""
+    members = [restore(member, trusted=trusted) for member in raised.members]
     group = [*(raised.arguments or ()), members] if members else []
     error = _unpickle(raised.pickled, group) if trusted and raised.pickled else None
     if error is None:
         error = _from_description(raised, group)
-    cause = raised.cause and _unpack(raised.cause, trusted)
-    context = raised.context and _unpack(raised.context, trusted)
+    cause = raised.cause and restore(raised.cause, trusted=trusted)
+    context = raised.context and restore(raised.context, trusted=trusted)
     # A frozen dataclass refuses an ordinary assignment.
     BaseException.__setattr__(error, "__cause__", cause)
     BaseException.__setattr__(error, "__context__", cause if raised.context_is_cause else context)

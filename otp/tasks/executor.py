@@ -318,7 +318,9 @@ class Executor(futures.Executor):
                 from otp.tasks.program_logging import program_levels
 
                 levels = program_levels()
-            program = {"argv": tuple(sys.argv), "log_levels": levels}
+            program: dict[str, Any] = {"argv": tuple(sys.argv), "log_levels": levels}
+            if levels:
+                program["has_root_handler"] = bool(sys.modules["logging"].root.handlers)
             spec = msgspec.structs.replace(self._spec, args={**self._spec.args, **program})
             preload = (*self._preload, "logging") if levels else self._preload
             own = start(Supervisor("executor", [spec]), preload=preload)

@@ -34,6 +34,7 @@ from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
 from otp.core.requests import KillProcess, Subscribe
 from otp.core.system.safe_paths import bind
 from otp.core.transport import ProtocolError
+from otp.tasks import program_logging
 from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread
 from otp.tasks.runner import Claims, UseClaims
 from otp.worker.call import TASK_SECONDS_MAX
@@ -355,14 +356,9 @@ class OwnPoolThread(PoolThread):
                 self._disconnect()
                 super().ended()
             finally:
-                self._own.stop()
+                program_logging.handle_during(self._records, self._own.stop)
             self._read_records()
 
     def _read_records(self) -> None:
-        records = select.poll()
-        records.register(self._records, select.POLLIN)
-        if records.poll(0):
-            from otp.tasks import program_logging  # only now, since it imports logging
-
-            with printing_errors():  # it runs the handlers of the program
-                program_logging.handle(self._records)
+        with printing_errors():  # it runs the handlers of the program
+            program_logging.handle(self._records)

@@ -1,93 +1,242 @@
 """Forwards a worker's log records and warnings to the calling program.
 
-The worker has the log levels of the program. Its root logger sends each record over a socket, and
-the logger of the same name handles it in the program. Warnings are shown by the filters of the
-program.
+The worker has the log levels of the program. After its own handlers have run, it sends each record
+over a socket, and the logger of the same name handles it in the program. `log_records` converts the
+record, and `log_handlers` keeps it from being written twice. Warnings are shown by the filters of
+the program.
 """
 
 from __future__ import annotations
 
 import logging
+import os
 import pickle
+import select
 import socket
+import sys
+import threading
 import traceback
 import warnings
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from otp.core import pickling
+from otp.core import importer, pickling
+from otp.tasks import log_handlers
+from otp.tasks.log_handlers import Place, Route
 
-SEND_SECONDS_MAX = 5.0
+SEND_SECONDS_MAX = 60.0
 """How long a worker waits for a program that does not read. The record is then lost."""
-EARLY_MAX = 1_000
+EARLY_MAX = 100_000
 """Records that wait for the connection to the program. After that, the oldest are lost."""
+DATAGRAM_BYTES_MAX = 64 * 1024
+"""A larger record is sent as a file in memory."""
 TEXT_CHARS_MAX = 30_000
-"""The longest text of a record, which must fit into one datagram. The rest is cut."""
-READ_BYTES = 256 * 1024
-RECORDS_MAX = 100
-"""Records that the program handles at once, before it looks for results."""
+"""The longest text of a warning. The rest is cut."""
+RECORDS_MAX = 1_000
+"""Records that the program handles at once, before it looks for results. A socket holds fewer, so
+the records of a call come before its result."""
+
+
+def _loggers() -> list[logging.Logger]:
+    known = list(logging.root.manager.loggerDict.values())
+    return [logging.root, *(one for one in known if isinstance(one, logging.Logger))]
 
 
 def program_levels() -> dict[str, int]:
     """Returns the levels of this program's loggers, or nothing if no logger has a handler."""
-    known = logging.root.manager.loggerDict.values()
-    loggers = [logging.root, *(one for one in known if isinstance(one, logging.Logger))]
+    loggers = _loggers()
     if not any(logger.handlers for logger in loggers):
         return {}
     return {logger.name: logger.level for logger in loggers if logger.level or logger.handlers}
 
 
-class ToProgram(logging.Handler):
-    """A log handler that sends records to the calling program."""
+# ---------------------------------------------------------------- in the worker
 
-    def __init__(self) -> None:
+
+class _StandIn(logging.Handler):
+    """Stands for the root handlers of the program, as if the worker had inherited them.
+
+    So `basicConfig` does nothing, unless it removes them with `force=True`.
+    """
+
+    is_closed_by_import = False
+
+    def emit(self, record: logging.LogRecord) -> None:
+        pass
+
+    def close(self) -> None:
+        self.is_closed_by_import |= importer.imports_children
+        super().close()
+
+
+class ToProgram(logging.Handler):
+    """Sends records to the calling program.
+
+    It is on no logger: there it would disable `basicConfig`, and miss what does not propagate.
+    """
+
+    def __init__(self, has_root_handler: bool) -> None:
         super().__init__()
         self._early: deque[bytes] = deque(maxlen=EARLY_MAX)
         self._socket: socket.socket | None = None
+        self._first_levels = {logger: logger.level for logger in _loggers()}
+        self._initializer_levels: dict[logging.Logger, int] = {}
+        self._running = threading.local()
+        """Its `results` say for each handler whether it has taken the record of this thread."""
+        self._inherited, self._default = _StandIn() if has_root_handler else None, _StandIn()
+        if self._inherited is not None:
+            logging.root.addHandler(self._inherited)
 
     def connect(self, path: str) -> None:
         """Connects to the socket of the program, and sends what was logged before."""
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         sock.settimeout(SEND_SECONDS_MAX)
         sock.connect(path)
+        if self._socket is None:
+            self._initializer_levels = {logger: logger.level for logger in _loggers()}
         self.acquire()
         try:
             while self._early:
-                sock.send(self._early.popleft())
+                _send(sock, self._early.popleft())
             self._socket = sock
         finally:
             self.release()
 
-    def emit(self, record: logging.LogRecord) -> None:
+    def watch(self) -> None:
+        """Wraps the functions of `logging` that a record passes. There are no hooks for this."""
+        call_handlers, basic_config = logging.Logger.callHandlers, logging.basicConfig
+        handle, handle_error = logging.Handler.handle, logging.Handler.handleError
+        running = self._running
+
+        def call_and_forward(logger: logging.Logger, record: logging.LogRecord) -> None:
+            outer, running.results = getattr(running, "results", None), {}
+            try:
+                call_handlers(logger, record)
+                self._forward(logger, record, running.results)
+            finally:
+                running.results = outer
+
+        def handle_and_note(handler: logging.Handler, record: logging.LogRecord) -> Any:
+            results = getattr(running, "results", None)
+            if results is None:
+                return handle(handler, record)
+            passed = _handle_now(handle, handler, record)
+            results.setdefault(id(handler), bool(passed))
+            return passed
+
+        def note_error(handler: logging.Handler, record: logging.LogRecord) -> None:
+            if (results := getattr(running, "results", None)) is not None:
+                results[id(handler)] = False
+            handle_error(handler, record)
+
+        def configure(**options: Any) -> None:
+            if sys._getframe(1).f_globals is not vars(logging):
+                basic_config(**options)
+            else:  # `logging.error` wants a default handler, but the program may have its own now
+                logging.root.addHandler(self._default)
+
+        for owner, name, replacement in (
+            (logging.Logger, "callHandlers", call_and_forward),
+            (logging.Handler, "handle", handle_and_note),
+            (logging.Handler, "handleError", note_error),
+            (logging, "basicConfig", configure),
+            (logging, "lastResort", _StandIn(logging.WARNING)),
+        ):
+            setattr(owner, name, replacement)
+
+    def root_state(self) -> str:
+        """Returns what has become of the root handlers that the program had at its first call.
+
+        They are "kept", "removed", or replaced by a module that is "imported" in the program as
+        well. If there were "none", a function such as `logging.error` may have asked for a
+        "default".
+        """
+        if self._inherited is None:
+            return "default" if self._default in logging.root.handlers else "none"
+        if self._inherited in logging.root.handlers:
+            return "kept"
+        return "imported" if self._inherited.is_closed_by_import else "removed"
+
+    def _forward(
+        self, logger: logging.Logger, record: logging.LogRecord, results: dict[int, bool]
+    ) -> None:
+        from otp.tasks import log_records  # only now, since many workers log nothing
+
         try:
-            data = _encode(record)
-            if self._socket is None:
-                self._early.append(data)
-            else:
-                self._socket.send(data)
+            data = pickle.dumps((log_records.pack(record), self._route(logger, results)))
+            self.acquire()
+            try:
+                if self._socket is None:
+                    self._early.append(data)
+                else:
+                    _send(self._socket, data)
+            finally:
+                self.release()
         except Exception:
             self.handleError(record)
 
+    def _route(self, logger: logging.Logger, results: dict[int, bool]) -> Route:
+        written: dict[str, list[Place]] = {}
+        unknown: dict[str, list[str]] = {}
+        has_handler = False
+        loggers = list(log_handlers.chain(logger))
+        for one in loggers:
+            for handler in one.handlers:
+                if isinstance(handler, _StandIn | logging.NullHandler):
+                    continue
+                has_handler = True
+                listener = _stream_listener(handler)
+                for target in listener.handlers if listener else [handler]:
+                    place = log_handlers.place_of(target)
+                    if place is None:
+                        unknown.setdefault(one.name, []).append(type(target).__qualname__)
+                    elif place and results.get(id(target)):
+                        written.setdefault(one.name, []).append(place)
+        last = "" if loggers[-1] is logging.root else loggers[-1].name
+        has_own_level = self._has_own_level(logger)
+        return Route(written, unknown, last, has_handler, self.root_state(), has_own_level)
 
-def _encode(record: logging.LogRecord) -> bytes:
-    text = record.getMessage()[:TEXT_CHARS_MAX]
-    if record.exc_info and not record.exc_text:
-        record.exc_text = logging.Formatter().formatException(record.exc_info)
-    fields = {
-        **vars(record),
-        "msg": text,
-        "args": None,
-        "exc_info": None,
-        "exc_text": record.exc_text and record.exc_text[-TEXT_CHARS_MAX:],
-    }
-    extra = vars(record).keys() - vars(logging.makeLogRecord({})).keys()
-    plain = {name: fields[name] for name in fields if name not in extra}
-    for name in extra:  # only what any program can read
-        if isinstance(fields[name], str | int | float | None):
-            plain[name] = fields[name]
-    return pickle.dumps(plain)
+    def _has_own_level(self, logger: logging.Logger) -> bool:
+        """A later level does not count: it may be a module's, which the program has overridden."""
+        while not logger.level and logger.parent is not None:
+            logger = logger.parent
+        if logger.level == self._first_levels.get(logger):
+            return False
+        return self._socket is None or logger.level == self._initializer_levels.get(logger)
+
+
+def _stream_listener(handler: logging.Handler) -> Any:
+    """Returns the `QueueListener` of a handler, if it writes only to files and streams."""
+    listener = log_handlers.listener_of(handler)
+    if listener and all(isinstance(one, logging.StreamHandler) for one in listener.handlers):
+        return listener
+    return None
+
+
+def _handle_now(handle: Callable[..., Any], handler: Any, record: logging.LogRecord) -> Any:
+    """Runs a handler without its queue or buffer: the program skips only what has been written."""
+    log_handlers.share_file(handler)
+    if (listener := _stream_listener(handler)) is None:
+        passed = handle(handler, record)
+        if log_handlers.is_standard(handler, "MemoryHandler") and handler.flushOnClose:
+            handler.flush()
+    elif passed := handler.filter(record):
+        try:
+            listener.handle(handler.prepare(passed if hasattr(passed, "msg") else record))
+        except Exception:
+            handler.handleError(record)
+    return passed
+
+
+def install(levels: Mapping[str, int], has_root_handler: bool) -> ToProgram:
+    """Sets the levels of this worker's loggers, and starts to forward their records."""
+    for name, level in levels.items():
+        (logging.root if name == "root" else logging.getLogger(name)).setLevel(level)
+    to_program = ToProgram(has_root_handler)
+    to_program.watch()
+    return to_program
 
 
 def send_warning(
@@ -97,17 +246,21 @@ def send_warning(
     data = pickling.refer((str(message)[:TEXT_CHARS_MAX], category, file, line))[0]
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock, suppress(OSError):
         sock.settimeout(SEND_SECONDS_MAX)
-        sock.sendto(pickle.dumps(data), path)
+        sock.connect(path)
+        _send(sock, pickle.dumps((data, None)))
 
 
-def install(levels: Mapping[str, int]) -> ToProgram:
-    """Sets the levels of this worker's loggers. Returns the handler of its root logger."""
-    handler = ToProgram()
-    logging.root.addHandler(handler)
-    for name, level in levels.items():
-        (logging.root if name == "root" else logging.getLogger(name)).setLevel(level)
-    return handler
+def _send(sock: socket.socket, data: bytes) -> None:
+    if len(data) <= DATAGRAM_BYTES_MAX:
+        sock.send(data)
+        return
+    with open(os.memfd_create("otp-log-record"), "wb") as file:
+        file.write(data)
+        file.flush()
+        socket.send_fds(sock, [b"file"], [file.fileno()])
 
+
+# ---------------------------------------------------------------- in the program
 
 _warning_registry: dict[Any, int] = {}
 """The warnings of all workers that the program has shown."""
@@ -115,19 +268,62 @@ _warning_registry: dict[Any, int] = {}
 
 def handle(sock: socket.socket) -> None:
     """Gives the records and warnings that have arrived to `logging` and `warnings`."""
+    for data in _arrived(sock):
+        _handle(data)
+
+
+def handle_during(sock: socket.socket, stop: Callable[[], object]) -> None:
+    """Calls `stop`, and handles what workers log meanwhile. A full socket would hold them up."""
+    arrived: list[bytes] = []
+    try:
+        stopped = os.eventfd(0)
+    except OSError:  # there are too many open files, but the node must stop
+        stop()
+        return
+
+    def read() -> None:
+        poll = select.poll()
+        poll.register(sock, select.POLLIN)
+        poll.register(stopped, select.POLLIN)
+        while stopped not in dict(poll.poll()):
+            arrived.extend(_arrived(sock))
+
+    reader = threading.Thread(target=read, name="otp-last-records", daemon=True)
+    with suppress(RuntimeError):  # there are no more threads; the socket holds some records
+        reader.start()
+    try:
+        stop()
+    finally:
+        os.eventfd_write(stopped, 1)
+        if reader.is_alive():
+            reader.join()
+        os.close(stopped)
+    for data in arrived:
+        _handle(data)
+
+
+def _arrived(sock: socket.socket) -> Iterator[bytes]:
     for _ in range(RECORDS_MAX):
         try:
-            data = pickle.loads(sock.recv(READ_BYTES))
+            data, fds, _, _ = socket.recv_fds(sock, DATAGRAM_BYTES_MAX, 1)
         except BlockingIOError:
             return
-        if isinstance(data, dict):
-            record = logging.makeLogRecord(data)
-            logger = logging.getLogger(record.name)
-            if logger.isEnabledFor(record.levelno):
-                logger.handle(record)
-            continue
-        try:
-            text, category, file, line = pickling.loads(data)
+        for fd in fds:
+            with open(fd, "rb") as file:
+                file.seek(0)
+                data = file.read()
+        yield data
+
+
+def _handle(data: bytes) -> None:
+    from otp.tasks import log_records
+
+    try:
+        content, route = pickle.loads(data)
+        if route is not None:
+            log_handlers.deliver(log_records.unpack(content), route)
+        else:
+            text, category, file, line = pickling.loads(content)
             warnings.warn_explicit(text, category, file, line, registry=_warning_registry)
-        except Exception as error:  # a filter of the program makes it an error
-            traceback.print_exception(error)
+    except (Exception, SystemExit) as error:  # of a handler or a filter of the program
+        traceback.print_exception(error)

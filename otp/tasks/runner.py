@@ -185,7 +185,7 @@ class PoolRunner(Runner):
     If the `initializer` fails, the process answers the next call with its exception, and exits. The
     process also exits after `tasks_max` calls, or after a call that has left it with more than
     `memory_max` bytes. 0 is no limit. It is killed if a call takes longer than `seconds_max`.
-    `finalizer` runs at its exit. `argv` and `log_levels` are those of the program.
+    `finalizer` runs at its exit. `argv`, `log_levels` and `has_root_handler` describe the program.
     """
 
     restart_timer: ClassVar[Callable[[], None] | None] = None
@@ -201,6 +201,7 @@ class PoolRunner(Runner):
         finalizer: Callable[[], object] | None = None,
         argv: tuple[str, ...] = (),
         log_levels: dict[str, int] | None = None,
+        has_root_handler: bool = True,
     ) -> None:
         super().__init__()
         self._tasks, self._tasks_max, self._memory_max = 0, tasks_max, memory_max
@@ -219,7 +220,7 @@ class PoolRunner(Runner):
         if log_levels:
             from otp.tasks import program_logging
 
-            self._logging = program_logging.install(log_levels)
+            self._logging = program_logging.install(log_levels, has_root_handler)
         if initializer is not None:
             self.continue_with(partial(initializer, *arguments))
 
