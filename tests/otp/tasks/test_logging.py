@@ -63,6 +63,7 @@ for handler in logging.StreamHandler(), logging.StreamHandler(sys.stdout):
     log.addHandler(handler)
 log.addHandler(logging.FileHandler("a.log", delay=True))
 def setup(): logging.basicConfig(level="INFO"); log.addHandler(logging.FileHandler("b.log"))
+def work(): log.info("one")  # with more, the lines of two processes would come in any order
 """,
     "a rotating file": """
 log.addHandler(logging.handlers.RotatingFileHandler("a.log", maxBytes=30, backupCount=9))
