@@ -42,6 +42,8 @@ SOAK_DEPLOYS ?= 150
 SOAK_COMMITS ?= 500
 # How many random classes `make soak` calls both directly and through a handle.
 SOAK_CLASSES ?= 2000
+# How many random scripts it runs with `otp.Executor` and with the standard pool.
+SOAK_SCRIPTS ?= 200
 # Containers often set it. Without compiled files, each process of a test would compile all modules
 # again: that takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
@@ -211,6 +213,8 @@ soak: $(READY)
 		|| failed="$$failed votes"; \
 	$(BIN)/python -m tests.differential --seed $$seed --classes $(SOAK_CLASSES) \
 		|| failed="$$failed classes"; \
+	$(BIN)/python -m tests.differential.scripts --seed $$seed --scripts $(SOAK_SCRIPTS) \
+		|| failed="$$failed scripts"; \
 	$(BIN)/python -m tests.system.releases.random_deploys --seed $$seed --steps $(SOAK_DEPLOYS) \
 		|| failed="$$failed deploys"; \
 	$(BIN)/python -m tests.system.releases.random_commits --seed $$seed --steps $(SOAK_COMMITS) \

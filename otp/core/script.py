@@ -4,24 +4,34 @@ A worker never imports the script of a program. It has one module for each progr
 code. This module is `sys.modules["__main__"]` while code of the program runs, so that pickle, type
 hints and decorators find the names of the script. `otp.core.script_variables` sends the variables.
 
-In the program itself, the same references lead to its own `__main__`.
+In the program itself, the same references lead to its own `__main__`. A host such as Streamlit
+replaces that module for each run, so one process can have many scripts. Each is a `Program`.
 """
 
 from __future__ import annotations
 
 import builtins
+import gc
 import importlib
 import io
+import itertools
 import os
 import pickle
 import sys
-from collections.abc import Iterable
+import weakref
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from types import CellType, ModuleType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
+T = TypeVar("T")
 MAIN = "__main__"
 DELETED = b""
 """The data of an attribute that the program has deleted."""
+CENSUS = "<scripts>"
+"""The path of a variable whose text is a `census`. Older workers ignore it."""
+ANCHOR = "__otp_script_"
+"""Begins the name of the variable by which a replaced script keeps its `Program` alive."""
 
 
 class Variable(NamedTuple):
@@ -44,15 +54,43 @@ class NotImported(Exception):
     """A pickle needs a module that is not imported yet. See `may_import`."""
 
 
-class Program:
-    """This process's copy of another program's global variables, kept in a module.
+class Snapshot:
+    """Stands for workers that started together. Each variable is pickled once for them.
 
-    `is_own` is True if the module is that of the script itself. No pickle changes this one.
+    A change inside a large value goes unnoticed, so only a new snapshot gets it.
     """
 
-    def __init__(self, id: str, module: ModuleType, *, is_own: bool) -> None:
-        self.id, self.module, self.is_own = id, module, is_own
+
+snapshot = Snapshot()
+"""That of the workers that were started last. An executor has its own."""
+
+
+def renew_snapshot() -> None:
+    """Lets the workers that start next get the variables as they are now."""
+    global snapshot  # noqa: PLW0603 - it is a fact about this process
+    snapshot = Snapshot()
+
+
+class Program:
+    """The global variables of a script, or this process's copy of them, kept in `module`.
+
+    `is_own` is True if they are those of the script itself. No pickle changes these.
+    """
+
+    sender: Any = None
+    """Sends the variables, once that is needed. See `script_variables`."""
+
+    def __init__(self, id: str, variables: dict[str, Any], module: ModuleType | None) -> None:
+        self.id, self.variables = id, variables
+        self.module, self.is_own = module, module is None
+        """A script's own module belongs to its host."""
+        self.watch: weakref.ref[ModuleType] | None = None
+        """Notices when the host drops the module."""
+        self.facts: dict[tuple[Any, type], Any] = {}
+        """What is known about its classes. See `class_caches`."""
         self.pid = os.getpid()
+        self.census = ""
+        """The last one that came with this copy, to pass it on."""
         self.started = 0
         """The version of the program's variables when this worker was declared. What an initializer
         has set is newer."""
@@ -68,18 +106,30 @@ class Program:
         self.received = 0
         """The size of all pickled variables that have arrived."""
 
-    def apply(self, variables: Iterable[Variable]) -> None:
-        """Sets the variables that have changed in the program since it last sent them.
+    def __reduce__(self) -> Any:
+        """Lets a tool pickle all variables of a script, although ANCHOR is among them."""
+        return str, (self.id,)
+
+    def changes(self, started: int, sent: Iterable[tuple[Any, ...]]) -> list[Variable]:
+        """Returns the variables that have changed since they were last sent.
 
         The others keep the value that they have here. Raises UnknownVariable.
         """
         if self.is_own:
-            return
-        variables = list(variables)
+            return []
+        self.started = max(self.started, started)
+        variables = [*map(Variable._make, sent)]
+        if variables and variables[-1].path == CENSUS:
+            self.census = str(variables.pop().data)
+            release(self.census)
         self.received += sum(len(new.data) for new in variables if new.data)
         changed = [new for new in variables if self._needs_update(new)]
         if missing := [new.path for new in changed if new.data is None]:
             raise UnknownVariable(missing)
+        return changed
+
+    def receive(self, changed: list[Variable]) -> None:
+        """Keeps the pickles of variables, for `apply` and `find`."""
         for path, version, data in changed:
             self.versions[path] = version
             if isinstance(data, str):
@@ -87,12 +137,15 @@ class Program:
             elif data is not None:
                 self.unsent.pop(path, None)
                 self._waiting[path] = data
+
+    def apply(self, changed: list[Variable]) -> None:
+        """Sets variables that were received."""
         for path, *_ in changed:
             self._load(path)
         while self._unfinished:
             unpickler = self._unfinished.pop()
             while unpickler.has_more():
-                unpickler.load()
+                unpickler.load_in_main()
 
     def _needs_update(self, new: Variable) -> bool:
         if new.path in self.versions:
@@ -102,7 +155,7 @@ class Program:
     def _has(self, path: str) -> bool:
         owner, _, name = path.rpartition(".")
         if not owner:
-            return name in self.module.__dict__
+            return name in self.variables
         return self._has(owner) and name in getattr(self.find(owner), "__dict__", ())
 
     def _load(self, path: str) -> None:
@@ -113,7 +166,7 @@ class Program:
                 type.__delattr__(self.find(owner), name)
         elif data is not None:
             unpickler = Unpickler(data, self)
-            self.set(path, unpickler.load())
+            self.set(path, unpickler.load_in_main())
             if unpickler.has_more():
                 self._unfinished.append(unpickler)
 
@@ -123,7 +176,7 @@ class Program:
         if name in self._waiting:
             self._load(name)
         try:
-            value = self.module.__dict__[name]
+            value = self.variables[name]
         except KeyError:
             why = self.unsent.get(name)
             if why is not None:
@@ -140,7 +193,7 @@ class Program:
         """Sets a global variable or an attribute of a class."""
         owner, _, name = path.rpartition(".")
         if not owner:
-            self.module.__dict__[name] = value
+            self.variables[name] = value
             return
         cls = self.find(owner)
         if name == "_abc_impl":
@@ -183,6 +236,17 @@ class Unpickler(pickle.Unpickler):
     def has_more(self) -> bool:
         """Whether the data has another pickle."""
         return self._file.tell() < len(self._file.getvalue())
+
+    def load_in_main(self) -> Any:
+        """Loads the next value, while the copy of the script is `__main__`."""
+        if self._program is None or self._program.module is None:
+            return self.load()  # another thread of the host may be replacing `__main__`
+        before = sys.modules[MAIN]
+        sys.modules[MAIN] = self._program.module
+        try:
+            return self.load()
+        finally:
+            sys.modules[MAIN] = before
 
     def persistent_load(self, path: str) -> Any:
         """Returns the variable with this name."""
@@ -227,72 +291,229 @@ def imported(name: str, *_: Any) -> ModuleType:
 
 # ---------------------------------------------------------------- the programs of this process
 
-_programs: dict[str, Program] = {}
-_own: dict[tuple[int, int], Program] = {}
-"""Those whose script runs in this process, by their module and this process."""
+Programs = dict[str, Program | weakref.ref[Program]]
+_programs: Programs = {}
+"""By their ids. A script that was replaced or released has only a weak reference here."""
+_own: dict[tuple[int, int], str] = {}
+"""The ids of the scripts that run in this process, by their variables and this process."""
+_origins: dict[int, str] = {}
+"""The beginning of these ids, by the process. They end in a number of fixed width."""
+_numbers = itertools.count(1)
+_last_freed: dict[str, str] = {}
+"""The greatest id that was freed, by its origin."""
+discoveries = 0
+"""The number of scripts that were first seen after they had been replaced."""
+on_freed: list[Callable[[], None]] = []
+"""Called in any thread, by the garbage collector, when a script of this process has been freed."""
+on_let_go: list[Callable[[], None]] = []
+"""Called in any thread when a script is replaced or released, to empty caches."""
+on_release: list[Callable[[str], None]] = []
+"""Called with the id of a copy that is released."""
+
+
+def _origin(id: str) -> str:
+    return id.partition("-")[0]
+
+
+def _lookup(id: str) -> Program | None:
+    entry = _programs.get(id)
+    return entry() if isinstance(entry, weakref.ref) else entry
+
+
+def _known() -> list[Program]:
+    return [*filter(None, map(_lookup, [*_programs]))]
 
 
 def get(id: str) -> Program:
     """Returns a program. Creates its module at the first time."""
-    program = _programs.get(id)
+    program = _lookup(id)
     if program is None:
         module = ModuleType(MAIN)
         module.__dict__["__builtins__"] = builtins
-        program = _programs[id] = Program(id, module, is_own=False)
+        program = _programs[id] = Program(id, module.__dict__, module)
     return program
 
 
 def current() -> Program:
     """Returns the program whose module is `__main__` now."""
     module = sys.modules[MAIN]
-    for program in _programs.values():
-        # After a fork, a program has other variables than its parent, and becomes a new one.
-        if program.module is module and not (program.is_own and program.pid != os.getpid()):
-            return program
-    new = Program(os.urandom(8).hex(), module, is_own=True)
-    program = _own.setdefault((id(module), os.getpid()), new)  # two threads get the same one
-    _programs[program.id] = program
-    return program
+    return _with_variables(module.__dict__) or _add_own(module.__dict__, module)
+
+
+def owner(variables: dict[str, Any]) -> Program | None:
+    """Returns the script with these global variables, even if it is no longer `__main__`.
+
+    A dict for `exec` is no script: it has no `__loader__`, or a copy of that of `__main__`.
+    """
+    global discoveries  # noqa: PLW0603 - it is a fact about this process
+    main = sys.modules[MAIN].__dict__
+    if variables is main:
+        return current()
+    if variables.get("__name__") != MAIN:
+        return None
+    if (found := _with_variables(variables)) is not None or "__loader__" not in variables:
+        return found
+    if variables["__loader__"] is not None and variables["__loader__"] is main.get("__loader__"):
+        return None
+    discoveries += 1
+    return _add_own(variables, None)
+
+
+def discovering(dump: Callable[..., T], *arguments: Any) -> T:
+    """Pickles something, and does it again if one of its functions has led to an unknown script.
+
+    The classes of that script were pickled by value until then, and would exist twice.
+    """
+    before = discoveries
+    try:
+        result = dump(*arguments)
+        if discoveries == before:
+            return result
+    except Exception:
+        if discoveries == before:
+            raise
+    return dump(*arguments)
+
+
+def _with_variables(variables: dict[str, Any]) -> Program | None:
+    # After a fork, a program has other variables than its parent, and becomes a new one.
+    own = _lookup(_own.get((id(variables), os.getpid()), ""))
+    if own is not None and own.variables is variables:
+        return own
+    return next((one for one in _known() if one.variables is variables and not one.is_own), None)
+
+
+def _add_own(variables: dict[str, Any], module: ModuleType | None) -> Program:
+    pid = os.getpid()
+    origin = _origins.setdefault(pid, os.urandom(8).hex())
+    new = Program(f"{origin}-{next(_numbers):08x}", variables, None)
+    _programs[new.id] = new
+    place = id(variables), pid
+    first = _lookup(_own.setdefault(place, new.id))  # two threads get the same one
+    if first is not None and first is not new and first.variables is variables:
+        del _programs[new.id]
+        return first
+    _own[place] = new.id
+    with suppress(TypeError):  # there is no module, or it allows no weak reference
+        new.watch = weakref.ref(module, lambda _: _let_go(new))  # type: ignore[arg-type]
+    for program in _known():
+        if program.is_own and program.variables is not sys.modules[MAIN].__dict__:
+            _let_go(program)
+    return new
+
+
+def _let_go(program: Program) -> None:
+    """Lets a program live only as long as some code or object uses its variables.
+
+    A dict allows no weak reference, so the variables themselves must hold the program. That waits
+    until now, since a new name would disturb a loop over `globals()`.
+    """
+    for empty in on_let_go:
+        empty()
+    key, place = program.id, (id(program.variables), program.pid)
+    if _programs.get(key) is not program:
+        return
+    is_own = program.is_own
+
+    def forget(reference: weakref.ref[Program]) -> None:
+        if _programs.get(key) is reference:
+            del _programs[key]
+        if is_own and place[1] == os.getpid():
+            if _own.get(place) == key:
+                del _own[place]
+            _last_freed[_origin(key)] = max(key, _last_freed.get(_origin(key), ""))
+            for notify in [*on_freed]:
+                notify()
+
+    program.variables[f"{ANCHOR}{key}__"] = program
+    _programs[key] = weakref.ref(program, forget)
+
+
+def census() -> str:
+    """Names the last script that this process has freed, and those that it still has.
+
+    It is empty until one is freed.
+    """
+    last = _last_freed.get(_origins.get(os.getpid(), ""))
+    return " ".join([last, *(one.id for one in _known() if one.is_own)]) if last else ""
+
+
+def release(census: str) -> None:
+    """Frees the copies of the scripts that their process has freed, unless they are in use here.
+
+    A census may be old or late, since it says nothing about later scripts.
+    """
+    last, *alive = census.split()
+    gone = [
+        key
+        for key, entry in [*_programs.items()]
+        if _origin(key) == _origin(last) and key <= last and key not in alive
+        if isinstance(entry, Program) and not entry.is_own
+    ]
+    for key in gone:
+        for forget in on_release:
+            forget(key)
+        _let_go(get(key))
+    if gone:
+        gc.collect()  # its functions and variables are a cycle, which large data does not trigger
 
 
 def all_programs() -> list[Program]:
     """Returns the programs whose code has arrived here. The one that runs now is the first."""
-    first = current()
-    return [first, *(other for other in _programs.values() if other is not first)]
+    first, pid = current(), os.getpid()
+    others = [one for one in _known() if one is not first and (one.pid == pid or not one.is_own)]
+    return [first, *others]
 
 
 def enter(id: str = "") -> None:
     """Makes the module of a program `__main__`. The default is the first that has sent code."""
-    programs = [get(id)] if id else [one for one in _programs.values() if not one.is_own]
-    if programs:
-        sys.modules[MAIN] = programs[0].module
+    modules = [get(id).module] if id else [one.module for one in _known()]
+    if module := next(filter(None, modules), None):
+        sys.modules[MAIN] = module
 
 
-def all_known() -> dict[str, Program]:
+def leave(id: str) -> None:
+    """Undoes `enter`, so that `__main__` does not keep a copy alive."""
+    if sys.modules[MAIN] is get(id).module:
+        enter("none")
+
+
+def all_known() -> Programs:
     """Returns the programs of this process by their ids, for `swap`."""
     return _programs
 
 
-def swap(programs: dict[str, Program]) -> dict[str, Program]:
+def swap(programs: Programs) -> Programs:
     """Replaces the programs of this process. Returns those that it had."""
     global _programs
     before, _programs = _programs, programs
     return before
 
 
+Need = tuple[Program, str]
+"""A global variable that a pickle uses."""
+Sent = tuple[str, int, Iterable[tuple[Any, ...]]]
+"""The id of a program, its `started`, and its variables."""
+
+
 def load(
-    id: str, started: int, variables: Iterable[tuple[Any, ...]], data: Any, buffers: Any = ()
+    id: str,
+    started: int,
+    variables: Iterable[tuple[Any, ...]],
+    data: Any,
+    buffers: Any = (),
+    others: Sequence[Sent] = (),
 ) -> Any:
-    """Unpickles a value that uses code or global variables of a program."""
-    program = get(id)
-    program.started = max(program.started, started)
-    before = sys.modules[MAIN]
-    sys.modules[MAIN] = program.module
-    try:
-        program.apply(map(Variable._make, variables))
-        return Unpickler(data, program, buffers).load()
-    finally:
-        sys.modules[MAIN] = before
+    """Unpickles a value that uses code or global variables of a program, and of `others`."""
+    first = get(id)
+    if variables or started or others:
+        changes = {first: first.changes(started, variables)}
+        changes |= {get(other): get(other).changes(*sent) for other, *sent in others}  # type: ignore[arg-type]
+        for program, changed in changes.items():  # first, since they may refer to each other
+            program.receive(changed)
+        for program, changed in changes.items():
+            program.apply(changed)
+    return Unpickler(data, first, buffers).load_in_main()
 
 
 def find(id: str, path: str) -> Any:
@@ -307,4 +528,4 @@ def cell(id: str, number: int) -> CellType:
 
 def namespace(id: str) -> dict[str, Any]:
     """Returns all global variables of a program."""
-    return get(id).module.__dict__
+    return get(id).variables

@@ -1,7 +1,7 @@
 """Pickles by value what other processes cannot import: code of scripts, notebooks and closures.
 
-Global variables of a script are pickled as references, and `needs` names them. See `script` and
-`script_variables`. cloudpickle handles classes and functions that are defined in other functions.
+Global variables of a script are pickled as references. See `script` and `script_variables`.
+cloudpickle handles classes and functions that are defined in other functions.
 
 Import this module only on demand: it loads logging and threading, which double the time of a fork.
 """
@@ -22,7 +22,7 @@ import types
 import typing
 import weakref
 from collections import ChainMap
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from types import BuiltinFunctionType, CodeType, FunctionType
 from typing import IO, Any, ClassVar
@@ -37,7 +37,7 @@ from otp.core.hints.reading import annotations_of, is_alias
 from otp.core.hints.reducers import HintReducer
 from otp.core.importer import is_importable
 from otp.core.pickled import Reduced
-from otp.core.script import MAIN, Program
+from otp.core.script import MAIN, Need, Program
 
 _NEVER_SENT = ("__msgspec_cache__", "__annotate__", "__annotate_func__", "__annotations_cache__")
 """Caches of a class, and the code of its annotations, which are sent as values instead."""
@@ -105,13 +105,11 @@ def _make_lru_cache(function: Callable[..., Any], parameters: dict[str, Any]) ->
 
 
 _LRU_CACHE = type(functools.lru_cache(len))
+_NAME = re.compile(r"[^\W\d]\w*")
 
 
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
-    """Pickles a value with references to the global variables of a program.
-
-    `needs` has the names of these variables, also of those that its code uses.
-    """
+    """Pickles a value with references to the global variables of scripts."""
 
     dispatch_table: ClassVar[Any] = ChainMap(
         {
@@ -125,14 +123,26 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
 
     def __init__(self, file: IO[bytes], *, path: str = "", **options: Any) -> None:
         super().__init__(file, **options)
-        self.needs: set[str] = set()
-        self.references: dict[str, Any] = {}
+        self.program: Program | None = None
+        """The first script that the value uses."""
+        self.references: dict[Need, Any] = {}
         """The values to which the pickle refers, by their names."""
+        self._needs: set[Need] = set()
+        self._mentioned: set[str] = set()
+        """Names in type hints, which do not say to which script they belong."""
         self._path = path
         """The variable that is pickled itself, by value."""
         self._programs = script.all_programs()
         self._cells: dict[int, Cell] = {}
         self._hints = HintReducer()
+
+    def needs(self, program: Program) -> frozenset[Need]:
+        """Returns the variables that the value or its code uses. Hints belong to `program`."""
+        return frozenset([*self._needs, *((program, name) for name in self._mentioned)])
+
+    def _need(self, program: Program, names: Iterable[str]) -> None:
+        self.program = self.program or program
+        self._needs.update((program, name) for name in names)
 
     def reducer_override(self, obj: Any) -> Any:
         """Returns how to pickle an object by value or reference. See `pickle.Pickler`."""
@@ -146,11 +156,10 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         if (found := self._hints.reduce(obj)) is not None:
             return self._with_late_state(obj, found)
         if isinstance(obj, FunctionType):
-            for program in self._programs:
-                if obj.__globals__ is program.module.__dict__:
-                    return self._reduce_function(obj, program.id)
+            if (program := script.owner(obj.__globals__)) is not None:
+                return self._reduce_function(obj, program)
             if _is_library(module) and not is_importable(obj):
-                return self._reduce_function(obj, "")
+                return self._reduce_function(obj, None)
         if isinstance(obj, type) and issubclass(obj, msgspec.Struct) and not is_importable(obj):
             find = functools.partial(_find_struct, _struct_id(obj))
             return _reduce_struct(obj, find, _describe_struct(obj))
@@ -184,25 +193,27 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
     def _reference(self, obj: Any) -> Any:
         """Returns a reference, if the object is a global variable of a script by its own name."""
         path = getattr(obj, "__qualname__", None) or getattr(obj, "__name__", None)
-        if not isinstance(path, str) or "<" in path or path == self._path:
+        if not isinstance(path, str) or "<" in path:
             return None
         for program in self._programs:
-            if attribute(program.module, path) is obj:
-                self.needs.add(path.partition(".")[0])
-                self.references[path] = obj
+            if variable(program, path) is obj:
+                if path == self._path and program is self.program:
+                    return None
+                self._need(program, [path.partition(".")[0]])
+                self.references[program, path] = obj
                 return script.find, (program.id, path)
         return None
 
-    def _reduce_function(self, function: FunctionType, program: str) -> tuple[Any, ...]:
+    def _reduce_function(self, function: FunctionType, program: Program | None) -> tuple[Any, ...]:
         """Pickles code, but not its global variables: those are in the module of the program."""
         if program:
-            self.needs.update(names_in(function.__code__), ["__package__"])
-            for text in _texts(annotations_of(function)):
-                self._needs_text(text)
+            hinted = _NAME.findall(" ".join(_texts(annotations_of(function))))
+            self._need(program, [*names_in(function.__code__), "__package__", *hinted])
         state = _function_state(function)
         cells = [self._cell(cell) for cell in function.__closure__ or ()]
         contents = [(cell, cell.cell.cell_contents) for cell in cells if not _is_empty(cell.cell)]
-        arguments = program or function.__module__, bool(program), function.__code__, tuple(cells)
+        where = program.id if program else function.__module__
+        arguments = where, bool(program), function.__code__, tuple(cells)
         whole_state = state, dict(function.__dict__), contents
         return _make_function, arguments, whole_state, None, None, _set_function_state
 
@@ -210,7 +221,7 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]  # it has no types
         return self._cells.setdefault(id(cell), Cell(cell))
 
     def _needs_text(self, text: str) -> None:
-        self.needs.update(re.findall(r"[^\W\d]\w*", text))
+        self._mentioned.update(_NAME.findall(text))
 
 
 class Cell(Reduced):
@@ -297,6 +308,13 @@ def attribute(owner: Any, path: str) -> Any:
     return owner
 
 
+def variable(program: Program, path: str) -> Any:
+    """Returns a global variable of a script, or an attribute of one. None if it is missing."""
+    name, _, rest = path.partition(".")
+    value = program.variables.get(name)
+    return attribute(value, rest) if rest else value
+
+
 # ---------------------------------------------------------------- names that code uses
 
 _GLOBAL_STEPS = frozenset(
@@ -347,6 +365,8 @@ class VariablePickler(Pickler):
     ) -> None:
         super().__init__(file, path=path, protocol=5)
         self._program, self._names, self._cells = program, names, cells
+        self.program = program
+        self._programs.insert(0, program)
         self._value: Any = None
         self._late: list[Reduced] = []
 
@@ -378,8 +398,8 @@ class VariablePickler(Pickler):
         if name == self._path and obj is self._value:
             self._value = None  # the first time, it is the value that is pickled here
             return None
-        self.needs.add(name.partition(".")[0])
-        self.references[name] = obj
+        self._needs.add((self._program, name.partition(".")[0]))
+        self.references[self._program, name] = obj
         return name
 
     def _cell(self, cell: types.CellType) -> Cell:

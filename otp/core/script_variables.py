@@ -1,10 +1,8 @@
 """Sends the code and the global variables of a script to other processes, each change once.
 
-`Sender` remembers what each variable was when it was last sent. A change is
-
-- a new assignment,
-- for values up to COMPARED_BYTES_MAX also a change inside, which their pickle shows,
-- for larger ones another length.
+`Sender` remembers what each variable was when it was last sent. A change is a new assignment, or
+another `script_content.content`. It gives the variable a new version, which replaces the value in
+running workers. Workers that start later get a new pickle in any case: see `script.Snapshot`.
 
 Classes change attribute by attribute. A `Bundle` has all variables that some code needs: those that
 it names, those that these name, and so on.
@@ -12,15 +10,15 @@ it names, those that these name, and so on.
 
 from __future__ import annotations
 
-import functools
 import io
 import pickle
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from enum import Enum
 from itertools import repeat
-from types import BuiltinFunctionType, FunctionType, MappingProxyType, ModuleType, NoneType
-from typing import Any
+from types import FunctionType
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
 
 from otp.core import script
 from otp.core.messages import LARGE_BYTES_MIN
@@ -32,125 +30,58 @@ from otp.core.pickled import (
     dump_inheritable,
     keep_large,
 )
-from otp.core.script import DELETED, MAIN, Program, Variable
+from otp.core.script import CENSUS, DELETED, MAIN, Need, Program, Snapshot, Variable
+from otp.core.script_content import CODE, FIXED, content, has_content
 from otp.core.script_pickler import (
     ANY_NAME,
     Cell,
     Pickler,
     VariablePickler,
-    attribute,
     attributes_of,
     is_imported,
     is_script_class,
+    variable,
 )
 
-COMPARED_BYTES_MAX = 64 * 1024
-"""The largest pickle of a variable that is compared before each call."""
 LARGE_VARIABLE_BYTES_MIN = 16 * 1024
 """The pickle of a variable of this size is sent to each process once."""
-PARTS_DEPTH_MAX = 4
-PARTS_MAX = 1_000
-"""Limits for values that are compared part by part."""
 BUNDLES_MAX = 256
-"""Bundles that a program keeps. The oldest is removed first."""
-_FIXED = frozenset({int, float, complex, str, bytes, bool, NoneType, ModuleType, range})
-_CODE = (
-    type,
-    BuiltinFunctionType,
-    staticmethod,
-    classmethod,
-    property,
-    functools.cached_property,
-    type(functools.lru_cache(len)),
-)
+"""Bundles that a program keeps for a snapshot. The oldest is removed first."""
 _IGNORED = frozenset({"__name__", "__builtins__", "__loader__", "__spec__", "__cached__"})
 _COMPUTED = ("._abc_impl", ".__annotations__")
 """Attributes that are computed anew each time."""
 _NOTHING = object()
-
-
-class _TooLarge(Exception):
-    """The pickle of a value is larger than COMPARED_BYTES_MAX."""
-
-
-class _ShortFile:
-    """A write buffer that collects a pickle of up to COMPARED_BYTES_MAX."""
-
-    def __init__(self) -> None:
-        self.parts: list[bytes] = []
-        self._size = 0
-
-    def write(self, data: Any) -> None:
-        self._size += len(data)
-        if self._size > COMPARED_BYTES_MAX:
-            raise _TooLarge
-        self.parts.append(bytes(data))
+_ANY_SNAPSHOT = Snapshot()
+"""Has the pickles of values that cannot change inside."""
 
 
 def _is_fixed(path: str, value: Any) -> bool:
     """Whether only a new assignment can change a variable with this value."""
-    if type(value) in _FIXED:
+    if type(value) in FIXED:
         return True
     if "." in path and (path.endswith("__") or hasattr(type(value), "__get__")):
         return True  # what Python adds to a class, and its methods and properties
     if isinstance(value, FunctionType):
         return value.__module__ != MAIN or all(name.startswith("__") for name in value.__dict__)
-    return isinstance(value, _CODE)
+    return isinstance(value, CODE)
 
 
-class _Same:
-    """Identifies an immutable value. It holds a reference, so that the id is not reused."""
+class _Pickle(NamedTuple):
+    """A variable as it is sent. If it cannot be pickled, `data` is a text that says why."""
 
-    __slots__ = ("_value",)
-
-    def __init__(self, value: Any) -> None:
-        self._value = value
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, _Same) and self._value is other._value
-
-    __hash__ = None  # type: ignore[assignment]
-
-
-def content(value: Any, depth: int = 0) -> Any:
-    """Returns what changes with the content of a value: its pickle, or the length of a large one.
-
-    Values with code that cannot be pickled by name are compared part by part.
-    """
-    if type(value) in _FIXED or isinstance(value, _CODE):
-        return _Same(value)
-    if isinstance(value, MappingProxyType):
-        return _Same(value), len(value)
-    if not isinstance(value, FunctionType):
-        file = _ShortFile()
-        try:
-            pickle.Pickler(file, 5).dump(value)
-            return b"".join(file.parts)
-        except _TooLarge:
-            return _length(value)
-        except Exception:  # it has code of the script, or a lock
-            if depth == PARTS_DEPTH_MAX or _length(value) > PARTS_MAX:
-                return _length(value)
-    elif depth:
-        return _Same(value)
-    parts = value if isinstance(value, dict | list | tuple) else getattr(value, "__dict__", None)
-    if parts is None:
-        size = _length(value)
-        return _Same(value) if size < 0 else (_Same(value), size)
-    pairs = parts.items() if isinstance(parts, dict) else enumerate(parts)
-    return [(key, content(part, depth + 1)) for key, part in [*pairs]]
+    data: bytes | str
+    needs: frozenset[Need]
+    references: dict[Need, Any]
 
 
 class _Sent:
     """The last known state of a variable, for detecting changes."""
 
-    __slots__ = ("content", "data", "needs", "order", "references", "value", "version")
+    __slots__ = ("content", "order", "pickles", "value", "version")
 
     def __init__(self, path: str, value: Any, content: Any, version: int) -> None:
         self.value, self.content, self.version = value, content, version
-        self.data: bytes | str | None = None
-        self.needs: frozenset[str] = frozenset()
-        self.references: dict[str, Any] = {}
+        self.pickles: WeakKeyDictionary[Snapshot, _Pickle] | None = None
         self.order = 101
         """Classes come first, then functions: other values may need them when they are loaded."""
         if is_script_class(value, path):
@@ -162,8 +93,8 @@ class _Sent:
 class _Group:
     """A global variable, together with its attributes if it is a class of the script."""
 
-    def __init__(self, value: Any, sent: dict[str, _Sent]) -> None:
-        self.value, self.sent = value, sent
+    def __init__(self, program: Program, value: Any, sent: dict[str, _Sent]) -> None:
+        self._program, self.value, self.sent = program, value, sent
         self._changing = [entry for entry in sent.values() if entry.content is not None]
         self._classes = [
             (
@@ -181,7 +112,7 @@ class _Group:
         for attributes, keys, ids in self._classes:
             if [*map(id, attributes.values())] != ids or [*attributes] != keys:
                 return False
-        return all(_has_content(one.value, one.content) for one in self._changing)
+        return all(has_content(self._program, one.value, one.content) for one in self._changing)
 
 
 class Bundle:
@@ -193,6 +124,7 @@ class Bundle:
         latest: dict[str, _Group],
         groups: dict[str, _Group],
         missing: set[str],
+        pickles: dict[str, _Pickle],
         *,
         is_any: bool,
     ) -> None:
@@ -203,7 +135,10 @@ class Bundle:
         self._all_names = [*main] if is_any else None
         sent = [pair for group in groups.values() for pair in group.sent.items()]
         sent.sort(key=lambda pair: pair[1].order)
-        self.variables = [Variable(path, one.version, one.data) for path, one in sent]
+        self.variables = [Variable(path, one.version, pickles[path].data) for path, one in sent]
+        needs = (need for one in pickles.values() for need in one.needs)
+        self.foreign = frozenset(need for need in needs if need[0].variables is not main)
+        """What these variables need from other scripts."""
         self.packed: dict[str, Any] = {}
         """Functions that were packed with these variables."""
 
@@ -226,7 +161,7 @@ class Sender:
     """Finds and pickles the variables of a program."""
 
     def __init__(self, program: Program) -> None:
-        self._program, self._main = program, program.module.__dict__
+        self._program, self._main = program, program.variables
         self._sent: dict[str, _Sent] = {}
         self._groups: dict[str, _Group] = {}
         self._attributes: dict[str, frozenset[str]] = {}
@@ -234,43 +169,39 @@ class Sender:
         self._version = 0
         self._names: dict[int, str] = {}
         self._cells: dict[int, Cell] = {}
-        self._bundles: dict[frozenset[str], Bundle] = {}
+        self._bundles: WeakKeyDictionary[Snapshot, dict[frozenset[str], Bundle]]
+        self._bundles = WeakKeyDictionary()
         self._lock = threading.RLock()
 
-    def bundle(self, names: frozenset[str]) -> Bundle:
+    def bundle(self, names: frozenset[str], snapshot: Snapshot) -> Bundle:
         """Returns the variables that code with these names needs, as they are now."""
         with self._lock:
-            bundle = self._bundles.get(names)
+            bundles = self._bundles.get(snapshot)
+            if bundles is None:
+                bundles = self._bundles[snapshot] = {}
+            bundle = bundles.get(names)
             if bundle is None or not bundle.is_current():
-                self._bundles.pop(names, None)
-                bundle = self._bundles[names] = self._collect(names)
-                if len(self._bundles) > BUNDLES_MAX:
-                    del self._bundles[next(iter(self._bundles))]
+                bundles.pop(names, None)
+                bundle = bundles[names] = self._collect(names, snapshot)
+                if len(bundles) > BUNDLES_MAX:
+                    del bundles[next(iter(bundles))]
             return bundle
-
-    def unchanged(
-        self, function: Any, needs: frozenset[str], pack: Callable[[Any, frozenset[str]], Any]
-    ) -> Any:
-        """Returns `pack(function, needs)`, or its last result if no variable has changed since."""
-        name = getattr(function, "__qualname__", "")
-        if self._main.get(name) is not function:
-            return pack(function, needs)
-        bundle = self.bundle(needs | {name})
-        if name not in bundle.packed:
-            bundle.packed[name] = pack(function, needs)
-        return bundle.packed[name]
 
     def version(self) -> int:
         """Notices all changes until now. Later ones have a greater version."""
         with self._lock:
             for name in [*self._main]:
-                if name not in _IGNORED:
+                if self._is_variable(name):
                     self._group(name)
             return self._version
 
-    def _collect(self, names: frozenset[str]) -> Bundle:
+    def _is_variable(self, name: str) -> bool:
+        return name not in _IGNORED and type(self._main.get(name)) is not Program  # see ANCHOR
+
+    def _collect(self, names: frozenset[str], snapshot: Snapshot) -> Bundle:
         self._name_values()
         groups: dict[str, _Group] = {}
+        pickles: dict[str, _Pickle] = {}
         missing, todo, is_any = set(), [*names], False
         while todo:
             name = todo.pop()
@@ -279,17 +210,17 @@ class Sender:
                 is_any = True
             elif name not in self._main:
                 missing.add(name)
-            elif name not in groups and name not in _IGNORED:
+            elif name not in groups and self._is_variable(name):
                 groups[name] = self._group(name)
                 for path, sent in groups[name].sent.items():
-                    self._pickle(path, sent)
-                    todo += sent.needs
-        return Bundle(self._main, self._groups, groups, missing, is_any=is_any)
+                    pickles[path] = one = self._pickle(path, sent, snapshot)
+                    todo += [need for program, need in one.needs if program is self._program]
+        return Bundle(self._main, self._groups, groups, missing, pickles, is_any=is_any)
 
     def _name_values(self) -> None:
         names: dict[int, str] = {}
         for name, value in [*self._main.items()]:
-            if type(value) in _FIXED or name in _IGNORED or is_imported(value):
+            if type(value) in FIXED or name in _IGNORED or is_imported(value):
                 continue
             if isinstance(value, tuple | frozenset | Enum):
                 continue  # equal ones may be the same object by chance
@@ -304,7 +235,7 @@ class Sender:
         value, group = self._main[name], self._groups.get(name)
         if group is None or group.value is not value or not group.is_unchanged():
             paths = self._notice(name, value)
-            group = _Group(value, {path: self._sent[path] for path in paths})
+            group = _Group(self._program, value, {path: self._sent[path] for path in paths})
             self._groups[name] = group
         return group
 
@@ -314,7 +245,7 @@ class Sender:
         is_same = sent is not None and (sent.value is value or path.endswith(_COMPUTED))
         is_new = is_new or not is_same
         if is_new or not _is_fixed(path, value):
-            now = None if _is_fixed(path, value) else content(value)
+            now = None if _is_fixed(path, value) else content(self._program, value)
             if is_new or sent is None or sent.content != now:
                 self._sent[path] = _Sent(path, value, now, self._next_version(path))
         if not is_script_class(value, path):
@@ -328,7 +259,6 @@ class Sender:
             gone = f"{path}.{name}"
             if self._sent[gone].value is not _NOTHING:
                 self._sent[gone] = _Sent(gone, _NOTHING, None, self._next_version(gone))
-                self._sent[gone].data = DELETED
             paths.append(gone)
         return paths
 
@@ -341,88 +271,121 @@ class Sender:
 
     # ------------------------------------------------------------ pickles
 
-    def _pickle(self, path: str, sent: _Sent) -> None:
-        """Pickles a variable, unless that was done, and its references still have these names.
+    def _pickle(self, path: str, sent: _Sent, snapshot: Snapshot) -> _Pickle:
+        """Pickles a variable, unless that was done, and its references still have these names."""
+        if sent.value is _NOTHING:
+            return _Pickle(DELETED, frozenset(), {})
+        if sent.pickles is None:
+            sent.pickles = WeakKeyDictionary()
+        if type(sent.value) in FIXED:
+            snapshot = _ANY_SNAPSHOT
+        known = sent.pickles.get(snapshot)
+        if known is None or any(variable(*k) is not v for k, v in known.references.items()):
+            known = sent.pickles[snapshot] = script.discovering(self._dump, path, sent.value)
+        return known
 
-        If it cannot be pickled, its data is a text that says why.
-        """
-        module, references = self._program.module, sent.references.items()
-        if sent.data is not None and all(attribute(module, k) is v for k, v in references):
-            return
+    def _dump(self, path: str, value: Any) -> _Pickle:
         with io.BytesIO() as file:
             names, cells = self._names, self._cells
             pickler = VariablePickler(file, self._program, path, names=names, cells=cells)
             try:
-                pickler.dump_variable(sent.value)
+                pickler.dump_variable(value)
             except Exception as error:  # pickling runs user code
-                sent.data = f"{type(error).__name__}: {error}"
-            else:
-                sent.data, sent.needs = file.getvalue(), frozenset(pickler.needs)
-                sent.references = pickler.references
-
-
-def _has_content(value: Any, before: Any) -> bool:
-    if type(before) is int:
-        return _length(value) == before
-    if type(before) is _Same:
-        return True
-    if type(before) is bytes:
-        try:
-            return pickle.dumps(value, 5) == before
-        except Exception:  # pickling runs user code
-            return False
-    return bool(content(value) == before)
-
-
-def _length(value: Any) -> int:
-    try:
-        return len(value)
-    except Exception:  # most values have none
-        return -1
+                return _Pickle(f"{type(error).__name__}: {error}", frozenset(), {})
+            return _Pickle(file.getvalue(), pickler.needs(self._program), pickler.references)
 
 
 # ---------------------------------------------------------------- values for other processes
 
-_senders: dict[str, Sender] = {}
+Variables = dict[Program, list[Variable]]
 
 
-def sender() -> Sender:
-    """Returns the sender for the variables of the program that runs now."""
-    program = script.current()
-    found = _senders.get(program.id)
-    if found is None:
-        found = _senders[program.id] = Sender(program)
+def _sender(program: Program) -> Sender:
+    found: Sender = program.sender or vars(program).setdefault("sender", Sender(program))
     return found
+
+
+def _variables(needs: frozenset[Need], snapshot: Snapshot) -> Variables:
+    """Returns the variables that are needed, and those that these need, in whichever script."""
+    found: Variables = {}
+    todo = {program for program, _ in needs}
+    while todo:
+        program = todo.pop()
+        names = frozenset(name for owner, name in needs if owner is program)
+        bundle = _sender(program).bundle(names, snapshot)
+        found[program] = bundle.variables
+        todo.update(other for other, _ in bundle.foreign - needs)
+        needs |= bundle.foreign
+    return found
+
+
+def unchanged(
+    function: Any, needs: frozenset[Need], snapshot: Snapshot, pack: Callable[..., Any]
+) -> Any:
+    """Returns `pack(function, needs, snapshot)`, or its last result if no variable has changed."""
+    name, program = getattr(function, "__qualname__", ""), script.current()
+    if program.variables.get(name) is not function:
+        owners = (one for one in script.all_programs() if one.variables.get(name) is function)
+        program = next(owners, program)
+    names = [need for owner, need in needs if owner is program]
+    # A result that uses another script would keep that alive, and miss its changes.
+    if program.variables.get(name) is function and len(names) == len(needs):
+        bundle = _sender(program).bundle(frozenset([name, *names]), snapshot)
+        if not bundle.foreign:
+            if name not in bundle.packed:
+                bundle.packed[name] = pack(function, needs, snapshot)
+            return bundle.packed[name]
+    return pack(function, needs, snapshot)
 
 
 class Script:
     """A value of a script, pickled with references to the global variables that it uses.
 
-    `needs` has the names of these variables, and of others that are sent with it. `kind` decides
-    which buffers stay beside the pickle: see `keep_large`.
+    `needs` has these variables, and others that are sent with it. `kind` decides which buffers stay
+    beside the pickle: see `keep_large`. `program` is `__main__` where the value is loaded.
     """
 
     def __init__(
-        self, value: Any, needs: frozenset[str] = frozenset(), kind: type[list[memoryview]] = list
+        self, value: Any, needs: frozenset[Need] = frozenset(), kind: type[list[memoryview]] = list
     ) -> None:
-        self._program = script.current().id
         self._buffers = kind()
+        pickler = script.discovering(self._dump, value)
+        latest = max((program for program, _ in needs), key=lambda one: one.id, default=None)
+        self.program: Program = pickler.program or latest or script.current()
+        self.needs = needs | pickler.needs(self.program)
+
+    def _dump(self, value: Any) -> Pickler:
         with io.BytesIO() as file:
             pickler = Pickler(file, protocol=5, buffer_callback=keep_large(self._buffers))
-            dump_inheritable(pickler, value, is_shared=kind is MappedBuffers)
+            dump_inheritable(pickler, value, is_shared=type(self._buffers) is MappedBuffers)
             self._data = file.getvalue()
-        self.needs = needs | pickler.needs
+        return pickler
 
     def with_variables(self, *, has_initializer: bool = False) -> Reduced:
         """Returns what to pickle for a process that may have none of the variables."""
-        started = sender().version() if has_initializer else 0
-        return self.referring(sender().bundle(self.needs).variables, started)
+        started = {self.program: _sender(self.program).version()} if has_initializer else {}
+        return self.referring(_variables(self.needs, script.snapshot), started)
 
-    def referring(self, variables: Iterable[Variable] = (), started: int = 0) -> Reduced:
+    def referring(
+        self, variables: Variables | None = None, started: dict[Program, int] | None = None
+    ) -> Reduced:
         """Returns what to pickle for a process that has all other variables."""
         data, buffers = pickle.PickleBuffer(self._data), [*map(pickle.PickleBuffer, self._buffers)]
-        sent = tuple((path, version, _buffer(data)) for path, version, data in variables)
-        return Reduced(script.load, (self._program, started, sent, data, buffers))
+        if variables is None:
+            return Reduced(script.load, (self.program.id, 0, (), data, buffers))
+        own: Variables = {self.program: []}
+        first, *others = [
+            (program.id, (started or {}).get(program, 0), _for_pickle(program, its))
+            for program, its in (own | variables).items()
+        ]
+        # Older workers know only one script.
+        return Reduced(script.load, (*first, data, buffers, *([others] if others else [])))
+
+
+def _for_pickle(program: Program, variables: list[Variable]) -> tuple[tuple[Any, ...], ...]:
+    sent = tuple((path, version, _buffer(data)) for path, version, data in variables)
+    census = script.census() if program.is_own else program.census
+    return (*sent, (CENSUS, 0, census)) if census else sent
 
 
 def _buffer(data: Any) -> Any:
@@ -431,21 +394,21 @@ def _buffer(data: Any) -> Any:
 
 
 def dump_function(
-    function: Callable[..., Any], needs: frozenset[str]
-) -> tuple[bytes, Callable[[], bytes | Pickled] | None]:
+    function: Callable[..., Any], needs: frozenset[Need], snapshot: Snapshot
+) -> tuple[Program, bytes, Callable[[], bytes | Pickled] | None]:
     """Pickles a function with the variables that it needs, but without the data of large ones.
 
-    Returns also a function that pickles all of them, or None if none is large.
+    Returns its script, that pickle, and a function that pickles all variables if one is large.
     """
-    script = Script(function, needs)
-    variables = sender().bundle(script.needs).variables
-    short = [
-        variable._replace(data=None)
-        if variable.data and len(variable.data) >= LARGE_VARIABLE_BYTES_MIN
-        else variable
-        for variable in variables
-    ]
-    data = pickle.dumps(script.referring(short), 5)
+    pickled = Script(function, needs)
+    variables = _variables(pickled.needs, snapshot)
+    short = {program: [*map(_without_large_data, its)] for program, its in variables.items()}
+    data = pickle.dumps(pickled.referring(short), 5)
     if short == variables:
-        return data, None
-    return data, lambda: dump_beside(script.referring(variables))
+        return pickled.program, data, None
+    return pickled.program, data, lambda: dump_beside(pickled.referring(variables))
+
+
+def _without_large_data(one: Variable) -> Variable:
+    is_large = one.data and len(one.data) >= LARGE_VARIABLE_BYTES_MIN
+    return one._replace(data=None) if is_large else one

@@ -35,7 +35,7 @@ import msgspec
 from otp.client.client import forked
 from otp.client.node import Node
 from otp.client.start import start
-from otp.core import importer
+from otp.core import importer, script
 from otp.core.errors import StartError
 from otp.core.marker import new_results
 from otp.core.system.linux import cpu_count
@@ -143,6 +143,7 @@ class Executor(futures.Executor):
         self._all_threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
         """Includes replaced threads, which may still be failing calls or stopping their nodes."""
         self._is_shut_down = False
+        self._last_snapshot = script.snapshot
         forked.add(self)
 
     def submit(
@@ -159,7 +160,7 @@ class Executor(futures.Executor):
             future.set_exception(StartError(who="otp.Executor", reason=text))
             return future
         try:
-            packed, data = pack_call(function, arguments, keywords)
+            packed, data = pack_call(function, arguments, keywords, self._snapshot())
         except Exception as error:  # pickling runs user code
             self._check_open()
             future.set_exception(error)
@@ -188,7 +189,7 @@ class Executor(futures.Executor):
             raise ValueError("buffersize must be None or at least 1")
         self._check_open()
         end = time.monotonic() + (math.inf if timeout is None else timeout)
-        calls = _map_calls(function, zip(*iterables, strict=False), chunksize)
+        calls = _map_calls(function, zip(*iterables, strict=False), chunksize, self._snapshot())
         # Without a `buffersize`, the items are read now, as by `concurrent.futures`.
         first = deque(islice(calls, buffersize))
         if first:
@@ -238,6 +239,7 @@ class Executor(futures.Executor):
             self._is_shut_down = True
             thread = self._thread
             all_threads = list(self._all_threads)
+            self._last_snapshot = script.Snapshot()  # frees the pickles of large variables
         if thread is not None:
             thread.finish(cancel=cancel_futures)
         if wait and threading.current_thread() not in all_threads:
@@ -280,6 +282,16 @@ class Executor(futures.Executor):
         if thread is not None:
             thread.after_fork()
 
+    def _snapshot(self) -> script.Snapshot:
+        """Returns a new snapshot of the script's variables if this call will start new workers."""
+        if not self._run_dir and not self._is_running():
+            self._last_snapshot = script.Snapshot()
+        return self._last_snapshot
+
+    def _is_running(self) -> bool:
+        thread = self._thread
+        return thread is not None and not thread.is_lost and thread.failure is None
+
     def _check_open(self) -> None:
         if self._is_shut_down:
             raise RuntimeError("cannot submit: the executor was shut down")
@@ -299,7 +311,7 @@ class Executor(futures.Executor):
             return new_results(self._started().run_dir)
 
     def _started(self) -> PoolThread:
-        if self._thread is not None and (self._thread.is_lost or self._thread.failure is not None):
+        if self._thread is not None and not self._is_running():
             self._thread.finish()
             self._thread = None
         if self._thread is None:
@@ -342,14 +354,17 @@ def _plain_int(number: SupportsIndex | None) -> int | None:
 
 
 def _map_calls(
-    function: Callable[..., Any], items: Iterator[tuple[Any, ...]], chunksize: int
+    function: Callable[..., Any],
+    items: Iterator[tuple[Any, ...]],
+    chunksize: int,
+    snapshot: script.Snapshot,
 ) -> Iterator[Item]:
     """Returns the calls of a `map`, which are made one by one. The function is pickled now."""
     since = time.monotonic()
     if chunksize == 1:
-        packed, _ = pack_call(function, (), {})
+        packed, _ = pack_call(function, (), {}, snapshot)
         return (Item(function, item, packed, since) for item in items)
-    packed = PackedFunction(partial(run_chunk, function))
+    packed = PackedFunction(partial(run_chunk, function), snapshot=snapshot)
     chunks = iter(lambda: list(islice(items, chunksize)), [])
     return (Chunk(function, chunk, packed, since) for chunk in chunks)
 

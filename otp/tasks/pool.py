@@ -25,9 +25,10 @@ from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
 from otp.client.start import StartedNode
 from otp.client.tasks import printing_errors
+from otp.core import script
 from otp.core.codec import decode_frame, ttl_ms
 from otp.core.errors import OtpError, TaskFailed
-from otp.core.frames import CALL
+from otp.core.frames import CALL, CAST
 from otp.core.marker import new_results
 from otp.core.messages import KILLED, Reason
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
@@ -36,7 +37,7 @@ from otp.core.system.safe_paths import bind
 from otp.core.transport import ProtocolError
 from otp.tasks import program_logging
 from otp.tasks.pool_calls import ITEMS_SENT_MAX, FutureCall, PoolCall, PoolThread
-from otp.tasks.runner import Claims, UseClaims
+from otp.tasks.runner import Claims, ReleaseScripts, UseClaims
 from otp.worker.call import TASK_SECONDS_MAX
 from otp.worker.mailbox import disconnected
 
@@ -156,8 +157,22 @@ class OwnPoolThread(PoolThread):
         control = ControlConnection.of(self.run_dir)
         control.ask_first(Subscribe())
         self._control = control
+        script.on_freed.append(self._script_freed)
         self.poll.register(control.fileno(), select.POLLIN)
         self._open_missing()
+
+    def _script_freed(self) -> None:
+        self.run_soon(self._release_scripts)
+
+    def _release_scripts(self) -> None:
+        frame = envelope(CAST, "", "", 0, ReleaseScripts(script.census()))
+        for link in self._links.values():
+            link.frames.send(frame)
+            self._flush(link)
+
+    def _flush(self, link: _Link) -> None:
+        if not link.flush():
+            self.poll.modify(link.frames.fileno(), select.POLLIN | select.POLLOUT)
 
     def _open_missing(self) -> None:
         """Connects to the processes that have no connection."""
@@ -210,6 +225,7 @@ class OwnPoolThread(PoolThread):
         if self._control is not None:
             self._control.close()
             self._control = None
+            script.on_freed.remove(self._script_freed)
         return [call for link in (*open_, *lost) for call in link.calls.values()]
 
     # ------------------------------------------------------------ for CallThread
@@ -247,8 +263,7 @@ class OwnPoolThread(PoolThread):
             self._moved(link)
             self._refilled[link] = None
         for link in self._refilled:
-            if not link.flush():
-                self.poll.modify(link.frames.fileno(), select.POLLIN | select.POLLOUT)
+            self._flush(link)
         if self._by_load[0] and not self._waiting and any(self._by_load[2:]):
             self._take_over()
 

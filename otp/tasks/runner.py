@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from types import BuiltinFunctionType, CoroutineType, FunctionType
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, NoReturn
 
 from otp.core import importer, pickling, raised, script
 from otp.core.errors import Stop
@@ -80,6 +80,15 @@ def raise_error(error: Exception, *_: Any, **__: Any) -> None:
     raise error
 
 
+class _Known(NamedTuple):
+    """A function that was loaded. An object with a state is None: each call gets a new one."""
+
+    function: Callable[..., Any] | None
+    size: int
+    pickled: bytes | Pickled
+    program: str
+
+
 class Runner(GenServer):
     """The worker that runs the functions of tasks, one at a time.
 
@@ -91,9 +100,9 @@ class Runner(GenServer):
     def __init__(self, owner: str | None = None) -> None:
         self.result: bytes | Pickled = b""
         self.number = 0  # of the call with this result
-        self.functions: dict[bytes, tuple[Callable[..., Any] | None, int, bytes | Pickled]] = {}
-        """The last functions, with the sizes of their pickles, and the pickles themselves. The keys
-        are digests or pickles. Objects with a state are None: each call gets a new one."""
+        self.functions: dict[bytes, _Known] = {}
+        """The last functions, by their digests or pickles."""
+        script.on_release.append(self._forget)
         if owner:
             self._process.exit_with(owner)
         self.timer = None if owner is None else self._set_timer()
@@ -125,11 +134,11 @@ class Runner(GenServer):
 
     def _call(self, key: bytes, request: RunCall) -> Any:
         arguments, keywords = _loads(request.arguments)
-        function, size, pickled = self.functions[key]
+        function, _, pickled, _ = known = self.functions[key]
         if function is None:
             function = _loads(pickled)
         elif pickled:
-            self.functions[key] = None, size, pickled
+            self.functions[key] = known._replace(function=None)
         return function(*arguments, **keywords)
 
     def _load(self, key: bytes, pickled: bytes | Pickled) -> bool:
@@ -153,10 +162,16 @@ class Runner(GenServer):
         else:
             size = len(pickled)
         size = max(0, size - (program.received - received))  # variables of the script stay
-        while known and size + sum(other for _, other, _ in known.values()) > FUNCTIONS_BYTES_MAX:
+        while known and size + sum(other.size for other in known.values()) > FUNCTIONS_BYTES_MAX:
             del known[next(iter(known))]
-        known[key] = function, size, b"" if is_code else pickled
+        known[key] = _Known(function, size, b"" if is_code else pickled, program.id)
         return True
+
+    def _forget(self, program: str) -> None:
+        """Drops the functions of a script that its host has freed."""
+        for key in [key for key, known in self.functions.items() if known.program == program]:
+            del self.functions[key]
+        script.leave(program)
 
     def handle_cast(self, message: ReleaseTask) -> None:
         raise Stop("normal")
@@ -177,6 +192,15 @@ class InitializerFailed(Exception):
     def __init__(self, began: float, result: bytes | Pickled) -> None:
         super().__init__(began, result)
         self.began, self.result = began, result
+
+
+class ReleaseScripts(Message, frozen=True, tag="otp.worker.ReleaseScripts"):
+    """Tells a worker, which may get no further call, that its program has freed a script."""
+
+    census: str
+
+
+TRUSTED_MESSAGES.add(ReleaseScripts)
 
 
 class PoolRunner(Runner):
@@ -259,13 +283,15 @@ class PoolRunner(Runner):
         self._process.outgoing.flush_lanes()  # a crash in the next call must not lose a long reply
         return NoReply
 
-    def handle_cast(self, message: ReleaseTask | UseClaims) -> None:
+    def handle_cast(self, message: ReleaseTask | UseClaims | ReleaseScripts) -> None:
         if isinstance(message, UseClaims):
             claims = self._claims[message.caller] = Claims(message.path)
             claims.remove()
             warnings.showwarning = partial(_send_warning, message.logs)
             if self._logging is not None:
                 self._logging.connect(message.logs)
+        elif isinstance(message, ReleaseScripts):
+            script.release(message.census)
         else:
             super().handle_cast(message)
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from typing import Any
 
 import msgspec
 
+from otp.core.class_caches import recent
 from otp.core.msgpack_check import SCALARS, encoded
 from otp.values import models
 from otp.values.decode import built_by_pydantic
@@ -71,7 +71,7 @@ def _dataclasses_in(values: Iterable[Any]) -> list[Any]:
     return found
 
 
-@lru_cache(TYPES_MAX)
+@recent(TYPES_MAX)
 def _layout_of(cls: Any) -> tuple[bool, list[str]]:
     """Returns whether a class is a pydantic dataclass, and its fields that are no scalars."""
     fields = type_info_of(cls).fields

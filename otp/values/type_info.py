@@ -15,11 +15,12 @@ import typing
 from abc import ABCMeta
 from collections import Counter, OrderedDict, abc, defaultdict, deque
 from collections.abc import Callable, Iterator
-from functools import cached_property, lru_cache
+from functools import cached_property
 from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from otp.core.class_caches import recent
 from otp.core.hints.reading import without_alias
 from otp.values import aliases, arrays, models
 
@@ -93,7 +94,7 @@ def is_unknown(cls: type) -> bool:
     return kind_of(cls) == "other" and isinstance(info.type_info(cls), info.CustomType)
 
 
-@lru_cache(TYPES_MAX)
+@recent(TYPES_MAX)
 def kind_of(cls: Any) -> Kind:
     """Returns the kind of encoding that the objects of a class have."""
     if cls in added:
@@ -112,7 +113,7 @@ def kind_of(cls: Any) -> Kind:
     return "other" if field_names(cls) is None else "record"
 
 
-@lru_cache(TYPES_MAX)
+@recent(TYPES_MAX)
 def field_names(cls: Any) -> dict[str, str] | None:
     """Returns the fields of a record class, each with its name in msgpack. Else None."""
     if issubclass(cls, msgspec.Struct):
@@ -253,7 +254,7 @@ class TypeInfo:
                 todo += ((f"{path}.{name}", part) for name, part in info.fields.items())
 
 
-_cached_info = lru_cache(TYPES_MAX)(TypeInfo)
+_cached_info = recent(TYPES_MAX)(TypeInfo)
 
 
 def type_info_of(annotation: Any) -> TypeInfo:

@@ -10,6 +10,7 @@ from otp.core import pickling, raised, script
 from otp.core.errors import NoProcess, ServerDown, TaskFailed
 from otp.core.messages import NOPROC, TRUSTED_MESSAGES, Message, Reason, Request
 from otp.core.pickled import Pickled
+from otp.core.script import Need, Snapshot
 from otp.core.text import format_value
 
 TASK_SECONDS_MAX = 365 * 24 * 3600.0
@@ -60,21 +61,28 @@ class PackedFunction:
     """A function that is pickled once for many calls. Raises the errors of pickling it.
 
     It brings the global variables of a script that the function uses, as they are now. `needs` has
-    the names of others, which the arguments of a call use.
+    others, which the arguments of a call use. The default `snapshot` is the latest one.
     """
 
-    def __init__(self, function: Callable[..., Any], needs: frozenset[str] = frozenset()) -> None:
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        needs: frozenset[Need] = frozenset(),
+        snapshot: Snapshot | None = None,
+    ) -> None:
         self.__name__ = task_name(function)
         self._function, self._needs = function, needs
-        self._others: dict[frozenset[str], PackedFunction] = {}
-        self._program = script.current().id
+        self._snapshot = snapshot = snapshot or script.snapshot
+        self._others: dict[frozenset[Need], PackedFunction] = {}
         self._calls = 0
         data = None if needs else pickling.dumps_by_name(function)
         dump_all: Callable[[], bytes | Pickled] | None = None
         if data is None:
             from otp.core.script_variables import dump_function
 
-            data, dump_all = dump_function(function, needs)
+            self._program, data, dump_all = dump_function(function, needs, snapshot)
+        else:
+            self._program = script.current()
         self._data, self._dump_all = data, dump_all
         self._digest = b""
         if len(data) >= DIGEST_BYTES_MIN or dump_all is not None:
@@ -82,12 +90,12 @@ class PackedFunction:
 
             self._digest = hashlib.blake2b(data, digest_size=16).digest()
 
-    def with_variables(self, needs: frozenset[str]) -> PackedFunction:
+    def with_variables(self, needs: frozenset[Need]) -> PackedFunction:
         """Returns this function for arguments that use these variables of the script."""
         if needs <= self._needs:
             return self
         if needs not in self._others:
-            self._others[needs] = PackedFunction(self._function, needs)
+            self._others[needs] = PackedFunction(self._function, needs, self._snapshot)
         return self._others[needs]
 
     def request(
@@ -102,19 +110,31 @@ class PackedFunction:
                 data = b""
         elif self._dump_all is not None:
             data = self._dump_all()
-        return RunCall(data, arguments, number, self._digest, self._program, is_last)
+        return RunCall(data, arguments, number, self._digest, self._program.id, is_last)
 
 
 def pack_call(
-    function: Callable[..., Any], arguments: tuple[Any, ...], keywords: dict[str, Any]
+    function: Callable[..., Any],
+    arguments: tuple[Any, ...],
+    keywords: dict[str, Any],
+    snapshot: Snapshot,
 ) -> tuple[PackedFunction, bytes | Pickled]:
     """Pickles a call, with the global variables of the script that it uses."""
+    return script.discovering(_pack_call, function, arguments, keywords, snapshot)
+
+
+def _pack_call(
+    function: Callable[..., Any],
+    arguments: tuple[Any, ...],
+    keywords: dict[str, Any],
+    snapshot: Snapshot,
+) -> tuple[PackedFunction, bytes | Pickled]:
     data, needs = pickling.refer((arguments, keywords))
     if getattr(function, "__module__", None) != script.MAIN:
-        return PackedFunction(function, needs), data
-    from otp.core.script_variables import sender
+        return PackedFunction(function, needs, snapshot), data
+    from otp.core.script_variables import unchanged
 
-    return sender().unchanged(function, needs, PackedFunction), data
+    return unchanged(function, needs, snapshot, PackedFunction), data
 
 
 class ReleaseTask(Message, frozen=True, tag="otp.Release"):

@@ -13,6 +13,8 @@ from weakref import WeakSet
 import msgspec
 from msgspec import inspect as types
 
+from otp.core.class_caches import recent
+
 ANNOTATIONS_MAX = 1024
 
 _affected: WeakSet[type] = WeakSet()
@@ -45,7 +47,7 @@ def updated(plain: Any, annotation: Any) -> Any:
     return _updated(plain, info)
 
 
-_type_info = functools.lru_cache(ANNOTATIONS_MAX)(types.type_info)
+_type_info = recent(ANNOTATIONS_MAX)(types.type_info)
 
 
 def _updated(plain: Any, info: types.Type | None) -> Any:

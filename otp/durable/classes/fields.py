@@ -8,10 +8,10 @@ import typing
 from collections.abc import Iterator
 from copy import deepcopy
 from typing import Any, ClassVar
-from weakref import WeakKeyDictionary
 
 import msgspec
 
+from otp.core.class_caches import ClassCache
 from otp.core.text import format_value
 from otp.values.errors import SerializationError
 from otp.values.round_trip import dump
@@ -22,7 +22,15 @@ NOT_FIELDS = frozenset({"otp", "call_timeout"})
 
 _DESCRIPTIONS = (dataclasses.Field, type(msgspec.field()))
 _MISSING = object()
-_fields: WeakKeyDictionary[type, Hints] = WeakKeyDictionary()
+
+
+@ClassCache
+def _fields(cls: type) -> Hints:
+    return {
+        name: hint
+        for name, hint in typing.get_type_hints(cls, include_extras=True).items()
+        if name not in NOT_FIELDS and ClassVar not in (hint, typing.get_origin(hint))
+    }
 
 
 def fields_of(cls: type, hints: Hints | None = None) -> Hints:
@@ -30,15 +38,7 @@ def fields_of(cls: type, hints: Hints | None = None) -> Hints:
 
     `hints` are these types, for a class whose script this process does not have.
     """
-    if hints is not None:
-        _fields[cls] = hints
-    elif cls not in _fields:
-        _fields[cls] = {
-            name: hint
-            for name, hint in typing.get_type_hints(cls, include_extras=True).items()
-            if name not in NOT_FIELDS and ClassVar not in (hint, typing.get_origin(hint))
-        }
-    return _fields[cls]
+    return _fields[cls] if hints is None else _fields.put(cls, hints)
 
 
 def default_of(cls: type, name: str) -> Any:

@@ -56,7 +56,7 @@ ALLOWED = {
     "otp.sys": {(PEER,): "GetState Suspend Resume Statistics Trace", NONE: "ReplaceState"},
     "EventManager": {ALL: "RemoveHandler WhichHandlers CallHandler Raw", NONE: "AddHandler"},
     "Runner": {NONE: RUNS},
-    "PoolRunner": {NONE: f"{RUNS} UseClaims"},
+    "PoolRunner": {NONE: f"{RUNS} UseClaims ReleaseScripts"},
     "Coordinator": {(PEER,): RECORDS, NONE: "Wake"},
     "SingleKeeper": {
         NONE: f"{RECORDS} Wake CreateData AcceptData GetDataStatus Reporting GetReported"
@@ -197,8 +197,8 @@ def test_other_users_and_nodes_have_only_the_listed_rights(node, errors, sender)
         error = send(node, sender, address(receiver), example(cls), kind)
         if kind != CALL:
             error = errors.new()
-        if cls.__name__ == "UseClaims":
-            continue  # mailrooms drop it silently. If it arrived, its path would crash the tree
+        if cls.__name__ in ("UseClaims", "ReleaseScripts"):
+            continue  # mailrooms drop them silently. If they arrived, they would crash the tree
         is_allowed = sender in SENDERS[receiver, cls.__name__]
         assert is_refused(error, receiver) != is_allowed, (receiver, cls, error)
 

@@ -1,0 +1,31 @@
+"""Random scripts get the results of the standard pool, except where the guide says otherwise."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.differential.scripts import ROW
+
+ROOT = Path(__file__).resolve().parents[2]
+pytestmark = pytest.mark.long
+
+
+def judge(count, fault=""):
+    """Runs in a new process, since it forks."""
+    code = f"from tests.differential.scripts import *\n{fault}\nsys.exit(main())"
+    command = [sys.executable, "-c", code, "--seed=1", f"--scripts={count}"]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+
+
+def test_random_scripts_get_the_results_of_the_standard_pool():
+    done = judge(6)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert f"\n| {ROW} |" in (ROOT / "docs/otp/executor.md").read_text(encoding="utf-8")
+
+
+def test_a_snapshot_that_outlives_its_executor_is_found():
+    done = judge(2, "one = otp.core.script.Snapshot(); otp.Executor._snapshot = lambda _: one")
+    assert done.returncode == 1
+    assert ", not " in done.stdout
