@@ -51,8 +51,6 @@ _IGNORED = frozenset({"__name__", "__builtins__", "__loader__", "__spec__", "__c
 _COMPUTED = ("._abc_impl", ".__annotations__")
 """Attributes that are computed anew each time."""
 _NOTHING = object()
-_ANY_SNAPSHOT = Snapshot()
-"""Has the pickles of values that cannot change inside."""
 
 
 def _is_fixed(path: str, value: Any) -> bool:
@@ -74,13 +72,41 @@ class _Pickle(NamedTuple):
     references: dict[Need, Any]
 
 
+class _ReusingFile(io.BytesIO):
+    """Collects a pickle. While that equals an earlier one, it only compares, which is faster."""
+
+    def __init__(self, earlier: bytes) -> None:
+        super().__init__()
+        self._earlier, self._equal = earlier, 0
+
+    def write(self, data: Any) -> int:
+        part = pickle.PickleBuffer(data).raw()
+        if self._earlier.startswith(part, self._equal):
+            self._equal += len(part)
+        else:
+            self._stop_comparing()
+            super().write(part)
+        return len(part)
+
+    def _stop_comparing(self) -> None:
+        super().write(memoryview(self._earlier)[: self._equal])
+        self._earlier, self._equal = b"", 0
+
+    def getvalue(self) -> bytes:
+        if self._earlier and self._equal == len(self._earlier):
+            return self._earlier
+        self._stop_comparing()
+        return super().getvalue()
+
+
 class _Sent:
     """The last known state of a variable, for detecting changes."""
 
-    __slots__ = ("content", "order", "pickles", "value", "version")
+    __slots__ = ("content", "last_data", "order", "pickles", "value", "version")
 
     def __init__(self, path: str, value: Any, content: Any, version: int) -> None:
         self.value, self.content, self.version = value, content, version
+        self.last_data = b""
         self.pickles: WeakKeyDictionary[Snapshot, _Pickle] | None = None
         self.order = 101
         """Classes come first, then functions: other values may need them when they are loaded."""
@@ -277,22 +303,21 @@ class Sender:
             return _Pickle(DELETED, frozenset(), {})
         if sent.pickles is None:
             sent.pickles = WeakKeyDictionary()
-        if type(sent.value) in FIXED:
-            snapshot = _ANY_SNAPSHOT
         known = sent.pickles.get(snapshot)
         if known is None or any(variable(*k) is not v for k, v in known.references.items()):
-            known = sent.pickles[snapshot] = script.discovering(self._dump, path, sent.value)
+            known = sent.pickles[snapshot] = script.discovering(self._dump, path, sent)
         return known
 
-    def _dump(self, path: str, value: Any) -> _Pickle:
-        with io.BytesIO() as file:
+    def _dump(self, path: str, sent: _Sent) -> _Pickle:
+        with _ReusingFile(sent.last_data) as file:
             names, cells = self._names, self._cells
             pickler = VariablePickler(file, self._program, path, names=names, cells=cells)
             try:
-                pickler.dump_variable(value)
+                pickler.dump_variable(sent.value)
             except Exception as error:  # pickling runs user code
                 return _Pickle(f"{type(error).__name__}: {error}", frozenset(), {})
-            return _Pickle(file.getvalue(), pickler.needs(self._program), pickler.references)
+            sent.last_data = file.getvalue()
+            return _Pickle(sent.last_data, pickler.needs(self._program), pickler.references)
 
 
 # ---------------------------------------------------------------- values for other processes

@@ -239,7 +239,6 @@ class Executor(futures.Executor):
             self._is_shut_down = True
             thread = self._thread
             all_threads = list(self._all_threads)
-            self._last_snapshot = script.Snapshot()  # frees the pickles of large variables
         if thread is not None:
             thread.finish(cancel=cancel_futures)
         if wait and threading.current_thread() not in all_threads:
