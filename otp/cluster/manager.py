@@ -20,9 +20,10 @@ from otp.cluster.local import LocalSingletons, has_keys, is_scheduled, ordinary_
 from otp.cluster.moves import REASONS, Moves
 from otp.cluster.placement import Local, Placement, State
 from otp.cluster.report import Reporter
-from otp.cluster.session import Session
+from otp.cluster.session import Listener, Session
 from otp.core.cluster import ClusterView, NodeReport
 from otp.core.frames import Failure, NodeConfig
+from otp.core.reactor import Reactor
 from otp.core.reports import NodeFault, Report, RunSkipped
 from otp.core.slots import slot_of
 from otp.core.system.kill_switch import Guard, KillSwitch
@@ -71,7 +72,10 @@ class _StartByHand:
 
 
 class ClusterManager:
-    """The cluster's part of one node. `ask` sends a request to the node itself."""
+    """The cluster's part of one node. `ask` sends a request to the node itself.
+
+    The arguments with defaults are its ways to the outside, which a simulation replaces.
+    """
 
     def __init__(
         self,
@@ -81,6 +85,10 @@ class ClusterManager:
         routes: Routes,
         ask: Callable[[Any, Respond], None],
         report: Callable[[Report], None],
+        new_session: Callable[[NodeConfig, Reactor, Listener], Session] = Session,
+        new_switch: Callable[[], KillSwitch] = KillSwitch,
+        new_reporter: Callable[..., Reporter] = Reporter,
+        wall_clock: Callable[[], float] = time.time,
     ) -> None:
         assert config.cluster is not None
         self._config = config
@@ -90,13 +98,15 @@ class ClusterManager:
         self._tree = supervisors.tree
         self._routes = routes
         self._report = report
+        self._new_switch = new_switch
+        self._wall_clock = wall_clock
         self._local = LocalSingletons(supervisors)
         self._placement = Placement(config.name, self.lease)
         self._jobs = Jobs(skipped=self._skipped)
         self._moves = Moves(config.name)
-        self._session = Session(config, self._reactor, self)
-        self._switch = KillSwitch()
-        self._reporter = Reporter(
+        self._session = new_session(config, self._reactor, self)
+        self._switch = new_switch()
+        self._reporter = new_reporter(
             self._reactor, supervisors, ask, changed=self._session.poke, run_dir=config.run_dir
         )
         self._board = Board()
@@ -124,7 +134,7 @@ class ClusterManager:
             return
         self._switch.close()
         try:
-            self._switch = KillSwitch()
+            self._switch = self._new_switch()
             self._session.start(self._switch)
         except OSError as error:
             self._log(f"cannot start the lease holder: {error}; trying again in {self.lease:g} s")
@@ -132,7 +142,7 @@ class ClusterManager:
 
     def _each_minute(self) -> None:
         self._session.poke()  # a job may be due
-        self._reactor.after(60 - time.time() % 60, self._each_minute)
+        self._reactor.after(60 - self._wall_clock() % 60, self._each_minute)
 
     # ------------------------------------------------------------ called by the session
 
@@ -145,7 +155,7 @@ class ClusterManager:
         jobs = {}
         for address in filter(self.may_start, self._last_claim.wants):
             jobs.update(self._local.scheduled(address))
-        runs = self._jobs.claim(jobs, self._board, self._session.id, time.time())
+        runs = self._jobs.claim(jobs, self._board, self._session.id, self._wall_clock())
         return replace(
             self._last_claim,
             runs=runs,
@@ -289,7 +299,9 @@ class ClusterManager:
 
     def tree_changed(self) -> None:
         if self._tree is not self._supervisors.tree:
-            self._jobs.take_over(filter(self.singleton_of, ordinary_jobs(self._tree)), time.time())
+            self._jobs.take_over(
+                filter(self.singleton_of, ordinary_jobs(self._tree)), self._wall_clock()
+            )
             self._tree = self._supervisors.tree
             self._update_routes()  # at once, since new workers get the singletons' addresses
         self._reactor.at_end_of_round(self._reconcile)
@@ -359,7 +371,9 @@ class ClusterManager:
             self._skipped(address, GIVEN_UP)
 
     def _skipped(self, address: str, why: str) -> None:
-        self._report(RunSkipped(self._supervisors.display_path((address,)), time.time(), why))
+        self._report(
+            RunSkipped(self._supervisors.display_path((address,)), self._wall_clock(), why)
+        )
 
     def _update_routes(self) -> None:
         specs = self._local.specs
@@ -407,4 +421,4 @@ class ClusterManager:
 
     def _log(self, text: str, address: str = "") -> None:
         path = self._supervisors.display_path((address,)) if address else self._config.name
-        self._report(NodeFault(path, time.time(), text))
+        self._report(NodeFault(path, self._wall_clock(), text))
