@@ -28,7 +28,7 @@ VERSION := 3.14
 LINT_LOG := .venv/lint.log
 # How many runs of the simulator, each from its own seed.
 SEEDS ?= 2000
-# How many runs simulate durable actors, and how many sleeping elections. These runs are slower.
+# How many runs simulate each of durable actors, sleeping elections and clusters. These are slower.
 SHARD_SEEDS ?= $(shell expr \( $(SEEDS) + 3 \) / 4)
 # The first seed of the simulator. `make soak` draws one for all its runs, unless you set it.
 SEED ?=
@@ -271,6 +271,7 @@ simulate: $(READY)
 	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SEEDS)
 	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS) --user shards
 	$(BIN)/python -m tests.simulation --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS) --user sleepers
+	$(BIN)/python -m tests.simulation.cluster --seed $(or $(SEED),0) --seeds $(SHARD_SEEDS)
 
 chaos: $(READY)
 	$(BIN)/python -m tests.chaos --nodes 32 --minutes 10 $(ARGS)

@@ -1,0 +1,38 @@
+"""`python -m tests.simulation.cluster --seeds N [--seed S] [--trace]`: runs seeds, or traces one.
+
+The digest covers all reports, answers, update results and rows of `otp ps`. A change that keeps the
+behaviour keeps the digest.
+"""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import sys
+
+from tests.simulation.cluster.world import run
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.simulation.cluster", description=__doc__)
+    parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run")
+    parser.add_argument("--seed", type=int, default=0, help="the first one")
+    parser.add_argument("--trace", action="store_true", help="print all that the digest covers")
+    options = parser.parse_args()
+    digest = hashlib.sha256()
+    failed = 0
+    for seed in range(options.seed, options.seed + options.seeds):
+        result = run(seed)
+        digest.update(result.trace.encode())
+        if options.trace:
+            print(result.trace)
+        if result.problem is not None:
+            failed += 1
+            print(f"seed {seed}: {result.problem}")
+    print(f"seeds {options.seed} to {options.seed + options.seeds - 1}")
+    print(f"{options.seeds - failed} passed, {failed} failed, digest {digest.hexdigest()[:16]}")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,157 @@
+"""The rules that a cluster must keep. They look at kernels, the board and answers to requests."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+
+from otp.core import requests
+from otp.core.slots import slot_of
+from otp.core.states import is_down
+from otp.core.tree import WireChild, walk
+
+SINGLETONS = ("beat", "extra", "group/leaf", "team", "rooms", "job")
+KEYS = ("red", "green", "blue", "black")
+JOB_AGE_MAX = 70.0
+"""The job is due once a minute."""
+
+
+class Violation(Exception):
+    pass
+
+
+def require(condition, problem):
+    if not condition:
+        raise Violation(problem)
+
+
+def slot(process):
+    """Returns the singleton of a process and its slot there, or None for an ordinary process."""
+    for address in (process.address, process.address.partition("/")[0]):
+        if address in SINGLETONS:
+            return address, 0 if process.key is None else slot_of(process.key)
+    return None
+
+
+class Checks:
+    def __init__(self, world):
+        self._world = world
+        self._has_changed = False
+        self._fences = {}
+        self._due_times = set()
+        self._last_job = -math.inf
+        self._runs_allowed = Counter()  # by node and address
+        self._migrated = set()  # nodes with releases
+        self._stopped = set()  # nodes with addresses
+        self._ever_stopped = set()
+
+    # ------------------------------------------------------------ what has happened
+
+    def started_by_hand(self, node, address):
+        self._runs_allowed[node, address] += 1
+        self._stopped.discard((node, address))
+
+    def stopped_by_hand(self, node, address):
+        self._stopped.add((node, address))
+        self._ever_stopped.add((node, address))
+
+    def written(self, before, board):
+        self._has_changed = True
+        run = board.runs.get("job")
+        if run is not None and run.session and run != before.runs.get("job"):
+            require(run.minute not in self._due_times, "a due time is granted twice")
+            self._due_times.add(run.minute)
+            self._runs_allowed[self._world.nodes[board.members[run.session].node], "job"] += 1
+
+    def spawned(self, node, process):
+        self._has_changed = True
+        address = process.address
+        if (place := slot(process)) is not None:
+            require(process.guard is not None, f"{address} has no kill switch")
+            fence, holder = self._fences.get(place, (0, None))
+            least = fence if holder is node else fence + 1
+            require(process.guard.fence >= least, f"the fence of {address} has not grown")
+            self._fences[place] = process.guard.fence, node
+        if address in ("job", "migrate"):
+            require((node, address) not in self._stopped, f"{address} runs although it is stopped")
+        if address == "job":
+            self._last_job = self._world.clock.now()
+            self._use_run(node, address, "the job runs without a due time or a request")
+        elif address == "migrate":
+            if (node, process.release.name) in self._migrated:
+                self._use_run(node, address, "the migration runs twice for one release")
+            self._migrated.add((node, process.release.name))
+
+    def _use_run(self, node, address, problem):
+        require(self._runs_allowed[node, address], problem)
+        self._runs_allowed[node, address] -= 1
+
+    def update_ended(self, node, info):
+        if info.deploy and info.deploy.kind == "deploy" and info.state == "done":
+            has_run = (node, info.deploy.release) in self._migrated
+            require(
+                has_run or (node, "migrate") in self._ever_stopped,
+                "a deploy has skipped its migration",
+            )
+
+    def root_exited(self, node, error):
+        require(node.is_stopping or error, f"node {node.name} exits by itself")
+        require(not node.kernel.processes, f"node {node.name} leaves processes behind")
+
+    # ------------------------------------------------------------ after each event
+
+    def after_event(self):
+        if not self._has_changed:  # only a new process or a new board can break these rules
+            return
+        self._has_changed = False
+        members = self._world.board.members
+        seen = set()
+        for node in self._world.nodes.values():
+            for process in node.kernel.alive():
+                place = slot(process)
+                if place is None and process.address != "migrate":
+                    continue
+                name = process.key or process.address
+                one = name if place else (node, name)
+                require(one not in seen, f"{name} runs twice")
+                seen.add(one)
+                if place is not None:
+                    member = members.get(node.session.id)
+                    is_held = member is not None and member.mask(place[0]) >> place[1] & 1
+                    require(is_held, f"{name} runs on a node that does not hold it")
+
+    # ------------------------------------------------------------ once the faults are over
+
+    def at_end(self):
+        """Everything that a node declares runs, unless a request has stopped a child there."""
+        nodes = self._world.nodes.values()
+        running = {p.key or p.address for node in nodes for p in node.kernel.alive()}
+        for node, address in self._stopped:  # a node keeps a subtree with a stopped child
+            if node.is_up and address.startswith("team/"):
+                running.add(address)
+        for node in nodes:
+            require(node.is_up, f"node {node.name} is down")
+            require(node.get(requests.GetCluster()).has_lease, f"node {node.name} has no lease")
+            updates = node.get(requests.ListUpdates())
+            require(all(info.has_ended for info in updates), "an update never ends")
+            require(not (node.mailroom.holds or node.mailroom.replacements), "messages are held")
+            own = [process.key or process.address for process in node.kernel.alive()]
+            require(len(own) == len({*own}), "a replaced process is left running")
+            for process in node.kernel.alive():
+                is_current = process.release is node.releases.table.current
+                require(is_current or process.address == "job", f"{process.address} has old code")
+            if any(other is node for other, _ in self._ever_stopped):
+                continue
+            for address, spec, above in walk(node.get(requests.GetDeclared()).tree):
+                if above.per_key:
+                    require(running >= {*KEYS}, "a key runs nowhere")
+                elif address == "job":
+                    age = self._world.clock.now() - self._last_job
+                    require(age < JOB_AGE_MAX, "the job runs nowhere")
+                elif address in ("group/sibling", "web"):
+                    require(address in own, f"{address} stays down")
+                elif isinstance(spec, WireChild) and address != "migrate":
+                    require(address in running, f"{address} runs nowhere")
+            for row in node.get(requests.NodeInfo()):
+                is_job = row.path in ("shop/job", "shop/migrate")  # its last run may have failed
+                require(is_job or not is_down(row), f"`otp ps` shows {row.path} as {row.status}")

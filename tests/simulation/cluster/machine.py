@@ -1,0 +1,329 @@
+"""One node of the simulation, with stand-ins for its kernel, its lease holder and its mailroom."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
+from typing import NamedTuple
+
+from otp.cluster.board import Board, Member
+from otp.cluster.manager import ClusterManager
+from otp.cluster.rule import KILL, STOP, LeaseLost, Refused, Rule
+from otp.core.cluster import NodeReport
+from otp.core.frames import NodeConfig
+from otp.core.messages import KILLED, NORMAL
+from otp.core.tree import ClusterConfig
+from otp.node.requests import RequestHandler
+from otp.supervisor.spawner import LEASE_LOST
+from otp.supervisor.supervisor import SupervisorRunner
+from tests.otp.updates.simulated_node import (
+    LATENCY,
+    FakeMailroom,
+    FakeReleaseManager,
+    FakeSpawner,
+    code,
+    ignore,
+)
+
+NAMES = ("a", "b", "c")
+LEASE = 30.0
+"""Long, so that a run sees several due times of a job with few renewals."""
+LATE_SECONDS = 0.25 * LEASE
+"""An idle lease holder oversleeps by this much, since renewals take most of a run's CPU time."""
+
+
+class _Event(NamedTuple):
+    """A tuple, since the reactor merges equal callbacks at the end of a round."""
+
+    reactor: NodeReactor
+    callback: Callable[[], None]
+
+    def __call__(self):
+        if self.reactor.is_running:
+            self.callback()
+
+
+class NodeReactor:
+    """A node's share of the common clock. Its events end with the node."""
+
+    def __init__(self, clock):
+        self.is_running = True
+        self.now = clock.now
+        self._clock = clock
+
+    def after(self, seconds, callback):
+        return self._clock.after(max(0, seconds), _Event(self, callback))
+
+    def at_end_of_round(self, callback):
+        self._clock.at_end_of_round(_Event(self, callback))
+
+
+class Kernel(FakeSpawner):
+    """Has processes that are slow to start or to stop, and kills them when their lease ends."""
+
+    zygote_pid = 0
+
+    def __init__(self, node, world):
+        super().__init__(SimpleNamespace(after=self._after_a_while))
+        self._node = node
+        self._world = world
+
+    def _after_a_while(self, seconds, callback):
+        self._node.reactor.after(self._world.luck.choice([seconds, seconds, 0.3, 4]), callback)
+
+    def alive(self):
+        """Leaves out the processes that are dead, although the node has not reaped them yet."""
+        return [process for process in self.processes.values() if not process.has_lost_lease]
+
+    def spawn(self, spec, address, owner, *, singleton=False, **options):
+        process, mailbox = super().spawn(spec, address, owner)
+        process.os_pid = 1_000 + process.serial
+        process.guard = self.guard() if singleton else None
+        if spec.schedule:
+            seconds = self._world.luck.choice([5, 5, 40])
+            self._node.reactor.after(seconds, partial(self.exit, process, NORMAL))
+        return process, mailbox
+
+    def stop(self, process, shutdown):
+        if shutdown == "brutal_kill":
+            process.defers_stop = False
+            self._kill(process)
+        super().stop(process, shutdown)
+
+    def switch_closed(self):
+        for process in self.processes.values():
+            if process.has_lost_lease:
+                self._kill(process)
+
+    def _kill(self, process):
+        self._node.reactor.after(LATENCY / 2, partial(self.exit, process, KILLED))
+
+    def _initialize(self, process):
+        if not process.has_lost_lease:
+            super()._initialize(process)
+
+    def exit(self, process, reason):
+        if process.has_lost_lease:
+            process.exit_counts = False
+            reason = LEASE_LOST
+        super().exit(process, reason)
+
+
+class Switch:
+    def __init__(self, kernel):
+        self.is_armed = False
+        self._kernel = kernel
+
+    def close(self):
+        if self.is_armed:
+            self.is_armed = False
+            self._kernel.switch_closed()
+
+
+class Session:
+    """Stands for `Session` and its lease holder. A claim and its answer each take a moment."""
+
+    retry_seconds = 0.05
+
+    def __init__(self, node, world):
+        self.id = ""
+        self.problem = ""
+        self._node = node
+        self._world = world
+        self._dead = []
+        self._board = Board()
+        self._rule = None
+        self._timers = {}
+
+    def connect(self, config, reactor, listener):
+        self._listener = listener
+        return self
+
+    def start(self, switch):
+        self._dead.append(self.id)
+        self.id = f"{next(self._world.serials):04}"
+        member = Member(node=self._node.name, lease=LEASE, peers=NAMES)
+        self._rule = Rule(self.id, member, dead=self._dead, last_board=self._board)
+        self._switch = switch
+        self._is_near = False
+        self._is_in_round = False
+        self._is_poked = False
+        switch.is_armed = True
+        self.poke()
+
+    def poke(self):
+        if self._rule is not None and not self._is_poked:
+            self._is_poked = True
+            if not self._is_in_round:
+                self._set("round", LATENCY, self._ask)
+
+    def close(self, *, is_reaped):
+        if self._rule is not None and is_reaped and not self._node.is_cut:
+            self._world.write(self._rule.leave(self._world.board) or self._world.board)
+        self._end()
+
+    def lose(self, reason):
+        """Ends the lease holder. The node may reap its singletons before it hears of that."""
+        if self._rule is not None:
+            self._end()
+            self._switch.close()
+            seconds = self._world.luck.choice([0, LATENCY])
+            self._set("lost", seconds, partial(self._listener.lease_lost, reason))
+
+    def _end(self):
+        self._rule = None
+        for timer in self._timers.values():
+            timer.cancel()
+
+    def _set(self, name, seconds, callback):
+        if name in self._timers:
+            self._timers[name].cancel()
+        self._timers[name] = self._node.reactor.after(seconds, callback)
+
+    def _ask(self):
+        self._is_in_round = True
+        claim = self._listener.claim()
+        self._is_poked = False
+        self._set("round", LATENCY, partial(self._write, claim))
+
+    def _write(self, claim):
+        now = self._node.reactor.now()
+        if self._node.is_cut:
+            self._set("round", LATENCY, partial(self._fail, "the store does not answer"))
+            return
+        try:
+            board = self._rule.propose(self._world.board, claim, now)
+        except LeaseLost as error:
+            self.lose(str(error))
+            return
+        except Refused as error:
+            self._fail(str(error))
+            return
+        if board is not None:
+            self._world.write(board)
+            self._rule.confirm(board)
+            self._set("warn", STOP * LEASE, self._warn)
+            self._set("kill", KILL * LEASE, partial(self.lose, "it was not renewed"))
+        self._set("round", LATENCY, partial(self._answer, self._world.board, board is not None))
+
+    def _answer(self, board, is_written):
+        self._set_problem("")
+        if is_written and self._is_near:
+            self._is_near = False
+            self._listener.lease_renewed()
+        self._board = board
+        self._listener.board_received(board)
+        self._rest(self._rule.next_round() + LATE_SECONDS - self._node.reactor.now())
+
+    def _fail(self, problem):
+        self._set_problem(problem)
+        self._rest(LATE_SECONDS / 2)
+
+    def _set_problem(self, problem):
+        if problem != self.problem:
+            self.problem = problem
+            self._listener.problem_changed(problem)
+
+    def _rest(self, seconds):
+        self._is_in_round = False
+        self._set("round", LATENCY if self._is_poked else seconds, self._ask)
+
+    def _warn(self):
+        self._is_near = True
+        self._listener.deadline_near((KILL - STOP) * LEASE)
+
+
+class Mailroom(FakeMailroom):
+    """Also passes the events of the tree on to the node."""
+
+    send_options = ignore
+
+    def __init__(self, node, world):
+        super().__init__(node.reactor)
+        self.report = lambda report: world.log(node.name, report)
+        self.root_exited = node.root_exited
+        self._spawned = partial(world.checks.spawned, node)
+
+    def process_spawned(self, process, mailbox):
+        self._spawned(process)
+        super().process_spawned(process, mailbox)
+
+
+class Node:
+    """One life of a node, from its start to its exit. Its wall clock is `skew` seconds ahead."""
+
+    def __init__(self, world, name, *, tree, release, skew):
+        self.name = name
+        self.cut_until = 0.0
+        self.is_stopping = False
+        self.reactor = NodeReactor(world.clock)
+        self.kernel = Kernel(self, world)
+        self.session = Session(self, world)
+        self.mailroom = Mailroom(self, world)
+        self._world = world
+        cluster = ClusterConfig(lease=LEASE)
+        config = NodeConfig(name, run_dir="", root=tree, authkey=b"", cluster=cluster)
+        supervisors = SupervisorRunner(
+            self.reactor, self.kernel, self.mailroom, node=name, creation="c", tree=tree
+        )
+        self.releases = FakeReleaseManager(config, code(release), self.reactor, self.kernel, ignore)
+        supervisors.releases = self.releases
+        supervisors.switchover = self.mailroom
+        handler = RequestHandler(config, self.kernel, supervisors, self.mailroom, self._stop)
+        self._manager = ClusterManager(
+            config,
+            supervisors,
+            routes=SimpleNamespace(peer_boards={}, update=lambda *args, **options: None),
+            ask=handler.ask,
+            report=self.mailroom.report,
+            new_session=self.session.connect,
+            new_switch=partial(Switch, self.kernel),
+            new_reporter=lambda *args, **options: SimpleNamespace(
+                current=NodeReport(), update_ended=ignore
+            ),
+            wall_clock=lambda: world.wall_clock() + skew,
+        )
+        supervisors.singletons = self._manager
+        self.kernel.guard = self._manager.guard
+        handler.cluster_view = self._manager.view
+        self.ask = handler.ask
+        self._supervisors = supervisors
+
+    def start(self):
+        self._manager.start()
+        self._root = self._supervisors.start(self._supervisors.tree)
+
+    @property
+    def is_up(self):
+        return self.reactor.is_running
+
+    @property
+    def is_cut(self):
+        return self.reactor.now() < self.cut_until
+
+    def get(self, request):
+        """Returns the answer to a request that the node answers at once."""
+        answers = []
+        self.ask(request, answers.append)
+        (answer,) = answers
+        return answer
+
+    def start_key(self, address, key):
+        """Does what a message to a key does. The supervisors must refuse the keys of others."""
+        self._supervisors.start_key(address, key, ignore)
+
+    def _stop(self, respond):
+        if not self.is_stopping:
+            self.is_stopping = True
+            self._supervisors.stop(self._root)
+
+    def root_exited(self, root, reason, error):
+        self._world.log(self.name, f"exits: {reason} {error}")
+        self._world.checks.root_exited(self, error)
+        self._manager.close()
+        self.power_off()
+
+    def power_off(self):
+        self.reactor.is_running = False
+        self.kernel.processes.clear()
