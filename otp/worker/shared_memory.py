@@ -10,11 +10,10 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from importlib.machinery import ModuleSpec, PathFinder
-from types import ModuleType
 from typing import Any
 
 from otp.core import importer
+from otp.core.after_import import AfterImport
 
 _TRACKER = "multiprocessing.resource_tracker"
 _KIND = "shared_memory"
@@ -22,14 +21,15 @@ _RANDOM_NAME_PREFIX = "/psm_"
 
 _creators: dict[str, int] = {}
 """The pid that has created each tracked block. A fork inherits the entries of its parent."""
+_finder = AfterImport({_TRACKER}, lambda name, module: _patch(module))
 
 
 def install() -> None:
     """Patches the tracker's module once it is imported, since most workers never need it."""
     if _TRACKER in sys.modules:
         _patch(sys.modules[_TRACKER])
-    elif _Finder not in sys.meta_path:
-        sys.meta_path.insert(0, _Finder)
+    elif _finder not in sys.meta_path:
+        sys.meta_path.insert(0, _finder)
 
 
 def keep_blocks() -> None:
@@ -38,23 +38,6 @@ def keep_blocks() -> None:
         if pid == os.getpid():
             with contextlib.suppress(OSError):  # the tracker is gone
                 sys.modules[_TRACKER].unregister(name, _KIND)
-
-
-class _Finder:
-    @staticmethod
-    def find_spec(name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        spec = PathFinder.find_spec(name, path) if name == _TRACKER else None
-        if spec is None or spec.loader is None:
-            return None
-        execute = spec.loader.exec_module
-
-        def execute_and_patch(module: ModuleType) -> None:
-            execute(module)
-            if module.__name__ == _TRACKER:  # the modules of an archive share their loader
-                _patch(module)
-
-        spec.loader.exec_module = execute_and_patch  # type: ignore[method-assign]
-        return spec
 
 
 def _patch(module: Any) -> None:

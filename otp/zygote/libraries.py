@@ -19,10 +19,10 @@ import os
 import select
 import sys
 from collections.abc import Iterator, Mapping
-from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from otp.core.after_import import AfterImport
 from otp.core.system.linux import kill_quietly, open_pidfd, thread_count
 from otp.zygote.known_libraries import LIBRARIES, ForkHooks, Library, requested_threads
 
@@ -51,9 +51,16 @@ def prepare_imports() -> Iterator[None]:
                 if name not in os.environ:
                     os.environ[name] = value
                     stack.callback(os.environ.pop, name, None)
-        watcher = _ImportWatcher(stack)
+
+        def watch(module: ModuleType, library: Library) -> None:
+            if library.watch is not None:
+                with _OTHER_VERSION:
+                    stack.enter_context(library.watch(module, _hooks))
+
         for module, library in _imported():  # by a `sitecustomize`
-            watcher.watch(module, library)
+            watch(module, library)
+        watched = {name for name, library in LIBRARIES.items() if library.watch is not None}
+        watcher = AfterImport(watched, lambda name, module: watch(module, LIBRARIES[name]))
         sys.meta_path.insert(0, watcher)
         stack.callback(lambda: sys.meta_path.remove(watcher))
         yield
@@ -61,34 +68,6 @@ def prepare_imports() -> Iterator[None]:
         if library.reseeders is not None:
             with _OTHER_VERSION:
                 _hooks.after_fork.extend(library.reseeders(module))
-
-
-class _ImportWatcher:
-    """An import hook that watches a library from its import on, until `stack` is closed."""
-
-    def __init__(self, stack: contextlib.ExitStack) -> None:
-        self._stack = stack
-
-    def watch(self, module: ModuleType, library: Library) -> None:
-        if library.watch is not None:
-            with _OTHER_VERSION:
-                self._stack.enter_context(library.watch(module, _hooks))
-
-    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        library = LIBRARIES.get(name)
-        if library is None or library.watch is None:
-            return None
-        spec = PathFinder.find_spec(name)
-        if spec is None or spec.loader is None:
-            return None
-        execute = spec.loader.exec_module
-
-        def execute_and_watch(module: ModuleType) -> None:
-            execute(module)
-            self.watch(module, library)
-
-        spec.loader.exec_module = execute_and_watch  # type: ignore[method-assign]
-        return spec
 
 
 def lazy_modules() -> list[str]:
