@@ -291,6 +291,19 @@ def test_migrate_runs_a_program_once_and_first(on_disk, command):
     assert started == ([(command,), ()] if on_disk == "v2" else [(command,)])
 
 
+@pytest.mark.parametrize(("is_stopped", "expected"), [(False, ["db", "a"]), (True, ["a"])])
+def test_a_deploy_skips_a_stopped_migration(is_stopped, expected):
+    migration = actor("db", restart="transient", health=HealthConfig(ready=WireProbe("exit")))
+    node = SimulatedNode(tree(migration, actor("a")))
+    if is_stopped:
+        node.supervisors.request("/", requests.TerminateChild("db"), ignore)
+        node.settle()
+    started = []
+    node.spawner.is_broken = lambda process: started.append(process.spec.id)
+    assert node.run(requests.Deploy("deploy", migrate=True)).state == "done"
+    assert started == expected
+
+
 # ---------------------------------------------------------------- release folders
 
 
