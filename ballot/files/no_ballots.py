@@ -34,6 +34,8 @@ _ROUNDS = re.compile(rf"\b{_WORD}", re.IGNORECASE)
 _VOTES = re.compile(r"(\d{1,3}(?:,\d{3}){1,4}|\d{1,12})(\.\d+)?(?: votes?)?(?: *\(.*\))?")
 _NAME_AND_VOTES = re.compile(r"\W*[^\W\d][^\d]*[\s,;:|]\d[\d.]*(?:,\d{3})*(?:$|[\s,;|]+\D.*)")
 _LAST = re.compile(r"\W*final (?:result|round)s?\W*", re.IGNORECASE)
+RULES_LABEL = "Rules: "
+"""Begins a line of our own results as text, which people may have saved with any version."""
 _OWN_TOTAL = re.compile(r"\d\s+(?:ballot|vote)s?\s+in\s+total\.")
 _OWN_HEADINGS = "id,candidate,elected,round 1"
 
@@ -63,7 +65,7 @@ def is_result(text: str, *, takes_tally: bool) -> bool:
     the same candidate leads in its first and in its last round.
     """
     lines = [line.strip() for line in text.split("\n", LINES_MAX)[:LINES_MAX]]
-    if "\nRules: " in text and _OWN_TOTAL.search(" ".join(lines[:TITLES_MAX])):
+    if f"\n{RULES_LABEL}" in text and _OWN_TOTAL.search(" ".join(lines[:TITLES_MAX])):
         return True
     if not any(map(_ROUNDS.search, lines)):
         return False

@@ -11,6 +11,7 @@ from ballot.election.counting.motion import corrected
 from ballot.election.counting.result import Result, Round, Votes
 from ballot.election.counting.schulze import UNRANKED
 from ballot.election.messages import Definition
+from ballot.files.no_ballots import RULES_LABEL
 from ballot.i18n.numbers import exact, listing, percent
 from ballot.report.names import candidate_names, printable
 from ballot.report.reason import correction, headline_with_reason, reasons
@@ -61,7 +62,7 @@ def result_text(
     for text in (*tie_sentences(definition, result), *result.notes):
         yield from wrapped(text)
     rules = (*rule_sentences(definition, eligible), *_unranked(result), *_values(definition))
-    yield from wrapped(f"Rules: {' '.join(rules)}")
+    yield from wrapped(RULES_LABEL + " ".join(rules))
 
 
 def _winner(definition: Definition, result: Result, eligible: int | None) -> str:

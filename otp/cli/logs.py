@@ -28,7 +28,7 @@ from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.view import one_line, plain
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text, socket_in
-from otp.core import marker
+from otp.core import marker, phrases
 from otp.core.errors import OtpError
 from otp.core.reports import AnyReport, ChildExited, ChildStartFailed, GaveUp, NodeFault, Report
 from otp.core.requests import NodeInfo, ProcessInfo, RecentReports
@@ -183,10 +183,10 @@ def _warn_about_faults(run_dir: str) -> None:
     reports: list[Report] = []
     with suppress(OtpError), closing(ControlConnection.of(run_dir)) as control:
         reports = control.ask(RecentReports(ALL_REPORTS, False), timeout=FAULTS_SECONDS_MAX)
-    texts = [r.text for r in reports if isinstance(r, NodeFault) and "log files" in r.text]
+    texts = [r.text for r in reports if isinstance(r, NodeFault) and phrases.LOG_FILES in r.text]
     last = {text.rpartition(" (")[2]: text for text in texts}  # by file or folder
     for text in last.values():
-        if text.startswith("cannot write"):
+        if text.startswith(phrases.CANNOT_WRITE):
             complain(OK, f"otp logs: output is missing: {text}")
 
 

@@ -19,6 +19,8 @@ VERDICT_STYLES: Final[dict[Verdict, Style]] = {
     "unknown": "bad",
     "missing": "bad",
 }
+ABOUT_NODE = "node "
+"""Begins a problem or warning of one node, before its name. The dashboard filters by it."""
 
 
 class ClusterNode(msgspec.Struct, frozen=True):
@@ -79,12 +81,12 @@ def judge_cluster(view: ClusterView) -> ClusterStatus:
             advice = "check that it is running, has the same `cluster`, and can reach the store"
             if singletons:
                 advice += " (without `cluster`, it runs its own copy of each child)"
-            problems.append(f"node {name} is missing; {advice}")
+            problems.append(f"{ABOUT_NODE}{name} is missing; {advice}")
         elif node.verdict == "unknown":
-            problems.append(f"node {name} has not reported recently; see `otp status` there")
+            problems.append(f"{ABOUT_NODE}{name} has not reported recently; see `otp status` there")
         else:
-            problems += [f"node {name}: {line}" for line in view.members[name].problems]
-            warnings += [f"node {name}: {line}" for line in view.members[name].warnings]
+            problems += [f"{ABOUT_NODE}{name}: {line}" for line in view.members[name].problems]
+            warnings += [f"{ABOUT_NODE}{name}: {line}" for line in view.members[name].warnings]
     for path, text in not_running(view, singletons, allow_starts=False):
         problems.append(f"{path}: {text}")
     if difference := _release_difference(nodes):

@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from otp.core import phrases
 from otp.core.messages import AUTO_SHUTDOWN, NORMAL, SHUTDOWN, Reason, reduce_with_optional
 
 
@@ -211,12 +212,13 @@ def _text(report: Report) -> str:
             text = f"{path}: started{_pid(pid)}{f' (restart {restarts})' if restarts else ''}"
             return f"{text}; {report.start_reason}" if report.start_reason else text
         case ChildExited(path, _, pid, reason, restart):
-            return f"{path}: exited{_pid(pid)} ({reason}){', restarting' if restart else ''}"
+            then = ", restarting" if restart else ""
+            return f"{path}: {phrases.EXITED}{_pid(pid)} ({reason}){then}"
         case OrphansKilled(path, _, count, text):
             what = "a process" if count == 1 else f"{count} processes"
             return f"{path}: killed {what} that it had left running ({text})"
         case ChildStartFailed(path, _, reason):
-            return f"{path}: did not start ({reason})"
+            return f"{path}: {phrases.DID_NOT_START} ({reason})"
         case GaveUp(path, _, reason) if reason == AUTO_SHUTDOWN:
             return f"{path}: shut down, because its significant children exited (auto_shutdown)"
         case GaveUp(path, _, reason):

@@ -13,7 +13,7 @@ import time
 
 import msgspec
 
-from otp.core import codec
+from otp.core import codec, phrases
 from otp.core.errors import CallTimeout, HookFailed, ServerDown, Undecodable
 from otp.core.frames import Failure
 from otp.core.messages import DEFAULTS
@@ -61,6 +61,6 @@ def trace_in_sender(later: Later, error: Exception, *, has_raised: bool) -> bool
         seconds = error.seconds if type(error) is CallTimeout else 0.0
         note_failure(body.type, body.notes.headers, error, time.monotonic() - seconds)
     # An actor that crashes reports that itself. One that is away is no fault of this call.
-    is_killed = isinstance(error, ServerDown) and "call_timeout" in str(error)
+    is_killed = isinstance(error, ServerDown) and phrases.CALL_TIMEOUT in str(error)
     is_faulty = is_killed or isinstance(error, Undecodable | HookFailed | CallTimeout)
     return not body.id and (has_raised or is_faulty)

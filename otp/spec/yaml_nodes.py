@@ -39,8 +39,9 @@ PROBLEMS_MAX = 1_000
 SHOWN_MAX = 20
 
 _TOO_DEEP = f"nested deeper than {NESTING_MAX} levels"
+_CLOSE_QUOTE = "close the quote"
 _HINTS = {
-    "end of stream, while scanning a quoted scalar": "close the quote",
+    "end of stream, while scanning a quoted scalar": _CLOSE_QUOTE,
     "while parsing a block": "check the indentation of this line",
     "<block end>": "check the indentation of this line",
     "while parsing a flow": "check brackets and commas",
@@ -213,7 +214,7 @@ def _syntax(error: yaml.MarkedYAMLError, text: str, file: str) -> SpecError:
     """Returns the error of a YAML parser, with advice if its message is in _HINTS."""
     what = ", ".join(part for part in (error.problem, error.context) if part)
     hint = next((f"; {hint}" for part, hint in _HINTS.items() if part in what), "")
-    is_open_quote = hint == "; close the quote"
+    is_open_quote = hint == f"; {_CLOSE_QUOTE}"
     mark = (is_open_quote and error.context_mark) or error.problem_mark or error.context_mark
     if mark is None:
         return _error(f"invalid YAML: {what}{hint}", file)

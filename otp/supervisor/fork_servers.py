@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from otp.core import phrases
 from otp.core.frames import (
     FromForkServer,
     ImportBegan,
@@ -203,7 +204,7 @@ class ForkServer:
     def _fail(self, process: ChildProcess, reason: Reason) -> None:
         problem = reason.text
         if process.wait_status is not None and not (process.kill_reason or process.exit_message):
-            how = reason.text or ("killed" if process.wait_status else "exit code 0")
+            how = reason.text or ("killed" if process.wait_status else f"{phrases.EXIT_CODE} 0")
             problem = f"{self._activity} ended the process ({how}); try it by hand to see why"
         if not self._waiting:
             self._spawner.report(process, problem)

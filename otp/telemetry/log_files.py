@@ -26,6 +26,7 @@ from typing import BinaryIO, NamedTuple, cast, get_args
 
 import msgspec
 
+from otp.core import phrases
 from otp.core.log_names import (
     HEADER,
     LINE_BYTES_MAX,
@@ -453,7 +454,7 @@ BLOCK_BYTES = 64 * 1024
 UNTIMED_MAX = 1_000
 """Lines in a row without a time that are shown of a raw file, if only new lines are wanted. It may
 have any size, and nobody knows when they were written."""
-_ENDS = re.compile("exited|did not start").match
+_ENDS = re.compile(f"{phrases.EXITED}|{phrases.DID_NOT_START}").match
 """How the reports begin that a child has ended (`reports.report_text`)."""
 
 

@@ -22,6 +22,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from otp.core import phrases
 from otp.core.frames import (
     CaptureOutput,
     LineMatched,
@@ -488,14 +489,15 @@ class LogStore:
                 problem = self._problems[self._disk(path)] = _Problem(error.filename or path)
                 if len(self._problems) > PATHS_MAX:
                     del self._problems[next(iter(self._problems))]
-                self._report(f"cannot write log files: {error.strerror} ({problem.where})")
+                text = f"{phrases.CANNOT_WRITE} {phrases.LOG_FILES}: {error.strerror}"
+                self._report(f"{text} ({problem.where})")
             problem.dropped += lines.count(b"\n")
             problem.retry_at = self._now() + DISK_PAUSE_SECONDS
             return
         if problem is not None:
             del self._problems[self._disk(path)]
-            text = f"log files are being written again; {problem.dropped} lines were dropped"
-            self._report(f"{text} ({problem.where})")
+            text = f"{phrases.LOG_FILES} are being written again"
+            self._report(f"{text}; {problem.dropped} lines were dropped ({problem.where})")
 
     def _disk(self, path: str) -> str:
         place = self.files.place_of(path)

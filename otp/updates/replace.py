@@ -24,6 +24,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from otp.core import phrases
 from otp.core.frames import CALLS_DONE, STREAMS_DONE, Failure, Shutdown
 from otp.core.messages import Reason
 from otp.core.reactor import Timer
@@ -64,6 +65,7 @@ TURN_SECONDS_MAX = 600.0
 """How long it then waits until the siblings before the child are ready."""
 PARALLEL_MAX = 8
 """How many keys are replaced at a time. With more, each key's callers would wait longer."""
+_NOR_PREVIOUS = f"its previous version {phrases.DID_NOT_START} either"
 
 
 def _nothing(old: ChildProcess) -> None:
@@ -179,7 +181,7 @@ class ProcessReplacer:
         if spec is not None and ran and not isinstance(answer, Failure):
             answer = yield from self.check_replicas(path, answer)
             if isinstance(answer, Failure):  # the machine has taken the new spec already
-                problem = f"did not start: {start_error(answer)}"
+                problem = f"{phrases.DID_NOT_START}: {start_error(answer)}"
                 yield from self._roll_back(path, old, problem, spec=current)
         if isinstance(answer, Failure):
             yield from self._abort_restart(path, request, old, answer)
@@ -208,7 +210,7 @@ class ProcessReplacer:
     ) -> Steps[None]:
         """Aborts the update after a failed start, rolling back first if that can help."""
         display_path = self._supervisors.display_path(path)
-        problem = f"did not start: {start_error(failure)}"
+        problem = f"{phrases.DID_NOT_START}: {start_error(failure)}"
         if tried.start_first and self._supervisors.process_at(path) is not None:
             raise RolledBack(f"{display_path} {problem}; its previous version is still running")
         if tried.if_failed == "fail":
@@ -237,7 +239,7 @@ class ProcessReplacer:
         request = e.ReplaceChild(id, spec, run=run, stable_for=seconds, may_finish=may_finish)
         failure = yield from self._restore(path, request)
         if failure is not None:
-            text = "its previous version did not start either, and will keep being retried"
+            text = f"{_NOR_PREVIOUS}, and will keep being retried"
             raise UpdateAborted(f"{display_path} {problem}; {text}: {start_error(failure)}")
         raise RolledBack(f"{display_path} {problem}; its previous version is running again")
 
@@ -408,7 +410,7 @@ class ProcessReplacer:
             return
         options.revert(old)
         whose = "" if old.key is None else f" the key {self._supervisors.key_at(old.path)!r}"
-        problem = f"{old.path} did not start{whose}: {start_problem(failure)}"
+        problem = f"{old.path} {phrases.DID_NOT_START}{whose}: {start_problem(failure)}"
         if not options.can_go_back:
             yield from self._start_tracked(replacement, replace(request, if_failed="resume"))
         elif not request.start_first:
@@ -416,7 +418,7 @@ class ProcessReplacer:
             # `revert` has chosen the code and the spec of this start.
             failure = yield from self._restore(path, replace(request, run=None), replacement)
             if failure is not None:
-                problem += f"; its previous version did not start either: {start_problem(failure)}"
+                problem += f"; {_NOR_PREVIOUS}: {start_problem(failure)}"
             elif warning := _warning(replacement, swap.policy, in_time=True):
                 problem += f"; {warning}"
         if options.can_cancel:

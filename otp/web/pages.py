@@ -172,7 +172,7 @@ def render(
 def _cluster_table(snapshot: NodeSnapshot) -> ClusterTable | None:
     if snapshot.cluster is None:
         return None
-    from otp.cluster.status import VERDICT_STYLES, cells, judge_cluster
+    from otp.cluster.status import ABOUT_NODE, VERDICT_STYLES, cells, judge_cluster
 
     found = judge_cluster(snapshot.cluster)
     rows = [
@@ -181,13 +181,13 @@ def _cluster_table(snapshot: NodeSnapshot) -> ClusterTable | None:
     findings = [(text, "bad") for text in found.problems]
     findings += [(text, "busy") for text in found.warnings]
     # The page already shows the problems of its own node.
-    own_prefix = f"node {snapshot.cluster.node}: "
+    own_prefix = f"{ABOUT_NODE}{snapshot.cluster.node}: "
     own_texts = tuple(warning.text for warning in snapshot.warnings())
     others = [
         (text, style)
         for text, style in findings
         if not text.startswith(own_prefix)
-        and (text.startswith("node ") or not text.endswith(own_texts))
+        and (text.startswith(ABOUT_NODE) or not text.endswith(own_texts))
     ]
     return ClusterTable(rows, others)
 

@@ -14,6 +14,7 @@ from otp.client.control.lifecycle import problem_with
 from otp.client.control.limits import ANSWER_SECONDS_MAX
 from otp.client.control.updates import OLDER_NODE, OnProgress, carry_out, new_id, notes_of
 from otp.client.control_connection import ControlConnection
+from otp.core import phrases
 from otp.core.errors import OtpError, Undecodable
 from otp.core.requests import (
     Deploy,
@@ -110,7 +111,7 @@ class Deployment:
             control, self.request, self._seconds, on_cancel=on_cancel, on_progress=on_progress
         )
         # A worker's exception is already in the message, but a program has only an exit code.
-        if end.state == "failed" and "exit code" in end.problem:
+        if end.state == "failed" and phrases.EXIT_CODE in end.problem:
             problem = with_last_output(end.problem, control.run_dir, end.child, begun)
             return msgspec.structs.replace(end, problem=problem)
         return end

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 
 from otp.client.control.view import one_line
-from otp.core import marker
+from otp.core import marker, phrases
 from otp.telemetry import log_files
 from otp.telemetry.log_format import LogLine
 
@@ -19,9 +19,9 @@ FILES_MAX = 20
 LOGGER_SECONDS_MAX = 1.0
 """How long to wait for the logger, which may write the lines after the node has replied."""
 POLL_SECONDS = 0.02
-_is_end = re.compile("exited|did not start").match
-_is_failure = re.compile("did not start|exited.*(crash|killed)").match
-_begins_stack = re.compile(r": killed by a timeout at:$|^(Current thread|Thread) 0x").search
+_is_end = re.compile(f"{phrases.EXITED}|{phrases.DID_NOT_START}").match
+_is_failure = re.compile(f"{phrases.DID_NOT_START}|{phrases.EXITED}.*(crash|killed)").match
+_begins_stack = re.compile(f": {phrases.KILLED_BY_TIMEOUT}$|^(Current thread|Thread) 0x").search
 
 
 def with_last_output(problem: str, run_dir: str, path: str, since: float) -> str:

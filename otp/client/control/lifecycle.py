@@ -27,6 +27,7 @@ from otp.client.control.selection import Selection, children_of, find, find_all,
 from otp.client.control.updates import OLDER_NODE, OnEvent, carry_out, new_update
 from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text
+from otp.core import phrases
 from otp.core.errors import Disconnected, NoProcess, OtpError, SupervisorError, Undecodable
 from otp.core.requests import (
     ChildInfo,
@@ -219,7 +220,7 @@ class Lifecycle:
             else:
                 self.restart(*targets)
         except OtpError as error:
-            if notes and "did not start" in str(error):  # the fix may already be on disk
+            if notes and phrases.DID_NOT_START in str(error):  # the fix may be on disk already
                 raise OtpError("; ".join((str(error), *notes))) from error
             raise
         for note in (*notes, *self._warnings):
@@ -409,7 +410,7 @@ def _refused(error: SupervisorError, target: Selection) -> OtpError:
     """An error message with paths, from the supervisor's refusal."""
     path = target.row.path
     texts = {
-        "start_failed": f"{path} did not start: {error.detail}; see `otp logs {path}`",
+        "start_failed": f"{path} {phrases.DID_NOT_START}: {error.detail}; see `otp logs {path}`",
         "running": f"{path} is already running; `otp restart` restarts it",
         "restarting": f"{path} is waiting for its next restart; `otp restart` starts it now",
         "standby": f"{path} is on standby: {error.detail}",

@@ -13,6 +13,7 @@ from otp.client.control.limits import ANSWER_SECONDS_MAX, STABLE_SECONDS
 from otp.client.control.selection import Selection
 from otp.client.control.updates import OLDER_NODE, OnEvent, carry_out, new_update
 from otp.client.control_connection import ControlConnection
+from otp.core import phrases
 from otp.core.errors import Disconnected, OtpError, SupervisorError, Undecodable
 from otp.core.messages import Request
 from otp.core.requests import (
@@ -51,7 +52,8 @@ def stop_and_start(
             return control.ask(request, to=child.supervisor or "/", timeout=left)
         except SupervisorError as error:
             why = error.detail or error.reason
-            raise OtpError(f"{path} did not start: {why}; see `otp logs {path}`") from error
+            problem = f"{path} {phrases.DID_NOT_START}: {why}; see `otp logs {path}`"
+            raise OtpError(problem) from error
         except OtpError as error:
             text = f"{error}; if {path} is stopped, `otp start {path}` starts it"
             raise OtpError(text) from error
