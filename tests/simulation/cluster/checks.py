@@ -43,17 +43,26 @@ class Checks:
         self._runs_allowed = Counter()  # by node and address
         self._migrated = set()  # nodes with releases
         self._stopped = set()  # nodes with addresses
-        self._ever_stopped = set()
+        self._stopping = set()  # likewise, from a stop request until the next start request
+        self._left_down = set()  # likewise, after any stop or failed start by request
 
     # ------------------------------------------------------------ what has happened
 
     def started_by_hand(self, node, address):
         self._runs_allowed[node, address] += 1
+        self._stopping.discard((node, address))
         self._stopped.discard((node, address))
 
+    def start_failed(self, node, address):
+        self._left_down.add((node, address))
+
+    def stop_requested(self, node, address):
+        self._stopping.add((node, address))
+        self._left_down.add((node, address))
+
     def stopped_by_hand(self, node, address):
-        self._stopped.add((node, address))
-        self._ever_stopped.add((node, address))
+        if (node, address) in self._stopping:
+            self._stopped.add((node, address))
 
     def written(self, before, board):
         self._has_changed = True
@@ -87,10 +96,12 @@ class Checks:
         self._runs_allowed[node, address] -= 1
 
     def update_ended(self, node, info):
+        if info.state == "failed" and info.child and not info.deploy:  # only a deploy is undone
+            self.start_failed(node, info.child.removeprefix("shop/"))
         if info.deploy and info.deploy.kind == "deploy" and info.state == "done":
             has_run = (node, info.deploy.release) in self._migrated
             require(
-                has_run or (node, "migrate") in self._ever_stopped,
+                has_run or (node, "migrate") in self._left_down,
                 "a deploy has skipped its migration",
             )
 
@@ -123,10 +134,10 @@ class Checks:
     # ------------------------------------------------------------ once the faults are over
 
     def at_end(self):
-        """Everything that a node declares runs, unless a request has stopped a child there."""
+        """Everything that a node declares runs, unless a request has left a child down there."""
         nodes = self._world.nodes.values()
         running = {p.key or p.address for node in nodes for p in node.kernel.alive()}
-        for node, address in self._stopped:  # a node keeps a subtree with a stopped child
+        for node, address in self._left_down:  # a node keeps a subtree with a stopped child
             if node.is_up and address.startswith("team/"):
                 running.add(address)
         for node in nodes:
@@ -140,7 +151,7 @@ class Checks:
             for process in node.kernel.alive():
                 is_current = process.release is node.releases.table.current
                 require(is_current or process.address == "job", f"{process.address} has old code")
-            if any(other is node for other, _ in self._ever_stopped):
+            if any(other is node for other, _ in self._left_down):
                 continue
             for address, spec, above in walk(node.get(requests.GetDeclared()).tree):
                 if above.per_key:

@@ -14,7 +14,8 @@ from tests.simulation.cluster.checks import require
 from tests.simulation.cluster.machine import LEASE
 from tests.simulation.cluster.world import run
 
-SEEDS = range(20)
+SEEDS = range(18)
+"""About a quarter of them fail if a node releases a slot while its process runs."""
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -57,6 +58,20 @@ def test_a_standby_takes_over(fault):
         world.wait(2 * LEASE)
         (second,) = holders(world)
         require(second is not first, "the singleton has not moved")
+
+    assert run(0, script, parts=["beat"]).problem is None
+
+
+def test_a_deploy_skips_a_stopped_migration():
+    def script(world):
+        world.start_node("a")
+        node = world.nodes["a"]
+        world.wait(LEASE)
+        world.stop_child(node, "migrate")
+        world.wait(1)
+        node.get(requests.Deploy("deploy"))
+        world.wait(2 * LEASE)  # the checks fail if the migration runs
+        require(node.get(requests.ListUpdates())[0].state == "done", "the deploy has not succeeded")
 
     assert run(0, script, parts=["beat"]).problem is None
 

@@ -13,6 +13,7 @@ import msgspec
 
 from otp.cluster.board import Board
 from otp.core import requests
+from otp.core.frames import Failure
 from otp.core.tree import (
     HealthConfig,
     PerKeyConfig,
@@ -227,11 +228,12 @@ class World:
         children = walk(node.get(requests.GetDeclared()).tree)
         return self._dice.choice([address for address, _, above in children if not above.per_key])
 
-    def stop_child(self, node):
+    def stop_child(self, node, address=None):
         if node.name == NAMES[-1]:  # so one candidate always remains
             return
-        address = self._child(node)
+        address = address or self._child(node)
         above, _, id = address.rpartition("/")
+        self.checks.stop_requested(node, address)
 
         def stopped(answer):
             if answer is None:
@@ -243,7 +245,12 @@ class World:
         address = self._child(node)
         above, _, id = address.rpartition("/")
         self.checks.started_by_hand(node, address)
-        self._ask(node, requests.RestartChild(id), above or "/")
+
+        def started(answer):
+            if isinstance(answer, Failure) and answer.text.startswith("start_failed"):
+                self.checks.start_failed(node, address)
+
+        self._ask(node, requests.RestartChild(id), above or "/", started)
 
     def use_keys(self, node):
         self.start_keys(self._dice.sample(KEYS, 2))
