@@ -50,6 +50,7 @@ from otp.tasks.pool_calls import (
     PoolCall,
     PoolThread,
 )
+from otp.tasks.program_logging import program_buffers, program_levels
 from otp.worker.call import PackedFunction, pack_call
 
 if TYPE_CHECKING:
@@ -324,14 +325,11 @@ class Executor(futures.Executor):
         else:
             for problem in filter(None, map(importer.missing_module, self._preload)):
                 raise StartError(who="otp.Executor", reason=f"preload: {problem}")
-            levels: dict[str, int] = {}
-            if "logging" in sys.modules:
-                from otp.tasks.program_logging import program_levels
-
-                levels = program_levels()
+            levels = program_levels()
             program: dict[str, Any] = {"argv": tuple(sys.argv), "log_levels": levels}
             if levels:
                 program["has_root_handler"] = bool(sys.modules["logging"].root.handlers)
+                program["log_buffers"] = program_buffers()
             spec = msgspec.structs.replace(self._spec, args={**self._spec.args, **program})
             preload = (*self._preload, "logging") if levels else self._preload
             own = start(Supervisor("executor", [spec]), preload=preload)

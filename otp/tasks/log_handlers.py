@@ -33,7 +33,8 @@ class Route(NamedTuple):
     has_handler: bool
     """Whether a handler of the worker was responsible, so that `lastResort` is not."""
     root: str
-    """The state of the root logger: see `ToProgram.root_state`."""
+    """The state of the root logger: see `ToProgram.root_state`. It is "only" if the record is for
+    the root handlers alone, since the worker has moved them."""
     has_own_level: bool
     """Whether the initializer has set the level that let the record pass."""
 
@@ -106,6 +107,8 @@ def deliver(record: logging.LogRecord, route: Route) -> None:
         record = passed
     has_handler = route.has_handler
     for one in chain(logger):
+        if one is not logging.root and route.root == "only":
+            continue
         if one is logging.root and route.root == "removed":
             break
         if one is logging.root and not is_enabled and route.root in ("none", "default"):

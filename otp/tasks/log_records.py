@@ -61,7 +61,8 @@ def pack(record: logging.LogRecord) -> dict[str, Any]:
         else:
             field = packed["exc_info"] if own is error else _pack_exception(own)
         items.append((_pack_value(key, repr), field))
-    packed["msg"] = "dict", items
+    text = None if type(record.msg) is dict else _text(record.msg, str)[:FIELD_BYTES_MAX]
+    packed["msg"] = "dict", items, text
     return packed
 
 
@@ -150,6 +151,17 @@ class _Repr:
         return self._text
 
 
+class _DictWithText(dict[Any, Any]):
+    """Stands for a message of a subclass of `dict`, which may have its own text."""
+
+    def __init__(self, fields: Any = (), text: str = "") -> None:
+        super().__init__(fields)
+        self._text = text
+
+    def __str__(self) -> str:
+        return self._text or repr(self)
+
+
 def unpack(fields: dict[str, Any]) -> logging.LogRecord:
     """Returns the record whose fields `pack` has returned."""
     return logging.makeLogRecord({name: _unpack_value(value) for name, value in fields.items()})
@@ -164,8 +176,9 @@ def _unpack_value(packed: Any) -> Any:
                 return pickling.loads(pickle.loads(data))
             except Exception:  # such as a module that only the worker can import
                 return text
-        case "dict", items:
-            return {_unpack_value(key): _unpack_value(value) for key, value in items}
+        case "dict", items, text:
+            fields = {_unpack_value(key): _unpack_value(value) for key, value in items}
+            return fields if text is None else _DictWithText(fields, text)
         case "repr", text:
             return _Repr(text)
         case "exception", data, stacks:

@@ -18,8 +18,9 @@ import threading
 import traceback
 import warnings
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from otp.core import importer, pickling
@@ -39,6 +40,10 @@ RECORDS_MAX = 1_000
 the records of a call come before its result."""
 
 
+def _logger(name: str) -> logging.Logger:
+    return logging.root if name == "root" else logging.getLogger(name)
+
+
 def _loggers() -> list[logging.Logger]:
     known = list(logging.root.manager.loggerDict.values())
     return [logging.root, *(one for one in known if isinstance(one, logging.Logger))]
@@ -52,23 +57,54 @@ def program_levels() -> dict[str, int]:
     return {logger.name: logger.level for logger in loggers if logger.level or logger.handlers}
 
 
+def program_buffers() -> list[tuple[str, str]]:
+    """Returns the logger and class of each handler of this program that has a queue or buffer."""
+    return [
+        (logger.name, type(handler).__qualname__)
+        for logger in _loggers()
+        for handler in logger.handlers
+        if any(log_handlers.is_standard(handler, one) for one in ("MemoryHandler", "QueueHandler"))
+    ]
+
+
 # ---------------------------------------------------------------- in the worker
 
 
 class _StandIn(logging.Handler):
-    """Stands for the root handlers of the program, as if the worker had inherited them.
-
-    So `basicConfig` does nothing, unless it removes them with `force=True`.
-    """
-
-    is_closed_by_import = False
+    """Takes the place of a handler that the program runs."""
 
     def emit(self, record: logging.LogRecord) -> None:
         pass
 
+
+class _Inherited(logging.Handler):
+    """Stands for the root handlers of the program, as if the worker had inherited them.
+
+    So `basicConfig` does nothing, unless it removes them with `force=True`. The worker may also
+    give them a level or a filter, or move them behind a queue or to another logger.
+    """
+
+    is_closed_by_import = False
+
+    def __init__(self, take: Callable[[logging.LogRecord], None]) -> None:
+        super().__init__()
+        self._take = take
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._take(record)
+
     def close(self) -> None:
         self.is_closed_by_import |= importer.imports_children
         super().close()
+
+
+class _Running(threading.local):
+    """What has happened so far to the record of this thread."""
+
+    results: dict[int, bool] | None = None
+    """Says for each handler whether it has written the record."""
+    for_root: logging.LogRecord | None = None
+    """The record, if it is on its way to `_Inherited` on the root logger."""
 
 
 class ToProgram(logging.Handler):
@@ -77,15 +113,16 @@ class ToProgram(logging.Handler):
     It is on no logger: there it would disable `basicConfig`, and miss what does not propagate.
     """
 
-    def __init__(self, has_root_handler: bool) -> None:
+    def __init__(self, has_root_handler: bool, buffers: Iterable[tuple[str, str]]) -> None:
         super().__init__()
+        self._buffers = list(buffers)
         self._early: deque[bytes] = deque(maxlen=EARLY_MAX)
         self._socket: socket.socket | None = None
         self._first_levels = {logger: logger.level for logger in _loggers()}
         self._initializer_levels: dict[logging.Logger, int] = {}
-        self._running = threading.local()
-        """Its `results` say for each handler whether it has taken the record of this thread."""
-        self._inherited, self._default = _StandIn() if has_root_handler else None, _StandIn()
+        self._running = _Running()
+        self._inherited = _Inherited(self._take_for_root) if has_root_handler else None
+        self._default = _StandIn()
         if self._inherited is not None:
             logging.root.addHandler(self._inherited)
 
@@ -111,24 +148,30 @@ class ToProgram(logging.Handler):
         running = self._running
 
         def call_and_forward(logger: logging.Logger, record: logging.LogRecord) -> None:
-            outer, running.results = getattr(running, "results", None), {}
+            outer = running.results, running.for_root
+            is_for_root = self.root_state() == "kept" and logging.root in log_handlers.chain(logger)
+            running.results, running.for_root = {}, record if is_for_root else None
             try:
                 call_handlers(logger, record)
-                self._forward(logger, record, running.results)
+                self._forward(record, partial(self._route, logger, running.results))
             finally:
-                running.results = outer
+                running.results, running.for_root = outer
 
         def handle_and_note(handler: logging.Handler, record: logging.LogRecord) -> Any:
-            results = getattr(running, "results", None)
-            if results is None:
+            if (results := running.results) is None:
                 return handle(handler, record)
-            passed = _handle_now(handle, handler, record)
-            results.setdefault(id(handler), bool(passed))
+            log_handlers.share_file(handler)
+            if self._is_shared_buffer(handler):
+                passed = is_written = _handle_now(handle, handler, record)
+            else:
+                passed = handle(handler, record)
+                is_written = passed and not _holds_records(handler)
+            results.setdefault(id(handler), bool(is_written))
             return passed
 
         def note_error(handler: logging.Handler, record: logging.LogRecord) -> None:
-            if (results := getattr(running, "results", None)) is not None:
-                results[id(handler)] = False
+            if running.results is not None:
+                running.results[id(handler)] = False
             handle_error(handler, record)
 
         def configure(**options: Any) -> None:
@@ -159,13 +202,26 @@ class ToProgram(logging.Handler):
             return "kept"
         return "imported" if self._inherited.is_closed_by_import else "removed"
 
-    def _forward(
-        self, logger: logging.Logger, record: logging.LogRecord, results: dict[int, bool]
-    ) -> None:
+    def _is_shared_buffer(self, handler: logging.Handler) -> bool:
+        """Whether the program has this queue or buffer too, so that both could write a record."""
+        return any(
+            type(handler).__qualname__ == kind and handler in _logger(name).handlers
+            for name, kind in self._buffers
+        )
+
+    def _take_for_root(self, record: logging.LogRecord) -> None:
+        """Sends a record for the program's root handlers, unless it is forwarded to them anyway."""
+        if record is self._running.for_root:
+            self._running.for_root = None
+        else:
+            has_own_level = self._has_own_level(_logger(record.name))
+            self._forward(record, lambda: Route({}, {}, "", True, "only", has_own_level))
+
+    def _forward(self, record: logging.LogRecord, route: Callable[[], Route]) -> None:
         from otp.tasks import log_records  # only now, since many workers log nothing
 
         try:
-            data = pickle.dumps((log_records.pack(record), self._route(logger, results)))
+            data = pickle.dumps((log_records.pack(record), route()))
             self.acquire()
             try:
                 if self._socket is None:
@@ -180,11 +236,17 @@ class ToProgram(logging.Handler):
     def _route(self, logger: logging.Logger, results: dict[int, bool]) -> Route:
         written: dict[str, list[Place]] = {}
         unknown: dict[str, list[str]] = {}
-        has_handler = False
         loggers = list(log_handlers.chain(logger))
+        last = "" if loggers[-1] is logging.root else loggers[-1].name
+        has_handler = is_refused = self._running.for_root is not None
+        root = "removed" if is_refused else self.root_state()
         for one in loggers:
             for handler in one.handlers:
-                if isinstance(handler, _StandIn | logging.NullHandler):
+                if isinstance(handler, _StandIn):
+                    continue
+                if isinstance(handler, _Inherited | logging.NullHandler):
+                    # If the worker keeps the record from the root, it wants no `lastResort` either.
+                    has_handler = has_handler or bool(last) or root in ("removed", "imported")
                     continue
                 has_handler = True
                 listener = _stream_listener(handler)
@@ -194,9 +256,7 @@ class ToProgram(logging.Handler):
                         unknown.setdefault(one.name, []).append(type(target).__qualname__)
                     elif place and results.get(id(target)):
                         written.setdefault(one.name, []).append(place)
-        last = "" if loggers[-1] is logging.root else loggers[-1].name
-        has_own_level = self._has_own_level(logger)
-        return Route(written, unknown, last, has_handler, self.root_state(), has_own_level)
+        return Route(written, unknown, last, has_handler, root, self._has_own_level(logger))
 
     def _has_own_level(self, logger: logging.Logger) -> bool:
         """A later level does not count: it may be a module's, which the program has overridden."""
@@ -215,9 +275,12 @@ def _stream_listener(handler: logging.Handler) -> Any:
     return None
 
 
+def _holds_records(handler: Any) -> bool:
+    return log_handlers.is_standard(handler, "MemoryHandler") and bool(handler.buffer)
+
+
 def _handle_now(handle: Callable[..., Any], handler: Any, record: logging.LogRecord) -> Any:
     """Runs a handler without its queue or buffer: the program skips only what has been written."""
-    log_handlers.share_file(handler)
     if (listener := _stream_listener(handler)) is None:
         passed = handle(handler, record)
         if log_handlers.is_standard(handler, "MemoryHandler") and handler.flushOnClose:
@@ -230,11 +293,13 @@ def _handle_now(handle: Callable[..., Any], handler: Any, record: logging.LogRec
     return passed
 
 
-def install(levels: Mapping[str, int], has_root_handler: bool) -> ToProgram:
+def install(
+    levels: Mapping[str, int], has_root_handler: bool, buffers: Iterable[tuple[str, str]]
+) -> ToProgram:
     """Sets the levels of this worker's loggers, and starts to forward their records."""
     for name, level in levels.items():
-        (logging.root if name == "root" else logging.getLogger(name)).setLevel(level)
-    to_program = ToProgram(has_root_handler)
+        _logger(name).setLevel(level)
+    to_program = ToProgram(has_root_handler, buffers)
     to_program.watch()
     return to_program
 

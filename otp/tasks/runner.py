@@ -209,7 +209,7 @@ class PoolRunner(Runner):
     If the `initializer` fails, the process answers the next call with its exception, and exits. The
     process also exits after `tasks_max` calls, or after a call that has left it with more than
     `memory_max` bytes. 0 is no limit. It is killed if a call takes longer than `seconds_max`.
-    `finalizer` runs at its exit. `argv`, `log_levels` and `has_root_handler` describe the program.
+    `finalizer` runs at its exit. `argv` and the arguments after it describe the program.
     """
 
     restart_timer: ClassVar[Callable[[], None] | None] = None
@@ -226,6 +226,7 @@ class PoolRunner(Runner):
         argv: tuple[str, ...] = (),
         log_levels: dict[str, int] | None = None,
         has_root_handler: bool = True,
+        log_buffers: list[tuple[str, str]] | None = None,
     ) -> None:
         super().__init__()
         self._tasks, self._tasks_max, self._memory_max = 0, tasks_max, memory_max
@@ -244,7 +245,7 @@ class PoolRunner(Runner):
         if log_levels:
             from otp.tasks import program_logging
 
-            self._logging = program_logging.install(log_levels, has_root_handler)
+            self._logging = program_logging.install(log_levels, has_root_handler, log_buffers or ())
         if initializer is not None:
             self.continue_with(partial(initializer, *arguments))
 
