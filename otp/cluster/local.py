@@ -11,7 +11,8 @@ from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.spec.diff import is_job
 from otp.spec.replicas import expanded
 from otp.supervisor.events import ChildTree
-from otp.supervisor.supervisor import RunningSupervisor, SupervisorRunner
+from otp.supervisor.states import planned_state
+from otp.supervisor.supervisor import SupervisorRunner
 
 _slot_of = functools.lru_cache(4_096)(slot_of)  # each start of a key asks for all running keys
 
@@ -67,11 +68,6 @@ class LocalSingletons:
             address = address.rpartition("/")[0]
         return address or None
 
-    def parent_of(self, address: str) -> tuple[RunningSupervisor | None, str]:
-        """Returns the supervisor of a child, if it runs, and the child's id."""
-        above, _, id = address.rpartition("/")
-        return self._supervisors.at(above), id
-
     def read(self) -> dict[str, Local]:
         """Returns the state of each singleton."""
         return {
@@ -85,67 +81,52 @@ class LocalSingletons:
 
     def scheduled(self, address: str) -> dict[str, WireChild]:
         """Returns the scheduled jobs of a singleton that could start now."""
-        parent, _ = self.parent_of(address)
+        parent = self._supervisors.child(address).parent
         inner = self._supervisors.at(address)
         found = {}
         for supervisor in [parent] if inner is None else self._supervisors.all([inner]):
-            if supervisor is None or not supervisor.has_started or supervisor.machine.stopping:
+            if supervisor is None or not supervisor.has_started or supervisor.is_stopping:
                 continue
             for job in supervisor.scheduled():
-                own = supervisor.child(job.id)[1]
+                own = supervisor.address_of(job.id)
                 if inner is not None or own == address:
                     found[own] = job
         return found
 
     def _busy(self, address: str) -> int:
         if (inner := self._supervisors.at(address)) is None:
-            parent, id = self.parent_of(address)
-            processes = [] if parent is None else parent.processes_of(id)
+            processes = self._supervisors.child(address).processes
             return int(any(process.spec.singleton for process in processes))
         if not inner.spec.singleton:  # an ordinary child has taken the address
             return 0
         if not inner.spec.per_key:
             return 1  # a supervisor exits after all its processes
-        return sum(1 << slot for slot in {*map(_slot_of, inner.labels)})
+        return sum(1 << slot for slot in {*map(_slot_of, inner.keys)})
 
     def _state(self, address: str, spec: ChildTree) -> State:
         *above, id = address.split("/")
         parent = self._supervisors.at("")
-        if parent is None or parent.machine.stopping:
+        if parent is None or parent.is_stopping:
             return "node_stopped"
         for step in above:
-            if (state := _planned_state(parent, step)) != "active":
+            if (state := planned_state(parent.child(step))) != "active":
                 return state or "stopped"
-            parent = self._supervisors.at(parent.child(step)[1])
-            if parent is None or parent.machine.stopping:
+            parent = self._supervisors.at(parent.address_of(step))
+            if parent is None or parent.is_stopping:
                 return "waiting"
         if not parent.has_started:
             return "waiting"
-        if (state := _planned_state(parent, id)) is not None:
+        child = parent.child(id)
+        if (state := planned_state(child)) is not None:
             return state
-        machine = parent.machine
-        if id in parent.paused or machine.spec_of(id) is None or has_keys(spec):
+        if not child.is_enabled or child.spec is None or has_keys(spec):
             return "stopped"
         if is_scheduled(spec):
             return "active"
         if is_job(spec):  # `autostart: false` has turned its schedule off
             return "stopped"
-        if machine.is_standby(id):
+        if child.is_standby:
             return "standby"
-        if machine.has_failed_start(id):
+        if child.has_failed_start:
             return "start_failed"
         return "finished" if spec.autostart else "stopped"
-
-
-def _planned_state(supervisor: RunningSupervisor, id: str) -> State | None:
-    """Returns the state of a child that its supervisor runs, or is going to start."""
-    machine = supervisor.machine
-    slot = machine.upcoming(id)
-    if slot is None:
-        return None
-    if machine.is_stuck(slot):
-        return "gave_up"
-    entry = machine.entry(id)
-    if machine.must_wait(id) or (entry is not None and entry.waits):
-        return "waiting"
-    return "active"

@@ -29,8 +29,9 @@ from otp.core.slots import slot_of
 from otp.core.system.kill_switch import Guard, KillSwitch
 from otp.spec.diff import is_job
 from otp.supervisor.events import Activate, ChildTree
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.schedules import run_job
-from otp.supervisor.supervisor import Respond, RunningSupervisor, SupervisorRunner
+from otp.supervisor.supervisor import Respond, SupervisorRunner
 
 CLAIM_SECONDS_MAX: Final = 2.0
 """How long `otp start` waits for the record store, before it leaves the child as a standby."""
@@ -181,9 +182,7 @@ class ClusterManager:
             why = REASONS[move.reason].format(move.source)
             self._log(f"{what} here from node {move.source}: {why}", move.address)
         for address in filter(self.singleton_of, self._jobs.ran_elsewhere(board)):
-            parent, id = self._local.parent_of(address)
-            if parent is not None and not parent.has_finished(id):
-                parent.last_exit.pop(id, None)  # the failed run is no longer the job's last
+            self._supervisors.child(address).forget_failure()
         for address in self._jobs.granted(board):
             self._run_job(address)
         for request in [request for request in self._by_hand if request.is_claimed]:
@@ -223,7 +222,7 @@ class ClusterManager:
         singleton = self.singleton_of(address)
         if singleton is None:
             return False  # a reload declares a new singleton only after this start
-        parent, _ = self._local.parent_of(singleton)
+        parent = self._supervisors.child(singleton).parent
         if parent is None or (key is None and not parent.has_started):
             return False  # the start of its siblings must not wait for it
         slot = 0
@@ -240,14 +239,14 @@ class ClusterManager:
         self, address: str, start: Callable[[Respond], None], respond: Respond
     ) -> None:
         spec = self._local.specs[address]
-        parent, id = self._local.parent_of(address)
+        child = self._supervisors.child(address)
         # For a stopped job, it is a success that the node becomes a candidate again.
-        must_run = is_job(spec) and parent is not None and id not in parent.paused
+        must_run = is_job(spec) and child.is_enabled
 
         def answered(answer: Any) -> None:
             self._by_hand.remove(request)
-            if must_run and parent is not None:
-                if parent.machine.is_standby(id):
+            if must_run:
+                if child.is_standby:
                     answer = Failure("supervisor", f"standby: {self._why_no_run(address)}")
                 elif isinstance(answer, Failure) and answer.text.startswith("start_failed"):
                     self._pass_on(address, "start_failed")
@@ -282,8 +281,8 @@ class ClusterManager:
             self._supervisors.make_standby(address, kill=True)
 
     def gave_up(self, supervisor: RunningSupervisor, id: str) -> None:
-        address = self.singleton_of(supervisor.child(id)[1])
-        spec = supervisor.machine.spec_of(id)
+        address = self.singleton_of(supervisor.address_of(id))
+        spec = supervisor.child(id).spec
         if address is None or (spec is not None and is_scheduled(spec)):
             return
         self._pass_on(address, "gave_up")
@@ -335,26 +334,24 @@ class ClusterManager:
         """A finished singleton that the node has lost starts if it returns. A job never does."""
         specs = self._local.specs
         for address, local in self._read().items():
-            parent, id = self._local.parent_of(address)
-            if parent is None:
-                continue
+            child = self._supervisors.child(address)
             if is_job(specs[address]):
-                parent.machine.set_standby(id, False)
+                child.set_standby(False)
             elif local.state == "finished" and address not in self._placement.held:
-                parent.machine.set_standby(id, True)
+                child.set_standby(True)
 
     def _activate(self, address: str) -> None:
-        parent, id = self._local.parent_of(address)
-        if parent is None or address in self._activating:
+        child = self._supervisors.child(address)
+        if child.parent is None or address in self._activating:
             return
 
         def answered(answer: Any) -> None:
             self._activating.remove(address)
-            if isinstance(answer, Failure) and parent.machine.is_standby(id):
+            if isinstance(answer, Failure) and child.is_standby:
                 self._stand_back(address, "start_failed")
 
         self._activating.add(address)
-        self._supervisors.request(parent.pid, Activate(id), answered)
+        self._supervisors.request(child.parent.pid, Activate(child.id), answered)
 
     def _stand_back(self, address: str, reason: State) -> None:
         now = self._reactor.now()
@@ -364,9 +361,9 @@ class ClusterManager:
         self._placement.stand_back(address, reason, now)
 
     def _run_job(self, address: str) -> None:
-        parent, id = self._local.parent_of(address)
-        if parent is not None and id not in parent.paused and self.may_start(address):
-            run_job(self._supervisors, parent, id, self._report)
+        child = self._supervisors.child(address)
+        if child.parent is not None and child.is_enabled and self.may_start(address):
+            run_job(self._supervisors, child.parent, child.id, self._report)
         else:
             self._skipped(address, GIVEN_UP)
 

@@ -13,8 +13,9 @@ from otp.core.reports import Report, RunSkipped
 from otp.core.requests import RestartChild
 from otp.core.tree import WireChild
 from otp.spec.schedule import next_run
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.state_file import StateFile
-from otp.supervisor.supervisor import RunningSupervisor, SupervisorRunner
+from otp.supervisor.supervisor import SupervisorRunner
 
 CLOCK_JUMP_MINUTES_MAX = 180
 """After a smaller jump of the clock, each job whose time was skipped runs once, and none repeats.
@@ -89,7 +90,7 @@ class Schedules:
         singletons = self._supervisors.singletons
         for supervisor in list(self._supervisors.all()):
             for child in supervisor.scheduled():
-                address = supervisor.child(child.id)[1]
+                address = supervisor.address_of(child.id)
                 if singletons is not None and singletons.singleton_of(address):
                     self._last_runs.forget(address, child)
                     continue  # see `otp.cluster.jobs`
@@ -109,7 +110,7 @@ class Schedules:
 
         def run() -> None:
             scheduled = {each.id for each in supervisor.scheduled()}
-            if child.id in scheduled and not supervisor.machine.exited:
+            if child.id in scheduled and not supervisor._machine.exited:
                 run_job(self._supervisors, supervisor, child.id, self._report)
 
         if child.random_delay:
@@ -131,7 +132,7 @@ def run_job(
             skipped("the last run has not ended")
 
     def skipped(text: str) -> None:
-        report(RunSkipped(supervisor.child(id)[0], time.time(), text))
+        report(RunSkipped(supervisor.path_of(id), time.time(), text))
 
     if supervisor.has_started:
         supervisors.request(supervisor.pid, RestartChild(id), respond)

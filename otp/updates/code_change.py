@@ -16,8 +16,9 @@ from otp.releases.table import Release, Reuse
 from otp.spec.diff import AnyChange, Replace
 from otp.supervisor import events as e
 from otp.supervisor.release_manager import ReleaseManager
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.supervisor import Respond, RunningSupervisor
+from otp.supervisor.supervisor import Respond
 from otp.updates.deploy_plan import (
     address_of,
     is_dynamic,
@@ -110,7 +111,7 @@ class CodeChange:
         for supervisor in self._supervisors.all(
             filter(None, [self._supervisors.supervisor_at(())])
         ):
-            for child in supervisor.machine.specs:
+            for child in supervisor.specs:
                 lasting = (spec for spec in leaves(child) if spec.restart != "temporary")
                 specs += [spec for spec in lasting if spec.modules not in declared]
         modules = self.releases.modules_of(specs)
@@ -188,7 +189,7 @@ class CodeChange:
                     self.recovery.finished(process)
                 return
             is_job = runs_once(process.declared, above.spec)
-            may_finish = is_job or process.spec.id in above.recurring
+            may_finish = is_job or above.child(process.spec.id).is_recurring
             if self._rebuilding and is_within(process.address, [self._rebuilding]):
                 if has_failed or not may_finish:  # the old spec starts next, with the old code
                     rollout.withdraw(self._rebuilding)
@@ -305,7 +306,7 @@ class CodeChange:
 
     def _swappable(self, rollout: Rollout) -> Iterator[Member]:
         for member in members(self._supervisors.supervisor_at(())):
-            if member.entry.id in member.supervisor.paused or member.supervisor.machine.stopping:
+            if not member.child.is_enabled or member.supervisor.is_stopping:
                 continue
             if member.runs_once or not self.releases.includes(member.spec):
                 continue
@@ -443,7 +444,7 @@ class CodeChange:
         """Describes the node after an undo."""
         root = self._supervisors.supervisor_at(())
         table = self.releases.table
-        if root is None or root.machine.stopping:
+        if root is None or root.is_stopping:
             return f"the release is still {table.current.name}"
         problems = [*problems[:1]]
         if down := list(dict.fromkeys(self._still_down())):

@@ -194,7 +194,7 @@ class Deployer:
             for change in changes.later:
                 self._note_migration(change, "would run")
             return
-        self._supervisors.tree = before
+        self._supervisors.declare(before)
         with self._code.watching(rollout):
             try:
                 yield from self._try_out(rollout, changes, tree)
@@ -231,7 +231,7 @@ class Deployer:
         for change in changes.later:
             if isinstance(change, Template) and address_of(change) in changes.leaving:
                 above = self._supervisors.supervisor_at(change.supervisor)
-                if above is not None and above.machine.entries():
+                if above is not None and above.entries():
                     problem = f"the children of {above.path} cannot switch to their new template"
                     raise UpdateAborted(f"{problem} while they run; stop them first; {UNCHANGED}")
         return changes
@@ -264,9 +264,7 @@ class Deployer:
         yield from self._code.shared_trial(rollout, tree)
 
     def _may_start(self, address: str) -> bool:
-        path = path_of(address)
-        supervisor = self._supervisors.supervisor_at(path[:-1])
-        return supervisor is not None and path[-1] not in supervisor.paused
+        return self._supervisors.child(address).is_enabled
 
     def _migrate(self, path: Path, spec: WireChild, new: Release) -> Steps[None]:
         """Runs a migration once. Nothing repeats it, and a cancellation waits for its end."""
@@ -278,18 +276,14 @@ class Deployer:
             TURN_SECONDS_MAX,
         )
         self._code.check_trial()
-        supervisor = self._supervisors.supervisor_at(path[:-1])
-        if (
-            supervisor is None
-            or self._supervisors.process_at(path)
-            or supervisor.machine.must_wait(id)
-        ):
+        child = self._supervisors.child(path)
+        if child.parent is None or child.process or child.waits_for_sibling:
             raise UpdateAborted(
                 f"{display_path} has not finished its previous run; see `otp status`"
             )
-        if supervisor.machine.entry(id) is None:  # it is temporary, and so was forgotten
-            yield from self._update.ask(path, e.Amend(supervisor.spec, (id,)))
-        had_finished = supervisor.has_finished(id)
+        if child.spec is None:  # it is temporary, and so was forgotten
+            yield from self._update.ask(path, e.Amend(child.parent.spec, (id,)))
+        had_finished = child.has_finished
         run = replace(spec)  # a copy, since the override recognizes the spec by its identity
         self._progress.enter(path, "starting")
         with self._releases.override_release(run, new):
@@ -305,8 +299,8 @@ class Deployer:
             yield from self._update.ask(path, e.StartAfter(first="", ids=(id,)))
             raise UpdateAborted(f"{display_path} was interrupted; see `otp events`")
         if had_finished:  # which is still true of the release that stays
-            supervisor.forget(id)
-            supervisor.last_exit[id] = "normal"
+            child.forget()
+            child.mark_finished()
         raise UpdateAborted(
             f"{display_path} failed: {start_problem(answer)}; see `otp logs {display_path}`"
         )
@@ -334,8 +328,7 @@ class Deployer:
         if self._supervisors.process_at(path := path_of(address_of(change))) is not None:
             yield from self._replacer.stop(path)
         yield from reloader.declare(change, fresh=change.spec.id)
-        if (supervisor := self._supervisors.supervisor_at(change.supervisor)) is not None:
-            supervisor.last_exit[change.spec.id] = "normal"
+        self._supervisors.child(path).mark_finished()
 
     def _move_link(self, new: Release) -> Steps[None]:
         """Commits the deploy: from here on, a new node would start the new release."""
@@ -403,11 +396,11 @@ class Deployer:
             None, map(self._supervisors.supervisor_at, {change.supervisor for change in changes})
         ):
             # The next attempt of a removed child would have started its siblings too.
-            for spec in above.machine.specs:
-                entry = above.machine.entry(spec.id)
-                if entry is None or entry.waits or not above.machine.must_wait(spec.id):
+            for spec in above.specs:
+                child = above.child(spec.id)
+                if child.is_queued or not child.waits_for_sibling:
                     continue
-                display_path, address = above.child(spec.id)
+                display_path, address = above.path_of(spec.id), above.address_of(spec.id)
                 answer = yield from self._update.ask(path_of(address), RestartChild(spec.id))
                 if isinstance(answer, Failure) and error_word(answer) == "start_failed":
                     problems.append(f"{display_path} did not start: {start_problem(answer)}")
@@ -420,7 +413,7 @@ class Deployer:
 
         Parents come first, so a supervisor that misses its new spec gets it at its next start.
         """
-        self._supervisors.tree = tree
+        self._supervisors.declare(tree)
         paths = {
             change.supervisor[:n] for change in changes for n in range(len(change.supervisor) + 1)
         }
@@ -431,7 +424,7 @@ class Deployer:
                 not isinstance(answer, Failure)
                 and (supervisor := self._supervisors.supervisor_at(path)) is not None
             ):
-                supervisor.spec = spec
+                supervisor.amended(spec)
 
     def _reload_rest(self, tree: WireSupervisor, new: Release) -> Steps[None]:
         for change in plan(self._supervisors.tree, tree):
@@ -447,8 +440,9 @@ class Deployer:
         """Says so if a change after the commit runs a migration, as it does in a reload."""
         if not (isinstance(change, Replace) and isinstance(change.spec, WireChild)):
             return
-        above = self._supervisors.supervisor_at(change.supervisor)
-        if above and is_migration(change.spec, above.spec) and change.spec.id not in above.kept:
+        child = self._supervisors.child(address_of(change))
+        above = child.parent
+        if above and is_migration(change.spec, above.spec) and not child.is_kept_stopped:
             self._code.inputs.note(
                 f"{self._rows([change])} {verb} after the switch to the new code, because its "
                 "fields or variables have changed; with --migrate, it runs first"

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from otp.core.frames import CALLS_DONE, MAILBOX_READ, STREAMS_DONE
 from otp.spec.diff import Path
 from otp.supervisor.replacement import Replacement
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess, ProcessState
-from otp.supervisor.supervisor import RunningSupervisor
 from otp.updates.policy import (
     BRIEF_SECONDS,
     WAIT_SECONDS_MAX,
@@ -139,7 +139,7 @@ class Drainer:
         switchover = self._supervisors.switchover
         with switchover.holding_group(group.pid, group.address, group.spec.name or "", group.path):
             begun = self._update.reactor.now()
-            for old in reversed(list(group.processes.values())):  # a front before its shards
+            for old in reversed(group.processes):  # a front before its shards
                 if old.spec.kind != "server" or self._supervisors.place_of(old) is None:
                     continue
                 deadline = begun + grace_seconds(old.spec)

@@ -8,8 +8,9 @@ import msgspec
 
 from otp.core.tree import WireChild
 from otp.supervisor import events as e
+from otp.supervisor import states
+from otp.supervisor.running import Child, RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.supervisor import RunningSupervisor
 from otp.updates.deploy_plan import is_dynamic, is_one_child, runs_once
 
 
@@ -24,6 +25,11 @@ class Member(msgspec.Struct, frozen=True):
     display_path: str
 
     @property
+    def child(self) -> Child:
+        """Its current state. The other fields are as they were when it was listed."""
+        return self.supervisor.child(self.entry.id)
+
+    @property
     def spec_address(self) -> str:
         """Dynamic children share one spec, which has the address of their supervisor."""
         return self.supervisor.address if is_dynamic(self.supervisor.spec) else self.address
@@ -34,31 +40,27 @@ class Member(msgspec.Struct, frozen=True):
 
     @property
     def is_failing(self) -> bool:
-        """Whether it now waits for its next attempt, or is a program that is not ready.
-
-        Either may last for ever, and neither has work or state that an update must wait for.
-        """
-        machine = self.supervisor.machine
-        entry = machine.entry(self.entry.id)
-        if entry is None or machine.must_wait(entry.id):
-            return False
-        if (process := self.supervisor.processes.get(entry.key)) is None:
-            return entry.state == "restarting"
-        return process.starting and self.spec.kind == "program"
+        """See `states.is_failing`."""
+        return states.is_failing(self.child, is_program=self.spec.kind == "program")
 
 
 def members(supervisor: RunningSupervisor | None, display_path: str = "") -> Iterator[Member]:
     """Yields all workers and programs below a supervisor, in start order."""
     if supervisor is None:
         return
-    machine = supervisor.machine
+    current = supervisor.current_spec
     if not display_path and is_one_child(supervisor.spec):
         display_path = supervisor.path
-    for entry in machine.entries():
-        spec = machine.spec.children[0] if is_dynamic(machine.spec) else machine.spec_of(entry.id)
+    for entry in supervisor.entries():
+        spec = current.children[0] if is_dynamic(current) else supervisor.child(entry.id).spec
         if isinstance(spec, WireChild):
-            path, address = supervisor.child(entry.id)
-            process = supervisor.processes.get(entry.key)
-            yield Member(supervisor, entry, spec, process, address, display_path or path)
+            yield Member(
+                supervisor,
+                entry,
+                spec,
+                process=supervisor.process_of(entry),
+                address=supervisor.address_of(entry.id),
+                display_path=display_path or supervisor.path_of(entry.id),
+            )
         else:
-            yield from members(supervisor.supervisors.get(entry.key), display_path)
+            yield from members(supervisor.supervisor_of(entry), display_path)

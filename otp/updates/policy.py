@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from otp.core.tree import UpdateConfig, WireChild, WireSupervisor
 from otp.spec.diff import is_awaited, is_job
 from otp.supervisor import events as e
-from otp.supervisor.supervisor import RunningSupervisor
+from otp.supervisor.running import RunningSupervisor
 
 Mode = Literal["restart", "trial", "swap", "deploy"]
 """How much care a replacement takes.

@@ -249,7 +249,7 @@ class UpdateQueue:
             return self.as_started() if is_as_started else expanded(supervisors.tree)
 
         def changes() -> list[AnyChange]:
-            supervisors.tree = running()
+            supervisors.declare(running())
             return plan(supervisors.tree, tree)
 
         planned = plan(running(), tree)

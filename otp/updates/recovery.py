@@ -78,16 +78,16 @@ class Recovery:
     def _is_down(self, member: Member) -> bool:
         if crashes := self._crashes[member.address]:
             return crashes >= CRASH_LOOP or not (member.process and serves(member.process))
-        if member.entry.id in member.supervisor.recurring:
+        if member.child.is_recurring:
             return False  # it may be between two runs
         if member.process is None:
             has_finished = member.address in self._finished and member.spec.restart != "permanent"
-            return not (has_finished or member.entry.id in member.supervisor.paused)
+            return member.child.is_enabled and not has_finished
         return not serves(member.process)
 
     def _may_recover(self) -> bool:
         root = self._supervisors.supervisor_at(())
-        if root is None or root.machine.stopping or not self.down():
+        if root is None or root.is_stopping or not self.down():
             return False
         # Any child counts, since those that are down may be waiting for a sibling.
         return any(

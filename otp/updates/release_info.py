@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from otp.core.requests import ReleaseInfo
 from otp.core.tree import WireSupervisor
 from otp.supervisor.release_manager import OnDisk, ReleaseManager
-from otp.supervisor.supervisor import Respond, RunningSupervisor
+from otp.supervisor.running import RunningSupervisor
+from otp.supervisor.supervisor import Respond
 from otp.updates.deploy_plan import is_dynamic, leaves, runs_once
 from otp.updates.input_checks import listed
 from otp.updates.members import members
@@ -83,14 +84,8 @@ def _used(releases: ReleaseManager, root: RunningSupervisor) -> Iterator[tuple[s
                 member.display_path,
                 (member.process and member.process.release_name) or table.at(member.address).name,
             )
-    for supervisor in _below(root):
-        spec = supervisor.machine.spec
+    for supervisor in root.with_descendants():
+        spec = supervisor.current_spec
         templates = leaves(spec) if is_dynamic(spec) else []
         if any(releases.includes(leaf) and not runs_once(leaf, spec) for leaf in templates):
             yield supervisor.path, table.at(supervisor.address).name
-
-
-def _below(supervisor: RunningSupervisor) -> Iterator[RunningSupervisor]:
-    yield supervisor
-    for inner in supervisor.supervisors.values():
-        yield from _below(inner)

@@ -32,7 +32,7 @@ from otp.spec.diff import (
 )
 from otp.spec.replicas import expanded
 from otp.supervisor import events as e
-from otp.supervisor.supervisor import RunningSupervisor
+from otp.supervisor.running import RunningSupervisor
 from otp.updates.replace import ProcessReplacer, error_word, start_error
 from otp.updates.shard_guard import replaced_by
 from otp.updates.singletons import claiming
@@ -79,8 +79,8 @@ class Reloader:
         changes = planned()
         # The plan starts from the folders that processes run in. If the reload fails, the
         # remaining children must still follow their link.
-        self._supervisors.tree = merged(
-            declared, self._supervisors.tree, lambda was, now: replace(now, cwd=was.cwd)
+        self._supervisors.declare(
+            merged(declared, self._supervisors.tree, lambda was, now: replace(now, cwd=was.cwd))
         )
         self._progress.set(changes=len(changes))
         yield from self._replacer.guard.check(replaced_by(changes), self._update.check_interrupted)
@@ -102,16 +102,16 @@ class Reloader:
             return
         spec = change.spec
         path = (*here, spec.id)
-        entry = supervisor.machine.entry(spec.id)
-        is_kept = spec.id in supervisor.kept
+        child = supervisor.child(spec.id)
+        is_kept = child.is_kept_stopped
         restarts = isinstance(change, Add) or is_restarted(
             before,
             change,
-            runs=entry is not None and entry.state != "undefined",
-            finished=supervisor.has_finished(spec.id),
-            stays=is_kept or (entry is not None and entry.waits),
+            runs=child.is_active,
+            finished=child.has_finished,
+            stays=is_kept or child.is_queued,
         )
-        if isinstance(change, Replace) and entry is not None and restarts:
+        if isinstance(change, Replace) and child.spec is not None and restarts:
             if self._can_cancel:
                 yield from self._update.between_children()
             old = spec_at(before, path)
@@ -126,9 +126,9 @@ class Reloader:
             fresh = "" if is_forgotten(spec.restart, spec.autostart) else spec.id
             yield from self.declare(change, fresh)
         else:  # it is new, or its supervisor has forgotten it
-            if entry is not None:  # a program has added a child with this id
+            if child.spec is not None:  # a program has added a child with this id
                 yield from self._replacer.stop(path)
-            supervisor.forget(spec.id)
+            child.forget()
             yield from self.declare(change, fresh=spec.id)
             if spec.autostart and not is_kept:
                 is_new = isinstance(change, Add)
@@ -143,11 +143,10 @@ class Reloader:
                 yield from self.declare(change)
                 break
             except UpdateAborted as error:
-                entry = supervisor.machine.entry(change.id)
-                is_back = entry is not None and entry.state != "undefined"
+                is_back = supervisor.child(change.id).is_active
                 if not (is_back and attempts_left and error.state == "failed"):
                     raise
-        supervisor.forget(change.id)
+        supervisor.child(change.id).forget()
 
     def _change_placement(self, change: Replace, undo: Replace) -> Steps[None]:
         """Turns `singleton` on or off. Rolls back if the child then fails to start.
@@ -184,7 +183,7 @@ class Reloader:
             answer = yield from self._start(path, if_failed="stay")
         except UpdateAborted as error:
             if error.state == "failed":  # a tree that starts again must not have it
-                self._supervisors.tree = apply(self._supervisors.tree, undo)
+                self._supervisors.declare(apply(self._supervisors.tree, undo))
             raise
         if isinstance(answer, Failure):
             yield from self.declare(undo)
@@ -200,7 +199,7 @@ class Reloader:
         supervisors = self._supervisors
         before = supervisors.tree
         after = apply(before, change)
-        supervisors.tree = after  # before any wait, since another update may scale another child
+        supervisors.declare(after)  # before any wait, since another update may scale another child
         for length in range(len(path), -1, -1):
             here = path[:length]
             spec = spec_at(supervisors.tree, here)
@@ -208,7 +207,7 @@ class Reloader:
             answer = yield from self._update.ask((*here, ""), request)
             if isinstance(answer, Failure) and not (here and error_word(answer) == "noproc"):
                 if supervisors.tree is after:
-                    supervisors.tree = before
+                    supervisors.declare(before)
                 self._update.check_may_start(here)
                 if error_word(answer) in ("noproc", "disconnected"):
                     raise UpdateAborted(
@@ -218,7 +217,7 @@ class Reloader:
                     f"{self._supervisors.display_path(here)} rejected its new spec: {answer.text}"
                 )
             if (supervisor := self._supervisors.supervisor_at(here)) is not None:
-                supervisor.spec = spec
+                supervisor.amended(spec)
 
     def scale(self, path: Path, count: int | str) -> Steps[None]:
         """Changes the number of replicas. "+2" counts from what earlier updates have left."""
@@ -226,7 +225,7 @@ class Reloader:
 
     def _plan_scale(self, path: Path, count: int | str) -> list[AnyChange]:
         tree = expanded(self._supervisors.tree)
-        self._supervisors.tree = tree
+        self._supervisors.declare(tree)
         try:
             new = scaled(tree, path, count)
         except (LookupError, ValueError) as error:

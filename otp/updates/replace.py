@@ -37,9 +37,10 @@ from otp.spec.diff import Path
 from otp.spec.replicas import is_replica_group
 from otp.supervisor import events as e
 from otp.supervisor.replacement import Replacement
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.started_with import previous_version, what_changed
-from otp.supervisor.supervisor import RunningSupervisor
+from otp.supervisor.states import planned_state
 from otp.updates.drain import Drainer, has_dynamic_children, has_messages, process_path, serves
 from otp.updates.policy import (
     BRIEF_SECONDS,
@@ -142,8 +143,7 @@ class ProcessReplacer:
         supervisor = self._supervisors.supervisor_at(path[:-1])
         assert supervisor is not None, "it has the spec"
         options = options_of(spec or current, supervisor)
-        entry = supervisor.machine.entry(id)
-        ran = entry is not None and entry.state != "undefined"
+        ran = supervisor.child(id).is_active
         old = old or self._supervisors.process_at(path)
         child = ChildState(
             spec=current,
@@ -186,7 +186,7 @@ class ProcessReplacer:
         if isinstance(answer, Failure):
             yield from self._abort_restart(path, request, old, answer)
         if spec is not None and answer.process:
-            supervisor.recurring.discard(id)  # the new version may be a server
+            supervisor.child(id).forget_recurring()
         if then is not None:
             yield from then
         if ran and lease_has_ended(self._supervisors, "/".join(path)) and not answer.process:
@@ -381,9 +381,9 @@ class ProcessReplacer:
     def _comes_back(self, old: ChildProcess, request: e.ReplaceChild) -> bool:
         """Whether the supervisor restarts a child whose process has exited by itself."""
         supervisor = self._supervisors.supervisor_at(process_path(old)[:-1])
-        if old.key is not None or supervisor is None or supervisor.machine.stopping:
+        if old.key is not None or supervisor is None or supervisor.is_stopping:
             return False
-        return supervisor.machine.upcoming(request.id) is not None
+        return planned_state(supervisor.child(request.id)) is not None
 
     def _start_successor(self, swap: _Swap) -> Steps[None]:
         """Switches to the new code and starts it. After a failure, switches back and aborts."""
@@ -543,8 +543,7 @@ class ProcessReplacer:
                 deadline = self._update.reactor.now() + TURN_SECONDS_MAX
                 self._progress.enter(path, "waiting")
             yield from self._update.sleep(POLL_SECONDS)
-            supervisor = self._supervisors.supervisor_at(path[:-1])
-            if supervisor is None or not supervisor.machine.must_wait(path[-1]):
+            if not self._supervisors.child(path).waits_for_sibling:
                 phase = info_before_wait.phase
                 self._progress.enter(
                     path, phase, info_before_wait.seconds, waits=phase == "on trial"
@@ -557,11 +556,7 @@ class ProcessReplacer:
         """
         if isinstance(answer, Failure) or (inner := self._supervisors.supervisor_at(path)) is None:
             return answer
-        reasons = [
-            why
-            for id, why in inner.last_exit.items()
-            if (slot := inner.machine.upcoming(id)) is not None and slot.last_start_failed
-        ]
+        reasons = inner.start_failures()
         if not (reasons and is_replica_group(inner.spec)):
             return answer
         yield from self.stop(path, returns=True)
@@ -569,8 +564,7 @@ class ProcessReplacer:
 
     def stop(self, path: Path, *, returns: bool = False) -> Steps[None]:
         """Stops a child. `returns` means that this update will start it again."""
-        supervisor = self._supervisors.supervisor_at(path[:-1])
-        spec = supervisor.machine.spec_of(path[-1]) if supervisor else None
+        spec = self._supervisors.child(path).spec
         self._progress.enter(path, "stopping", _shutdown_seconds(spec) if spec else 0.0)
         answer = yield from self._update.ask(path, StopChild(path[-1], returns=returns))
         if not isinstance(answer, Failure):
@@ -594,11 +588,11 @@ def _request(id: str, policy: ReplacePolicy) -> e.ReplaceChild:
 def _swap_policy(
     mode: Mode, old: ChildProcess, supervisor: RunningSupervisor, run: WireChild | None
 ) -> ReplacePolicy:
-    id = process_path(old)[-1]
+    running = supervisor.child(process_path(old)[-1])
     child = ChildState(
-        spec=supervisor.machine.spec_of(id) or old.spec,
+        spec=running.spec or old.spec,
         parent=supervisor.spec,
-        is_recurring=id in supervisor.recurring,
+        is_recurring=running.is_recurring,
         has_hooks=old.has_hooks,
     )
     new = run or child.spec
@@ -608,8 +602,8 @@ def _swap_policy(
 def _is_recurring(supervisor: RunningSupervisor, id: str) -> bool:
     """Whether a child is known to exit when its work is done, and to be started again."""
     if is_replica_group(supervisor.spec):  # this replica may still be busy with its first run
-        return bool(supervisor.recurring)
-    return id in supervisor.recurring
+        return supervisor.has_recurring_child
+    return supervisor.child(id).is_recurring
 
 
 def _shutdown_seconds(spec: e.ChildTree) -> float:

@@ -11,9 +11,9 @@ from otp.spec.replicas import is_replica_group
 from otp.spec.tree import READY_SECONDS_MAX
 from otp.supervisor import events as e
 from otp.supervisor.probes import HealthMonitor, PollingProbe
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
 from otp.supervisor.started_with import previous_version, real_folder, what_changed
-from otp.supervisor.supervisor import RunningSupervisor
 from otp.updates.drain import serves
 from otp.updates.policy import options_of
 from otp.updates.replace import ProcessReplacer, SwapOptions
@@ -66,24 +66,27 @@ class Restarter:
     def _one_by_one(self, path: Path, *, rolling: bool) -> list[Path]:
         """The child, or its replicas or keys if they must not all stop at the same time."""
         group = self._supervisors.supervisor_at(path)
-        if rolling and group is not None and group.spec.per_key and not group.machine.stopping:
-            return [(*path, entry.id) for entry in group.machine.entries()]
-        if group is None or group.machine.stopping or not is_replica_group(group.spec):
+        if rolling and group is not None and group.spec.per_key and not group.is_stopping:
+            return [(*path, entry.id) for entry in group.entries()]
+        if group is None or group.is_stopping or not is_replica_group(group.spec):
             return [path]
-        specs = group.machine.specs
+        children = [group.child(spec.id) for spec in group.specs]
         if rolling:
-            down = (entry.id for entry in group.machine.entries() if entry.state == "undefined")
-            left_out = group.paused | {*filter(group.has_finished, down)}
-        elif any(options_of(spec, group).order == "start_first" for spec in specs):
-            left_out = group.kept
+            chosen = [
+                child
+                for child in children
+                if child.is_enabled and (child.is_active or not child.has_finished)
+            ]
+        elif any(options_of(spec, group).order == "start_first" for spec in group.specs):
+            chosen = [child for child in children if not child.is_kept_stopped]
         else:
             return [path]
-        return [(*path, spec.id) for spec in specs if spec.id not in left_out]
+        return [(*path, child.id) for child in chosen]
 
     def _replace_key(self, path: Path, keys: RunningSupervisor) -> Steps[None]:
         """Gives a running key a new process. The mailroom holds its messages meanwhile."""
         label = path[-1]
-        old = next(filter(serves, keys.processes_of(label)), None)
+        old = next(filter(serves, keys.child(label).processes), None)
         if old is None:
             return  # it has stopped since the update was planned
         options = SwapOptions(switch=lambda _: self._progress.emit(path, "stopped"))
@@ -99,8 +102,8 @@ class Restarter:
         self._update.next_pause = options_of(keys.spec.children[0], keys).pause or 0.0
 
     def _was_scaled_away(self, path: Path) -> bool:
-        group = self._supervisors.supervisor_at(path[:-1])
-        return bool(group and is_replica_group(group.spec) and not group.machine.key_of(path[-1]))
+        child = self._supervisors.child(path)
+        return bool(child.parent and is_replica_group(child.parent.spec) and child.spec is None)
 
     def _restart_together(self, paths: Sequence[Path]) -> Steps[None]:
         """Stops siblings in reverse order, then starts them. None stays behind as stopped."""
@@ -154,13 +157,12 @@ class Restarter:
 
     def _roll_supervisor(self, path: Path) -> Steps[None]:
         """Restarts a supervisor as a whole. If that fails, its exits must not stop the tree."""
-        parent = self._supervisors.supervisor_at(path[:-1])
-        assert parent is not None, "it has the spec"
+        child = self._supervisors.child(path)
         yield from self._replacer.restart(path, mode="trial")
         if (inner := self._supervisors.supervisor_at(path)) is not None:
-            parent.machine.set_recovering(path[-1], True)
+            child.set_recovering(True)
             yield from self._check_programs(path, inner)
-            parent.machine.set_recovering(path[-1], False)
+            child.set_recovering(False)
 
     def _signal(self, path: Path, spec: WireChild, process: ChildProcess) -> Steps[None]:
         """Lets a program reload itself. It must stay, and pass a probe that asks it again."""
@@ -194,8 +196,7 @@ class Restarter:
             yield from self._update.sleep(POLL_SECONDS)
         if not serves(process):
             self._update.check_may_start(path)
-            supervisor = self._supervisors.supervisor_at(path[:-1])
-            why = (supervisor and supervisor.last_exit.get(path[-1])) or "killed"
+            why = self._supervisors.child(path).last_exit or "killed"
             raise UpdateAborted(
                 self._progress.with_log_hint(path, f"exited after its `reload_signal`: {why}")
             )
@@ -205,7 +206,7 @@ class Restarter:
         programs = [
             (below, spec)
             for below in self._supervisors.all([inner])
-            for spec in below.machine.specs
+            for spec in below.specs
             if isinstance(spec, WireChild) and spec.kind == "program" and spec.autostart
         ]
         seconds = max(
@@ -215,8 +216,8 @@ class Restarter:
         yield from self._update.sleep(seconds, unless=lambda: self._update.is_stopped(path))
         self._update.check_may_start(path)
         for below, spec in programs:
-            why = below.last_exit.get(spec.id, "")
-            if _is_crash(why) or below.restarts.get(spec.id):
+            why = below.child(spec.id).last_exit
+            if _is_crash(why) or below.child(spec.id).restarts:
                 child = (*below.address.split("/"), spec.id)
                 raise UpdateAborted(self._progress.with_log_hint(child, f"exited again: {why}"))
 

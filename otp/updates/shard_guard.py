@@ -113,9 +113,7 @@ class ShardGuard:
             old = group.spec.durable if group else None
             if not (group and old and new and new.dir == old.dir):
                 continue  # not durable, or the new tree gives up these copies on purpose
-            running = ids & {
-                process.spec.id for process in group.processes.values() if serves(process)
-            }
+            running = ids & {process.spec.id for process in group.processes if serves(process)}
             if shards := [number for number in range(old.shards) if str(number) in running]:
                 changes_store = _store_of(new) != _store_of(old)
                 yield _Affected(

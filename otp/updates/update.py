@@ -107,7 +107,7 @@ class Update:
         """Aborts the update if a request has stopped this child, or the node is stopping."""
         if self.is_stopped(path):
             self.check_cancelled()
-        if (root := self.supervisors.supervisor_at(())) is not None and root.machine.stopping:
+        if (root := self.supervisors.supervisor_at(())) is not None and root.is_stopping:
             raise UpdateAborted("cancelled: the node is stopping", state="cancelled")
 
     def check_interrupted(self, path: Path = (), *, can_cancel: bool = True) -> None:
@@ -118,13 +118,12 @@ class Update:
 
     def spec_at(self, path: Path) -> e.ChildTree:
         """Returns the current spec of a child. Aborts the update if the child is gone."""
-        supervisor = self.supervisors.supervisor_at(path[:-1])
-        spec = None if supervisor is None else supervisor.machine.spec_of(path[-1])
-        if spec is not None:
-            return spec
+        running = self.supervisors.child(path)
+        if running.spec is not None:
+            return running.spec
         self.check_may_start(path)
         child = self.supervisors.display_path(path)
-        if supervisor is None:
+        if running.parent is None:
             raise UpdateAborted(f"the supervisor of {child} is not running; start it first")
         raise UpdateAborted(f"{child} no longer exists")
 

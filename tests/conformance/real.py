@@ -27,8 +27,8 @@ from otp.core.requests import CountChildren, WhichChildren
 from otp.core.transport import FrameSocket
 from otp.spec import encode as encode_spec
 from otp.supervisor import events as s
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess, Spawner
-from otp.supervisor.supervisor import RunningSupervisor
 from tests.conformance import words
 from tests.conformance.actor import FAILS, Actor, Ask, Leave
 from tests.conformance.scenario import Group, Node, Observation, Step, request_of, spec_of
@@ -167,10 +167,10 @@ class Processes:
         if self._open_gate is not None:
             return True
         settled = all(r.has_started and r.serial not in self._doomed for r in self._running())
-        machines = all(unit.machine.idle for unit in self._units.values())
+        machines = all(unit._machine.idle for unit in self._units.values())
         rests = settled and machines and self._supervisors.idle
         if rests and self._root_result:
-            owned = {r.serial for unit in self._units.values() for r in unit.processes.values()}
+            owned = {r.serial for unit in self._units.values() for r in unit._processes.values()}
             if strays := self._spawner.processes.keys() - owned:
                 self._failed(f"alive without a supervisor: {strays}")
         return rests and bool(self._root_result)

@@ -8,8 +8,9 @@ from otp.core.messages import Reason
 from otp.core.reactor import Reactor
 from otp.core.tree import WireSupervisor
 from otp.supervisor import events as e
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess, Spawner
-from otp.supervisor.supervisor import RunningSupervisor, SupervisorRunner
+from otp.supervisor.supervisor import SupervisorRunner
 from tests.conformance import words
 from tests.conformance.scenario import Group
 
@@ -85,7 +86,7 @@ class WatchedSupervisors(SupervisorRunner):
     def _start_child(self, supervisor: RunningSupervisor, start: e.StartProcess) -> None:
         spec = start.child
         if isinstance(spec, Group):
-            path = supervisor.child(start.label or spec.id)[0]
+            path = supervisor.path_of(start.label or spec.id)
             outcome = self._world.outcome_of(spec, path)
             if outcome == "gate_error":
                 fail = lambda: self._fail(supervisor, start.key, path, "error")  # noqa: E731

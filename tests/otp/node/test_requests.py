@@ -33,8 +33,8 @@ from otp.core.requests import ProcessInfo
 from otp.core.tree import WireChild, WireSupervisor
 from otp.node.requests import process_infos
 from otp.supervisor.events import Begin, ProcessStarted
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess, ProcessOwner, ProcessState, Spawner
-from otp.supervisor.supervisor import RunningSupervisor
 from otp.telemetry.log_format import format_report
 
 WORKER, PROGRAM = WireChild("w"), WireChild("p", "program", command=("redis",))
@@ -56,14 +56,14 @@ class FakeSpawner:
 
 def run(unit: RunningSupervisor, id: str, serial: int, child: WireChild, *, began: bool) -> None:
     """The child has a process, which has said that it serves, or has not yet."""
-    (key,) = (entry.key for entry in unit.machine.entries() if entry.id == id)
+    (key,) = (entry.key for entry in unit._machine.entries() if entry.id == id)
     owner = cast(ProcessOwner, None)  # nothing happens to this process
-    running = ChildProcess(serial, f"<c.{serial}@a>", unit.child(id)[0], child, owner)
+    running = ChildProcess(serial, f"<c.{serial}@a>", unit.path_of(id), child, owner)
     running.os_pid, running.started_at = 100 + serial, AT
     running.state = ProcessState.STARTED if began else ProcessState.STARTING
-    unit.processes[key] = running
+    unit._processes[key] = running
     if began:
-        unit.machine.step(ProcessStarted(key, running.pid), 0.0)
+        unit._machine.step(ProcessStarted(key, running.pid), 0.0)
 
 
 @pytest.fixture
@@ -74,11 +74,11 @@ def root() -> RunningSupervisor:
     pool = RunningSupervisor(pool_spec, "root/pool", "pool", "<c.s2@a>")
     for unit in (root, pool):
         unit.started_at = AT
-        unit.machine.step(Begin(), 0.0)
+        unit._machine.step(Begin(), 0.0)
     run(root, "w", 1, WORKER, began=True)
     run(pool, "p", 2, PROGRAM, began=False)
-    root.restarts["w"], root.last_exit["w"] = 2, "killed"
-    root.supervisors[root.machine.entries()[1].key] = pool
+    root._restarts["w"], root._last_exit["w"] = 2, "killed"
+    root._supervisors[root._machine.entries()[1].key] = pool
     pool.parent = root
     return root
 

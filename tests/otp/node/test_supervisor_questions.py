@@ -31,7 +31,7 @@ class Tree:
         self.tell(e.ProcessStarted, "a", PID)
 
     def tell(self, event, id, *fields):
-        self.runner.feed(self.root, event(self.root.machine.key_of(id), *fields))
+        self.runner.feed(self.root, event(self.root._machine.key_of(id), *fields))
 
     def ask(self, request):
         answers = []

@@ -16,8 +16,8 @@ from otp.core.requests import RestartChild, TerminateChild
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor import schedules
 from otp.supervisor.events import Begin
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.state_file import StateFile
-from otp.supervisor.supervisor import RunningSupervisor
 
 JOBS = (
     WireChild("web"),
@@ -37,7 +37,7 @@ class World:
         self.supervisor = RunningSupervisor(
             WireSupervisor("root", children=jobs or JOBS), "root", "", ""
         )
-        self.supervisor.machine.step(Begin(), 0.0)
+        self.supervisor._machine.step(Begin(), 0.0)
         self.supervisor.has_started = True
         self.answer: object = None
         self.started: list[str] = []
@@ -116,9 +116,9 @@ def test_a_clock_that_is_set_right_starts_nothing(world: World) -> None:
 
 
 def test_a_job_that_was_stopped_waits_until_it_is_started(world: World) -> None:
-    world.supervisor.answered(TerminateChild("often"))
+    world.supervisor._answered(TerminateChild("often"))
     assert world.at(11, 55) == []
-    world.supervisor.answered(RestartChild("often"))
+    world.supervisor._answered(RestartChild("often"))
     assert world.at(12, 0) == ["often", "noon"]
 
 
@@ -171,7 +171,7 @@ def test_a_random_delay_spreads_runs_and_ends_with_the_schedule(
     assert 0 <= seconds <= 600
     run()
     assert world.started == ["often"]
-    world.supervisor.answered(TerminateChild("often"))
+    world.supervisor._answered(TerminateChild("often"))
     run()
     assert world.started == ["often"]
 

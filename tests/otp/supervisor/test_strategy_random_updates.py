@@ -141,7 +141,22 @@ class World:
         for entry in self.machine.entries():
             assert entry.state != "running" or entry.key in self.processes, "dead, and running"
 
-    def run(self):
+    def change_at_once(self):
+        """Does what the cluster and a rolling restart do between two inputs."""
+        r = self.random
+        id = r.choice([*self.specs])
+        if r.random() < 0.3:
+            self.machine.set_recovering(id, r.random() < 0.6)
+        elif r.random() < 0.5:
+            self.machine.set_standby(id, self.machine.upcoming(id) is None and r.random() < 0.8)
+        elif self.machine.is_standby(id):
+            self.seen["activated"] += 1
+            number = -self.seen["activated"]
+            self.calls[number] = e.Activate(id)
+            self.feed(e.Call(number, self.calls[number]))
+        assert_invariants(self.machine)
+
+    def run(self, *, changes_at_once=False):
         self.feed(e.Begin())
         while starting := [key for key, p in self.processes.items() if not p.pid]:
             self.move(starting[0], fails=False)
@@ -149,7 +164,9 @@ class World:
             draw = self.random.random()
             if self.machine.exited:
                 break
-            if draw < 0.3:
+            if changes_at_once and self.random.random() < 0.4:
+                self.change_at_once()
+            elif draw < 0.3:
                 self.request(number)
             elif draw < 0.5 and self.later:
                 self.feed(self.later.pop(self.random.randrange(len(self.later))))
@@ -201,6 +218,23 @@ def test_one_reply_for_each_request_one_signal_for_each_process_and_no_orphan(st
     if strategy != "simple_one_for_one":
         assert all(seen[what] > 0 for what in ("two processes", "cancelled", "start_failed"))
         assert (seen["interrupted"] > 0) == (strategy != "one_for_one")
+
+
+@pytest.mark.parametrize("strategy", STRATEGIES[:3])
+@pytest.mark.parametrize(
+    "seeds", [range(20), pytest.param(range(20, 500), marks=pytest.mark.long)], ids=["few", "many"]
+)
+def test_standby_and_recovery_may_change_between_any_two_inputs(strategy, seeds):
+    seen = Counter()
+    for seed in seeds:
+        world = World(seed, strategy)
+        try:
+            world.run(changes_at_once=True)
+        except Exception as error:
+            error.add_note(f"seed {seed}")
+            raise
+        seen += world.seen
+    assert seen["activated"] > 0
 
 
 @pytest.mark.long

@@ -21,8 +21,9 @@ from otp.core.requests import (
 )
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor import events as s
+from otp.supervisor.running import RunningSupervisor
 from otp.supervisor.spawner import ChildProcess
-from otp.supervisor.supervisor import RunningSupervisor, reply_to
+from otp.supervisor.supervisor import reply_to
 
 PID, SUP = "<c.7@a>", "<c.s7@a>"
 WORKER = WireChild("w")
@@ -34,7 +35,7 @@ def unit() -> RunningSupervisor:
     made = RunningSupervisor(WireSupervisor("pool", children=(WORKER,)), "root/pool", "pool", SUP)
     running = ChildProcess(7, PID, "root/pool/w", WORKER, None)  # type: ignore[arg-type]
     running.os_pid = 4711
-    made.processes[1] = running
+    made._processes[1] = running
     return made
 
 

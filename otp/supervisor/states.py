@@ -1,0 +1,146 @@
+"""Three answers to "what is this child doing?". They differ on purpose: see `Slot`.
+
+- `rows` tells a person what runs at this moment.
+- `planned_state` tells the cluster whether the supervisor means to run it.
+- `is_failing` tells an update whether waiting for it could take for ever.
+
+`upcoming` answers a fourth question, for addresses that have no supervisor yet.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Literal
+
+import msgspec
+
+from otp.core.requests import ProcessInfo
+from otp.core.states import state_name
+from otp.core.tree import WireChild, WireSupervisor
+from otp.spec.diff import is_replica_by_hand
+from otp.spec.schedule import next_run
+from otp.supervisor.events import ChildEntry
+from otp.supervisor.running import Child, RunningSupervisor
+from otp.supervisor.spawner import ChildProcess
+
+
+def planned_state(child: Child) -> Literal["active", "waiting", "gave_up"] | None:
+    """Returns the state of a child that its supervisor runs, or is going to start."""
+    if child.parent is None or (slot := child.parent._machine.upcoming(child.id)) is None:
+        return None
+    if child.parent._machine.is_stuck(slot):
+        return "gave_up"
+    return "waiting" if child.waits_for_sibling or child.is_queued else "active"
+
+
+def is_failing(child: Child, *, is_program: bool) -> bool:
+    """Whether a child waits for its next attempt, or is a program that is not ready.
+
+    Either may last for ever, and neither has work or state that an update must wait for.
+    """
+    if (entry := child._entry) is None or child.waits_for_sibling:
+        return False
+    if (process := child.process) is None:
+        return entry.state == "restarting"
+    return process.starting and is_program
+
+
+def rows(supervisor: RunningSupervisor) -> list[ProcessInfo]:
+    """The rows of `otp ps` for a supervisor and all below it, in start order."""
+    parent = supervisor.parent
+    own = Child(parent, supervisor.path.rpartition("/")[2])
+    state: Literal["stopping", "running"] = "stopping" if supervisor.is_stopping else "running"
+    found = [
+        ProcessInfo(
+            supervisor.path,
+            type="supervisor",
+            state=state,
+            pid=0,
+            process=supervisor.pid,
+            restarts=own.restarts,
+            started=supervisor.started_at,
+            last_exit=own.last_exit,
+            name=supervisor.spec.name,
+            restart=supervisor.spec.restart if parent else "",
+            dynamic=parent is not None and parent.spec.strategy == "simple_one_for_one",
+            status=state,
+            paused=parent is not None and not own.is_enabled,
+            kept=own.is_kept_stopped,
+        )
+    ]
+    specs = {spec.id: spec for spec in (*supervisor.specs, *supervisor.spec.children)}
+    minute = int(time.time()) // 60
+    next_runs = {
+        child.id: 60.0 * next_run(child.schedule, child.timezone, minute)
+        for child in supervisor.scheduled()
+    }
+    for entry in supervisor.entries():
+        inner = supervisor.supervisor_of(entry)
+        if inner is not None:
+            found += rows(inner)
+        else:
+            found.append(_child_row(supervisor, entry, specs.get(entry.id), next_runs))
+    return found
+
+
+def _child_row(
+    supervisor: RunningSupervisor,
+    entry: ChildEntry,
+    declared: WireChild | WireSupervisor | None,
+    next_runs: dict[str, float],
+) -> ProcessInfo:
+    """The row of one child. Its `declared` spec is used while it has no process."""
+    process = supervisor.process_of(entry)
+    id = entry.id
+    spec = process.spec if process else declared
+    second = supervisor._processes.get(entry.second)
+    last_exit = supervisor._last_exit.get(id, "") if entry.exit is None else str(entry.exit)
+    next_start = supervisor._next_start.get(entry.key, 0.0) if entry.state == "restarting" else 0.0
+    if entry.state == "undefined":
+        next_start = next_runs.get(id, 0.0)
+    kind: Literal["worker", "program", "supervisor", "mailroom", "logger"] = entry.type
+    if isinstance(spec, WireChild) and spec.kind in ("program", "mailroom", "logger"):
+        kind = spec.kind
+    path = supervisor.path_of(id)
+    crashes = supervisor._crashes.of(path)
+    row = ProcessInfo(
+        path,
+        type=kind,
+        state=_state(entry, process),
+        pid=process.os_pid if process else 0,
+        process=process.pid if process else "",
+        restarts=supervisor._restarts.get(id, 0),
+        started=process.started_at if process else 0.0,
+        last_exit=(process and process.unkillable) or last_exit,
+        name=spec.name if spec else "",
+        restart=spec.restart if spec else "",
+        dynamic=supervisor.spec.strategy == "simple_one_for_one",
+        autostart=spec is None
+        or (spec.autostart and not is_replica_by_hand(spec, supervisor.spec)),
+        waits=entry.waits,
+        reload_signal=spec.reload_signal if isinstance(spec, WireChild) else 0,
+        next_start=next_start,
+        paused=id in supervisor._paused,
+        kept=id in supervisor._kept,
+        second_pid=second.os_pid if second else 0,
+        crashes=crashes.count,
+        failing_since=crashes.since,
+        key=supervisor._labels.display_key(id),
+        release=process.release_name if process else "",
+        start_method=process.start_method if process else "",
+        start_reason=process.start_reason if process else "",
+    )
+    is_stopping = process is not None and (process.stopping or process.is_draining)
+    status = state_name(row, is_stopping=is_stopping, by_request=id in supervisor._paused)
+    return msgspec.structs.replace(row, status=status)
+
+
+def _state(entry: ChildEntry, process: ChildProcess | None) -> str:
+    if process is not None and process.unkillable:
+        return "unkillable"
+    if process is None:  # it may wait for its fork
+        return "starting" if entry.state == "running" else entry.state
+    if process.has_started:
+        return entry.state
+    waits = process.health is not None and process.health.waits_for_ready
+    return "unready" if waits else "starting"
