@@ -13,6 +13,7 @@ from collections.abc import Mapping
 import msgspec
 
 from otp.bench.plan import Plan, parent_of, short
+from otp.core.paths import is_in_any
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed, Report
 from otp.core.tree import WireChild, WireSupervisor
 from otp.supervisor.strategy import STRATEGIES
@@ -146,9 +147,9 @@ def forecast(
             waiting, now, reasons[turn.why] = waiting + turn.at - now, turn.at, True
         pace.killed(turn.path)
         pace.add(ChildExited(turn.path, now, restart=True))
-        group = tuple(f"{path}/" for path in (turn.path, *pace.siblings(turn.path)))
+        group = turn.path, *pace.siblings(turn.path)
         for path in plan.places:
-            if f"{path}/".startswith(group):
+            if is_in_any(path, group):
                 pace.add(ChildStarted(path, now))
         now += settle
         remaining[turn.path] -= 1

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from otp.cli import main
 from otp.cli.command import Command, Parser, ask, print_answer, print_lines
 from otp.core.errors import OtpError
+from otp.core.paths import is_below
 from otp.core.requests import NodeInfo, ProcessInfo
 
 NODE_SECONDS_MAX = 1.0
@@ -134,7 +135,7 @@ def _paths(before: Sequence[str]) -> list[str]:
     except OtpError:
         return []
     root = [row.path for row in rows if "/" not in row.path][-1]
-    return [row.path.removeprefix(f"{root}/") for row in rows if row.path.startswith(f"{root}/")]
+    return [row.path.removeprefix(f"{root}/") for row in rows if is_below(row.path, root)]
 
 
 def _paths_in_file() -> list[str]:

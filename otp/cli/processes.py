@@ -33,6 +33,7 @@ from otp.client.control.selection import find, find_all, refuse_standbys
 from otp.client.control.status import selected_rows, status
 from otp.client.control.updates import describe
 from otp.core.errors import NoProcess, OtpError
+from otp.core.paths import is_in_any
 from otp.core.requests import KillProcess, NodeInfo, ProcessInfo
 from otp.telemetry.health import NodeWarning
 
@@ -170,10 +171,10 @@ def _kill(arguments: argparse.Namespace) -> None:
 
 def _signal(arguments: argparse.Namespace) -> None:
     rows: list[ProcessInfo] = ask(arguments, NodeInfo())
-    below = tuple(f"{target.row.path}/" for target in find_all(rows, arguments.paths))
-    chosen = [row for row in rows if row.pid and f"{row.path}/".startswith(below)]
+    named = [target.row.path for target in find_all(rows, arguments.paths)]
+    chosen = [row for row in rows if row.pid and is_in_any(row.path, named)]
     if not chosen:
-        refuse_standbys(row for row in rows if f"{row.path}/".startswith(below))
+        refuse_standbys(row for row in rows if is_in_any(row.path, named))
         raise OtpError(f"{' '.join(arguments.paths)}: no process is running there")
     for row in chosen:
         pid = ask(arguments, KillProcess(row.process, arguments.signal))

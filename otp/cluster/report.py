@@ -15,6 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from otp.core.cluster import ACTIVE, IDLE, ClusterView, NodeReport
+from otp.core.paths import is_within
 from otp.core.reactor import Reactor
 from otp.core.requests import (
     GetCallStats,
@@ -221,7 +222,7 @@ def singleton_state(path: str, rows: Sequence[ProcessInfo]) -> str:
 
     A pool or subtree is active if any of its processes is. A child with keys needs no process.
     """
-    own = [row for row in rows if row.key is None and f"{row.path}/".startswith(f"{path}/")]
+    own = [row for row in rows if row.key is None and is_within(row.path, path)]
     parents = {row.path.rpartition("/")[0] for row in own}
     leaves = [row for row in own if row.path not in parents]
     # A finished setup job must not hide that the server beside it is down.

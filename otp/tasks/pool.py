@@ -31,6 +31,7 @@ from otp.core.errors import OtpError, TaskFailed
 from otp.core.frames import CALL, CAST
 from otp.core.marker import new_results
 from otp.core.messages import KILLED, Reason
+from otp.core.paths import is_below
 from otp.core.reports import ChildExited, ChildStarted, ChildStartFailed
 from otp.core.requests import KillProcess, Subscribe
 from otp.core.system.safe_paths import bind
@@ -345,7 +346,7 @@ class OwnPoolThread(PoolThread):
 
     def _exited(self, path: str, reason: Reason, at: float) -> None:
         """Fails the calls that an exit concerns. `at` is its time, as of `time.time()`."""
-        if not path.startswith(f"{self.pool}/"):
+        if not is_below(path, self.pool):
             return
         links = [link for link in self._links.values() if link.path == path]
         for link in links:

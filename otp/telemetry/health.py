@@ -12,6 +12,7 @@ from posixpath import commonpath
 import msgspec
 
 from otp.core.cluster import ClusterView
+from otp.core.paths import is_within
 from otp.core.requests import (
     CallStats,
     Certificates,
@@ -126,7 +127,7 @@ def _stuck_workers(facts: Facts) -> Findings:
         stalled = {pid: age for pid, age in calls.stalled.items() if age >= STUCK_SECONDS}
         if not stalled:
             continue
-        below = (row for row in facts.rows if f"{row.path}/".startswith(f"{calls.path}/"))
+        below = (row for row in facts.rows if is_within(row.path, calls.path))
         workers = [row for row in below if row.type == "worker"]
         # A slow start or stop has its own state and its own time limit.
         stuck = [row for row in workers if row.process in stalled and row.status == "running"]
@@ -159,7 +160,7 @@ def _serving_since(path: str, rows: Sequence[ProcessInfo]) -> float | None:
 
     Keys do not count, since even a failing call starts one.
     """
-    below = [row for row in rows if row.key is None and f"{row.path}/".startswith(f"{path}/")]
+    below = [row for row in rows if row.key is None and is_within(row.path, path)]
     workers = [row for row in below if row.type == "worker"] or below
     if any(row.paused or row.kept for row in below):
         return None

@@ -10,6 +10,7 @@ from typing import Any
 from otp.core import import_limit
 from otp.core.frames import Failure
 from otp.core.messages import Reason
+from otp.core.paths import is_in_any
 from otp.core.requests import DeployInfo
 from otp.core.tree import WireChild, WireSupervisor, walk
 from otp.releases.table import Release, Reuse
@@ -22,7 +23,6 @@ from otp.supervisor.supervisor import Respond
 from otp.updates.deploy_plan import (
     address_of,
     is_dynamic,
-    is_within,
     leaves,
     path_of,
     runs_once,
@@ -190,7 +190,7 @@ class CodeChange:
                 return
             is_job = runs_once(process.declared, above.spec)
             may_finish = is_job or above.child(process.spec.id).is_recurring
-            if self._rebuilding and is_within(process.address, [self._rebuilding]):
+            if self._rebuilding and is_in_any(process.address, [self._rebuilding]):
                 if has_failed or not may_finish:  # the old spec starts next, with the old code
                     rollout.withdraw(self._rebuilding)
                     has_failed = True
@@ -225,7 +225,7 @@ class CodeChange:
             if member.process is None or member.runs_once:
                 continue
             env_file = member.process.spec.env_file
-            if env_file is None or not is_within(member.address, rollout.scope):
+            if env_file is None or not is_in_any(member.address, rollout.scope):
                 continue
             rollout.remember(
                 member.spec_address, with_fixed_variables(member.spec, env_file.values)

@@ -38,6 +38,7 @@ from functools import reduce
 from msgspec.structs import replace
 
 from otp.core.frames import Failure
+from otp.core.paths import is_in_any
 from otp.core.release import NO_LINK
 from otp.core.requests import Deploy, DeployAction, RestartChild, WhyLeft
 from otp.core.tree import FRONT, RECORDS, WireChild, WireSupervisor
@@ -65,7 +66,6 @@ from otp.updates.deploy_plan import (
     address_of,
     is_migration,
     is_one_child,
-    is_within,
     leaves,
     path_of,
     plan_deploy,
@@ -505,7 +505,7 @@ class Deployer:
         changed = [address_of(change) for change in rest if type(change) in _ACTIONS]
         replaced = {member.address for member in stale} | changes.migrations.keys()
         for member in members(self._supervisors.supervisor_at(())):
-            is_left = member.address not in replaced and not is_within(member.address, changed)
+            is_left = member.address not in replaced and not is_in_any(member.address, changed)
             if is_left and (why := self._why_left(rollout, member)):
                 self._summary.plan(member.display_path, "leave", why)
                 if why == "program" and is_migration(member.spec, member.supervisor.spec):

@@ -6,11 +6,12 @@ This module is pure. All trees are expanded (see `otp.spec.replicas`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 import msgspec
 
+from otp.core.paths import is_in_any
 from otp.core.tree import EnvFile, WireChild, WireSupervisor, walk
 from otp.spec.diff import (
     Add,
@@ -67,7 +68,7 @@ class DeployPlan(msgspec.Struct, frozen=True):
         late = [
             change
             for change in self.rebuilt
-            if any(is_within(at, [address_of(change)]) for at in addresses)
+            if any(is_in_any(at, [address_of(change)]) for at in addresses)
         ]
         return msgspec.structs.replace(
             self,
@@ -108,7 +109,7 @@ def plan_deploy(
             isinstance(spec, WireChild)
             and is_migration(spec, above)
             and takes_part(spec)
-            and not is_within(address, started_anyway)
+            and not is_in_any(address, started_anyway)
         ):
             result.migrations[address] = spec
     return result
@@ -269,11 +270,6 @@ def address_of(change: AnyChange) -> str:
 
 def path_of(address: str) -> Path:
     return tuple(address.split("/")) if address else ()
-
-
-def is_within(address: str, subtrees: Iterable[str]) -> bool:
-    """Whether an address is one of these, or below one. The root's address is empty."""
-    return any(not top or f"{address}/".startswith(f"{top}/") for top in subtrees)
 
 
 def nearest(pins: Mapping[str, T], address: str, default: T) -> T:

@@ -11,13 +11,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from functools import partial
 
+from otp.core.paths import is_in_any
 from otp.core.release import Verdict, moved
 from otp.core.tree import DurableConfig, WireChild, WireSupervisor, walk
 from otp.releases.table import Release
 from otp.spec.diff import overlap
 from otp.updates.code_change import UNCHANGED, CodeChange
 from otp.updates.data_check import DataChecker, receivers_in, shards_of
-from otp.updates.deploy_plan import is_within, path_of
+from otp.updates.deploy_plan import path_of
 from otp.updates.members import Member, members
 from otp.updates.replace import SwapOptions
 from otp.updates.steps import Steps, UpdateAborted
@@ -46,10 +47,10 @@ class DurableSteps:
         for address, child in list(self._durable_children(new, tree)):
             if (yield from self._check_child(address, child, new)):
                 scope = ["/".join(path) for path in self._update.paths]
-                if is_within(address, scope):
+                if is_in_any(address, scope):
                     upgrading.append(address)
                 else:  # the update names single shards
-                    upgrading += [shard for shard in scope if is_within(shard, [address])]
+                    upgrading += [shard for shard in scope if is_in_any(shard, [address])]
         return upgrading
 
     def _check_calls(self, new: Release, tree: WireSupervisor) -> Steps[None]:
@@ -161,7 +162,7 @@ class DurableSteps:
         found = (
             member
             for member in members(self._supervisors.supervisor_at(()))
-            if is_within(member.address, upgrading)
+            if is_in_any(member.address, upgrading)
         )
         return [member for member in found if self._releases.includes(member.spec)]
 

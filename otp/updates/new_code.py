@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from otp.core.paths import is_in_any
 from otp.core.tree import FRONT, RECORDS, WireSupervisor
 from otp.releases.table import Release
 from otp.spec.diff import Add, AnyChange, Path, Replace, Template
 from otp.spec.replicas import expanded
 from otp.updates.code_change import UNCHANGED, CodeChange
-from otp.updates.deploy_plan import TreeHistory, address_of, is_one_child, is_within, leaves
+from otp.updates.deploy_plan import TreeHistory, address_of, is_one_child, leaves
 from otp.updates.durable import DurableSteps
 from otp.updates.members import members
 from otp.updates.reload import Reloader
@@ -85,7 +86,7 @@ class CodeRestarter:
     def _covers_all(self, scope: Sequence[str]) -> bool:
         """Whether no process keeps its release after this restart. Jobs end anyway."""
         return all(
-            is_within(member.address, scope)
+            is_in_any(member.address, scope)
             for member in members(self._supervisors.supervisor_at(()))
             if member.process and member.process.release and not member.runs_once
         )
@@ -102,8 +103,8 @@ class CodeRestarter:
         return all(
             member.process is not None and self._code.is_on_trial(rollout, member.process)
             for member in members(self._supervisors.supervisor_at(()))
-            if is_within(member.address, scope)
-            and not is_within(member.address, upgrading)
+            if is_in_any(member.address, scope)
+            and not is_in_any(member.address, upgrading)
             and not (member.supervisor.spec.durable and member.spec.id in (FRONT, RECORDS))
         )
 
@@ -200,7 +201,7 @@ class CodeReloader:
         specs = leaves(change.spec) if isinstance(change, Add | Replace | Template) else []
         if not any(map(self._releases.includes, specs)):
             return (yield from self._reloader.apply(change))
-        if any(is_within(address, [address_of(change)]) for address in upgrading):
+        if any(is_in_any(address, [address_of(change)]) for address in upgrading):
             self._durable.commit_upgrades([address_of(change)], new)
             return (yield from self._reloader.apply(change))
         before = self._supervisors.tree

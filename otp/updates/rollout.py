@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from otp.core.paths import is_in_any
 from otp.core.tree import WireChild
 from otp.releases.table import Release, ReleaseTable
-from otp.updates.deploy_plan import SpecSwitch, is_within, nearest
+from otp.updates.deploy_plan import SpecSwitch, nearest
 
 
 class Rollout:
@@ -45,10 +46,10 @@ class Rollout:
     def covers(self, address: str) -> bool:
         """Whether the processes at this address are to be swapped for new ones."""
         others = self._leaving | self._introduced
-        return is_within(address, self.scope) and not is_within(address, others)
+        return is_in_any(address, self.scope) and not is_in_any(address, others)
 
     def is_introduced(self, address: str) -> bool:
-        return is_within(address, self._introduced)
+        return is_in_any(address, self._introduced)
 
     def switch_at(self, address: str) -> SpecSwitch | None:
         """The two specs of the child, or those of its template."""
@@ -148,7 +149,7 @@ class Rollout:
     def _restore(self, address: str) -> None:
         self._table.pin(address, self._before(address))
         for below, release in self._pins_before.items():
-            if is_within(below, (address,)):
+            if is_in_any(below, (address,)):
                 self._table.pins[below] = release
 
     def _use_old_specs(self) -> None:

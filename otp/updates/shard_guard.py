@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from otp.core.paths import is_within
 from otp.core.tree import FRONT, RECORDS, DurableConfig, WireSupervisor
 from otp.spec.diff import AnyChange, Path, Replace
 from otp.supervisor.events import ChildTree
@@ -166,9 +167,7 @@ class ShardGuard:
             else:
                 store_problem = store.problem or health.note
         for shard in shards:
-            rises = any(
-                f"{child.address}/{shard.shard}/".startswith(f"{a}/") for a in self._upgrading
-            )
+            rises = any(is_within(f"{child.address}/{shard.shard}", a) for a in self._upgrading)
             if problem := failover.stop_problem(health, shard, store_problem, rises=rises):
                 return problem
         return ""

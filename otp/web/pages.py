@@ -25,6 +25,7 @@ from otp.client.control.view import (
     state_text,
     uptime,
 )
+from otp.core.paths import is_within
 from otp.core.requests import ProcessInfo
 from otp.core.states import state_name, state_of
 from otp.core.text import short_size
@@ -230,7 +231,7 @@ def _row(branch: Branch, indent: int, root: str, snapshot: NodeSnapshot, now: fl
         label=branch.label,
         indent=indent,
         supervisor=is_supervisor,
-        own=not f"{info.path}/".startswith(f"{root}/"),
+        own=not is_within(info.path, root),
         state=state,
         event="restarts" if info.state == "restarting" else "next run",
         wait=span(info.next_start - now) if info.next_start else "",

@@ -11,6 +11,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import socket_in
 from otp.core.cluster import IDLE, ClusterView
 from otp.core.errors import OtpError, Undecodable
+from otp.core.paths import is_below, is_within
 from otp.core.requests import GetCluster
 from otp.core.text import one_line
 from otp.telemetry.cluster_health import is_settling, lease_problem, not_running
@@ -72,9 +73,9 @@ def timeout_cause(run_dir: str, address: str) -> str:
 def stop_note(view: ClusterView, address: str) -> str:
     """Says what stopping a child means for the singletons at, above or below it, if any."""
     for above in view.singletons:
-        if address.startswith(f"{above}/") and above not in view.keyed:
+        if is_below(address, above) and above not in view.keyed:
             return f"it starts again if the singleton {above} moves to another node"
-    affected = [path for path in view.singletons if f"{path}/".startswith(f"{address}/")]
+    affected = [path for path in view.singletons if is_within(path, address)]
     if not affected:
         return ""
     effects = []

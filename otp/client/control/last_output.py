@@ -9,6 +9,7 @@ from itertools import takewhile
 
 from otp.client.control.view import one_line
 from otp.core import marker, phrases
+from otp.core.paths import is_within
 from otp.telemetry import log_files
 from otp.telemetry.log_format import LogLine
 
@@ -44,7 +45,7 @@ def _read(folder: str, path: str, since: float) -> list[LogLine]:
     while True:
         files = log_files.latest_logs(folder, path, FILES_MAX)
         lines = log_files.last_lines(folder, files, LINES_READ, since)
-        lines = [line for line in lines if f"{line.path}/".startswith(f"{path}/")]
+        lines = [line for line in lines if is_within(line.path, path)]
         has_failed = any(line.stream == "report" and _is_failure(line.line) for line in lines)
         if has_failed or time.monotonic() > deadline:
             return lines

@@ -29,6 +29,7 @@ from otp.client.control_connection import ControlConnection
 from otp.client.run_dir import exit_text
 from otp.core import phrases
 from otp.core.errors import Disconnected, NoProcess, OtpError, SupervisorError, Undecodable
+from otp.core.paths import is_below, is_within
 from otp.core.requests import (
     ChildInfo,
     ChildNews,
@@ -380,7 +381,7 @@ def _is_by_hand(rows: Sequence[ProcessInfo], target: Selection) -> bool:
     """Whether a supervisor has only jobs that people start, such as the replicas of one."""
     if target.row.type != "supervisor":
         return False
-    below = [row for row in rows if row.path.startswith(f"{target.row.path}/")]
+    below = [row for row in rows if is_below(row.path, target.row.path)]
     return bool(below) and not any(row.autostart or should_run(row) for row in below)
 
 
@@ -469,12 +470,12 @@ def unstable(rows: Sequence[ProcessInfo], path: str, now: float) -> dict[str, fl
     """
     seconds_needed = {}
     for row in rows:
-        below = not path or row.path == path or row.path.startswith(f"{path}/")
+        below = not path or is_within(row.path, path)
         remaining = STABLE_SECONDS
         if state_name(row) == "standby":
             continue
         if row.type == "supervisor":
-            if row.state == "running" or not (below or path.startswith(f"{row.path}/")):
+            if row.state == "running" or not (below or is_below(path, row.path)):
                 continue
         elif not below or row.state == "undefined" or row.key is not None:
             continue

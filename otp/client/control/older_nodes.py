@@ -16,6 +16,7 @@ from otp.client.control_connection import ControlConnection
 from otp.core import phrases
 from otp.core.errors import Disconnected, OtpError, SupervisorError, Undecodable
 from otp.core.messages import Request
+from otp.core.paths import is_within
 from otp.core.requests import (
     ChildInfo,
     ChildNews,
@@ -82,7 +83,7 @@ def _watch_programs(control: ControlConnection, path: str) -> None:
 
     def programs() -> list[ProcessInfo]:
         rows = control.ask(NodeInfo(), timeout=ANSWER_SECONDS_MAX)
-        return [r for r in rows if r.type == "program" and f"{r.path}/".startswith(f"{path}/")]
+        return [r for r in rows if r.type == "program" and is_within(r.path, path)]
 
     time.sleep(STABLE_SECONDS if programs() else 0.0)
     for row in programs():

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
+from otp.core.paths import is_below, is_within
 from otp.spec.tree import ChildSpec, Spec, Supervisor, paths
 
 GIVE_UP = "wait 1m"
@@ -88,11 +89,11 @@ def _starting_only(supervisor: Supervisor, prefix: str, needed: set[str]) -> Sup
     """Sets `autostart` so that the `needed` children start, with the supervisors above them."""
     if supervisor.strategy == "simple_one_for_one":  # its template never starts by itself
         return supervisor
-    is_whole = any(prefix.startswith(f"{path}/") for path in needed)
+    is_whole = any(is_below(prefix, path) for path in needed)
     children: list[Spec] = []
     for child in supervisor.children:
         path = prefix + child.id
-        if not any(f"{other}/".startswith(f"{path}/") for other in needed):
+        if not any(is_within(other, path) for other in needed):
             children.append(child if is_whole else replace(child, autostart=False))
         elif isinstance(child, Supervisor):
             children.append(replace(_starting_only(child, f"{path}/", needed), autostart=True))

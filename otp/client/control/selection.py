@@ -9,6 +9,7 @@ import msgspec
 from otp.client.control.view import standby_problem
 from otp.core.errors import OtpError
 from otp.core.messages import Via, all_keys, parse_via
+from otp.core.paths import is_below
 from otp.core.requests import ProcessInfo
 from otp.core.text import KEY_DISPLAY_CHARS, format_value
 from otp.core.tree import WireSupervisor
@@ -101,7 +102,7 @@ def _entries(rows: Sequence[ProcessInfo]) -> dict[Entry, ProcessInfo]:
 
 def _selection(rows: Sequence[ProcessInfo], row: ProcessInfo) -> Selection:
     supervisors = (other.path for other in reversed(rows) if other.type == "supervisor")
-    parent = next((path for path in supervisors if row.path.startswith(f"{path}/")), None)
+    parent = next((path for path in supervisors if is_below(row.path, path)), None)
     if parent is None or not row.path.startswith(f"{root_of(rows).path}/"):
         return Selection(row, None, row.path)
     return Selection(row, parent.partition("/")[2] or "/", row.path[len(parent) + 1 :])
@@ -123,9 +124,7 @@ def root_of(rows: Sequence[ProcessInfo]) -> ProcessInfo:
 
 def children_of(rows: Sequence[ProcessInfo], supervisor: Selection) -> list[Selection]:
     """The children of a supervisor, in start order."""
-    below = [
-        _selection(rows, row) for row in rows if row.path.startswith(f"{supervisor.row.path}/")
-    ]
+    below = [_selection(rows, row) for row in rows if is_below(row.path, supervisor.row.path)]
     return [child for child in below if child.supervisor == supervisor.address]
 
 

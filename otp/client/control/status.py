@@ -14,6 +14,7 @@ from otp.client.control.running_code import COMPARE_SECONDS_MAX, STRICT_SECONDS_
 from otp.client.control.selection import Selection, find_all
 from otp.client.control.updates import including, list_updates
 from otp.core.errors import OtpError, Undecodable
+from otp.core.paths import is_below, is_in_any
 from otp.core.requests import (
     CallStats,
     Certificates,
@@ -132,7 +133,7 @@ def concerning(warnings: list[NodeWarning], paths: Sequence[str]) -> list[NodeWa
     """Returns the warnings at, above or below these full paths; without any, all."""
 
     def is_related(own: str) -> bool:
-        return any(own.startswith(f"{path}/") or f"{path}/".startswith(own) for path in paths)
+        return any(is_below(own, path) or f"{path}/".startswith(own) for path in paths)
 
     return [one for one in warnings if not paths or is_related(f"{one.path}/")]
 
@@ -156,5 +157,5 @@ def selected_rows(
     Raises OtpError for an unknown name.
     """
     named = [target.row for target in find_all(rows, paths)]
-    wanted = tuple(f"{row.path}/" for row in named)
-    return [row for row in rows if not named or f"{row.path}/".startswith(wanted)], named
+    wanted = [row.path for row in named]
+    return [row for row in rows if not named or is_in_any(row.path, wanted)], named

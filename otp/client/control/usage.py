@@ -14,6 +14,7 @@ from otp.client.control.updates import describe, list_updates
 from otp.client.control_connection import ControlConnection
 from otp.core import marker
 from otp.core.errors import Undecodable
+from otp.core.paths import is_within
 from otp.core.requests import GetMetrics, Metric, NodeInfo, RecentReports
 from otp.core.states import pids_of
 from otp.core.system import linux
@@ -141,6 +142,6 @@ def _reports(run_dir: str, path: str) -> list[str]:
     with closing(ControlConnection.of(run_dir)) as control:
         node = control.ask(NodeInfo(), timeout=1.0)[0].path
         reports = control.ask(RecentReports(REPORTS_MAX), timeout=1.0)
-    of_path = [one for one in reports if one.path == path or one.path.startswith(f"{path}/")]
+    of_path = [one for one in reports if is_within(one.path, path)]
     lines = [format_report(report, node, "text") for report in of_path]
     return [line.replace(f" [{node}] {path}", " ", 1).replace(" : ", " ", 1) for line in lines]

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from otp.core.paths import is_below
 from otp.core.requests import ProcessInfo
 from otp.core.states import STATES, has_failed_run, is_down, is_in_crash_loop, state_name, state_of
 from otp.core.text import one_line as one_line  # noqa: PLC0414 (part of every view)
@@ -48,7 +49,7 @@ def as_tree(rows: Sequence[ProcessInfo]) -> Branch:
     root = Branch(rows[0], rows[0].path)
     parents: list[Branch] = []
     for row in rows[1:]:
-        while parents and not row.path.startswith(f"{parents[-1].row.path}/"):
+        while parents and not is_below(row.path, parents[-1].row.path):
             parents.pop()
         parent = parents[-1] if parents else root
         label = row.path[len(parent.row.path) + 1 :] if parents else row.path
